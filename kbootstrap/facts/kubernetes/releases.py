@@ -9,6 +9,7 @@ from urllib.parse import quote_plus
 from kbootstrap.facts.fact import CommandFact, Facts
 from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, parse_responses, request_script
 from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 
 CHART_LABEL = "kbootstrap.io/chart"
@@ -16,6 +17,7 @@ CHART_LABEL = "kbootstrap.io/chart"
 CONTENT_LABEL = "kbootstrap.io/chart-content"
 """Label that identifies a release's inputs and their revision, because Helm copies labels to later revisions."""
 
+_ANY_OBJECT = "/api/v1/namespaces/kube-system"
 _CURRENT = "/api/v1/secrets?labelSelector=" + quote_plus("owner=helm,status!=superseded")
 _METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
@@ -68,6 +70,13 @@ class HelmReleases(ApiList[tuple[Revision, ...]]):
 
     def from_items(self, listed: Items) -> tuple[Revision, ...]:
         return tuple(_parse_revision(item["metadata"]) for item in listed if "name" in item["metadata"]["labels"])
+
+
+@dataclass(frozen=True, slots=True)
+class StatusReleases(HelmReleases):
+    """The same for `status`, which gives up early on an API that hangs, as one does without etcd's quorum."""
+
+    command = f"(\n{request_script([_ANY_OBJECT], seconds=STATUS_TIMEOUT)}) >/dev/null && (\n{HelmReleases.command})"
 
 
 RELEASES = HelmReleases()

@@ -35,7 +35,7 @@ from kbootstrap.workflows.status.host_diagnosis import (
 )
 from kbootstrap.workflows.status.issuer_diagnosis import diagnose_issuers
 from kbootstrap.workflows.status.operation_diagnosis import with_operations
-from kbootstrap.workflows.status.status import Status, describe_response
+from kbootstrap.workflows.status.status import UNKNOWN, Status, describe_response
 from kbootstrap.workflows.status.volume_diagnosis import diagnose_volume_backups
 
 _Source = Callable[[Status, Settings], Iterable[Problem]]
@@ -311,7 +311,7 @@ def _charts(status: Status, _: Settings) -> Iterator[Problem]:
     for name, state in status.charts.items() if status.api else ():
         if not state:
             yield Problem.of(name, "chart-missing", "the chart is not installed", Advice("{} installs it", "up"))
-        elif state != DEPLOYED:
+        elif state not in (DEPLOYED, UNKNOWN):
             yield Problem.of(
                 name,
                 "chart-failed",

@@ -25,7 +25,7 @@ from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
-from kbootstrap.facts.kubernetes.releases import RELEASES, ReleaseKey, known_releases, latest_revisions
+from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
 from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.facts.system.boot import RebootDue
@@ -67,10 +67,13 @@ from kbootstrap.workflows.status.balancing import (
 from kbootstrap.workflows.status.foreign import ForeignChecks, dns_queries, foreign_checks, foreign_facts
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
 
+UNKNOWN = "unknown"
+
 _JOURNAL = LastLines(HOST_JOURNAL, 100)
 """The start and end entries of recent runs: enough for two suites of drills."""
 _LOCK = LockOwnerFile(OWNER_FILE)
 _NODES = ApiState()
+_RELEASES = StatusReleases()
 _RENEWAL = LastRenewal()
 _DRILL = DrillMarkerFile()
 _REBOOT = RebootDue()
@@ -155,7 +158,7 @@ class Status:
     """For each add-on in the inventory, its pods or the nodes that run its service; None if it has no pods or the API
     does not report them."""
     charts: Mapping[str, str] = field(default_factory=dict)
-    """The Helm status of each chart in the inventory, such as "deployed"; empty if it has no release."""
+    """The Helm status of each chart in the inventory, such as "deployed", or UNKNOWN; empty if it has no release."""
     due_certificates: Mapping[str, Expiry] = field(default_factory=dict)
     """For each host, the first certificate to expire among those due for renewal."""
     renewal: Renewal | None = None
@@ -286,7 +289,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     if host.is_control_plane:
         found += [*_health_checks(cluster, host).values(), _NODES]
         found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
-        found += [RELEASES] if cluster.settings.charts else []
+        found += [_RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
         found += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
         found += [BACKUPS] if cluster.settings.backup.on else []
@@ -418,7 +421,10 @@ def _nodes_with(cluster: Cluster, service: str, seen: Mapping[str, Facts]) -> Re
 
 
 def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
-    states = {key: one.status for key, one in latest_revisions(known_releases(seen)).items()}
+    listed = [found for facts in seen.values() if (found := facts.get(_RELEASES, None)) is not None]
+    if not listed:
+        return dict.fromkeys(cluster.settings.charts, UNKNOWN)
+    states = {key: one.status for key, one in latest_revisions(listed[0]).items()}
     return {name: states.get(ReleaseKey(one.namespace, name), "") for name, one in cluster.settings.charts.items()}
 
 
@@ -456,7 +462,7 @@ def _daemon_states(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | N
         holder = leaders.get(_LEASES.get(unit, ""), "").rpartition("_")[0]
         for host in cluster.control_planes:
             if host.name not in seen:
-                yield DaemonStatus(host.name, unit, "unknown", None)
+                yield DaemonStatus(host.name, unit, UNKNOWN, None)
                 continue
             facts = seen[host.name]
             leads = bool(holder) and holder == facts[Identity()].hostname

@@ -18,7 +18,7 @@ from kbootstrap.facts.installed.maintenance import MaintenanceFile, MaintenanceR
 from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
 from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, ApiView, Lease, NodeState, Replicas
-from kbootstrap.facts.kubernetes.releases import HelmReleases, ReleaseKey, Revision
+from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision, StatusReleases
 from kbootstrap.facts.kubernetes.workloads import WorkloadReplicas
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
 from kbootstrap.facts.system.boot import BootState, RebootDue
@@ -480,14 +480,14 @@ def test_an_add_on(pods: tuple[int, int] | None, says: list[str]) -> None:
 
 @pytest.mark.parametrize(
     ("state", "says"),
-    [("", ["the chart is not installed"]), ("failed", ["its last upgrade is failed"]), ("deployed", [])],
+    [("", ["the chart is not installed"]), ("failed", ["its last upgrade is failed"]), ("deployed", []), (None, [])],
 )
-def test_a_chart(state: str, says: list[str]) -> None:
+def test_a_chart(state: str | None, says: list[str]) -> None:
     settings = CLUSTER.settings.model_copy(update={"charts": {"web": Chart(chart="/web", namespace="shop")}})
     of = replace(CLUSTER, settings=settings)
     former = Revision(ReleaseKey("shop", "web"), 1, "failed")
     answer = (former, replace(former, number=2, status=state)) if state else ()
-    seen = {host.name: facts(host, {HelmReleases(): answer}) for host in of.hosts}
+    seen = {host.name: facts(host, {StatusReleases(): None if state is None else answer}) for host in of.hosts}
     assert [problem.message for problem in problems(build_status(of, seen, {}, NOW))] == says
 
 
