@@ -20,7 +20,7 @@ OPERATIONS = {
     "node replace w1 --force --no-verify": "workloads programs runtime nodes",
     "node replace cp1 --force --no-verify": "services state etcd apiservers nodes",
     "certs renew --all --limit cp2": "etcd apiservers nodes",
-    "rotate encryption": "keys apiservers re-encrypt",
+    "rotate encryption": "apiservers compact re-encrypt",
     RESTORE: "fence aside etcd unfence controllers",
 }
 """Each with the phases in which it may be interrupted."""

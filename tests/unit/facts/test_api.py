@@ -8,6 +8,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.kubernetes.api import parse_responses, request_script
+from kbootstrap.facts.kubernetes.releases import StatusReleases
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from tests.unit.probes.server import Reaction, Request, answer, serving
 
@@ -23,6 +24,7 @@ users:
     client-key-data: "{key}"
 """
 REFUSED = Reaction(answer("504 Gateway Timeout", b'{"kind":"Status"}\n'))
+NO_SECRETS = Reaction(answer(body=b'{"kind":"PartialObjectMetadataList","items":[]}\n'))
 NODES = Reaction(answer(body=b'{"kind":"NodeList","items":[{"kind":"Node","metadata":{}}]}\n'))
 
 
@@ -58,6 +60,17 @@ def test_requests_are_not_retried_by_default(tmp_path: Path) -> None:
 
 def test_an_unreachable_apiserver_gives_no_response(tmp_path: Path) -> None:
     assert kinds(tmp_path, refusals=9, patient=True) == []
+
+
+@pytest.mark.parametrize(("reaction", "releases"), [(Reaction(then="hang"), None), (NO_SECRETS, ())])
+def test_status_lists_releases_only_after_a_quick_response(tmp_path, reaction, releases):
+    with serving(tmp_path, lambda _: reaction, plain=True) as server:
+        config = tmp_path / "admin.conf"
+        config.write_text(KUBECONFIG.format(server=f"http://127.0.0.1:{server.target.port}", certificate="", key=""))
+        script = StatusReleases().command.replace("/etc/kubernetes/admin.conf", str(config))
+        done = subprocess.run(["sh"], input=script.encode(), check=False, capture_output=True)
+    assert StatusReleases().value(done.stdout) == releases
+    assert any("secrets" in request.path for request in server.requests) == (releases is not None)
 
 
 def test_remaining_requests_use_a_new_connection_after_a_close(tmp_path: Path) -> None:
