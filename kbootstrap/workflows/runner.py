@@ -191,7 +191,7 @@ def _advising_like_status(cluster: Cluster, run: Run) -> Iterator[None]:
 def _check(run: Run, proposal: Proposal) -> Drains:
     """Make the checks that all operations share, and return the proposal's drains."""
     plans = [stage.plan for stage in proposal.stages]
-    require_quorum_without_away(run.cluster, proposal.plan)
+    require_quorum_without_away(run.cluster, proposal.plan, run.maintenance)
     batches = [batch for plan in plans for batch in drained_nodes(plan)] if proposal.drains is None else proposal.drains
     drains = Drains(batches, run.allowed)
     (warn_of_drain_blockers if run.mode == Mode.PLAN else require_drains)(

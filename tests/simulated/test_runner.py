@@ -144,3 +144,23 @@ def test_a_recovery_offers_a_rollback_only_if_a_quorum_has_its_former_data(sim):
         stopped[host].sh("systemctl stop etcd")
     stopped.run("recover -y", kill="unfence")
     assert "rolled back" in stopped.ok("resume --rollback -y").text
+
+
+@pytest.mark.parametrize(
+    ("command", "phase", "drained", "advised"),
+    [
+        ("certs renew --all --limit w1", "nodes", "w1", "node resume w1"),
+        ("reboot", "control-plane", "cp1", "node resume cp1"),
+        ("etcd defrag", "defrag", "cp1", "node resume cp1"),
+        ("rotate encryption --yes", "apiservers", "cp1", "node resume cp1"),
+        ("reboot --limit worker", "workers", "cp1", "resume"),
+    ],
+)
+def test_status_ends_a_maintenance_first_only_if_the_operation_needs_the_host(sim, command, phase, drained, advised):
+    sim.run(command, kill=phase)
+    sim.ok(f"node drain {drained}")
+    assert sim.run("status --json").json["problems"][0]["commands"][0] == advised.split()
+    if advised != "resume":
+        assert sim.run("resume --yes --json").json["error"]["commands"][0] == advised.split()
+        sim.ok(advised)
+    sim.ok("resume --yes")

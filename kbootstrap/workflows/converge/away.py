@@ -24,17 +24,19 @@ def maintenance_error(entries: Sequence[Maintenance]) -> PreflightFailed:
     return PreflightFailed("this command cannot change hosts that are in maintenance; nothing was changed", problems)
 
 
-def require_quorum_without_away(cluster: Cluster, plan: Plan) -> None:
+def require_quorum_without_away(cluster: Cluster, plan: Plan, drained: Collection[str] = ()) -> None:
     """Raise PreflightFailed if the plan stops or removes an etcd member that the quorum needs while others are away."""
     members = [host.name for host in cluster.etcd_members]
     away = cluster.away_members
+    commands = (("node", "resume", name) for name in away if name in drained)
+    bring_back = Advice(f"first bring back {', '.join(away)} ({{}})", next(commands, ("status",)))
     effects = (effect for task in plan.tasks for change in task.changes for effect in change.effects)
     removed = {effect.host: effect.healthy for effect in effects if isinstance(effect, RemovesMember)}
     left = {*members} - {*removed}
     if away and any(removed.values()) and len(left - {*away}) < quorum(len(left)):
         raise PreflightFailed(
             f"without {', '.join(removed)}, etcd's quorum would depend on {', '.join(away)}; nothing was changed",
-            hint=Advice(f"first bring back {', '.join(away)}: {{}} shows how", "status"),
+            hint=bring_back,
             code="node-needed",
         )
     interrupted = dict.fromkeys(
@@ -47,6 +49,6 @@ def require_quorum_without_away(cluster: Cluster, plan: Plan) -> None:
         raise PreflightFailed(
             f"etcd would restart on {', '.join(interrupted)}, but without {', '.join(away)} its quorum needs every"
             " other member; nothing was changed",
-            hint=f"first bring back {', '.join(away)} (`kbootstrap status` shows how); until then, skip the etcd hosts"
+            hint=bring_back + "; until then, skip the etcd hosts"
             " with --limit '!etcd', or keep etcd's settings and its version in `artifacts.versions` as they are",
         )

@@ -10,7 +10,7 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.maintenance import MAINTENANCE
+from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import NOBODY_LEAVING
@@ -170,7 +170,7 @@ def check_and_plan(
         peers=connections,
     )
     require_quorum_on_restart(cluster, seen, plan_ctx.plan)
-    require_quorum_without_away(cluster, plan_ctx.plan)
+    require_quorum_without_away(cluster, plan_ctx.plan, [one.host for one in newest_record(seen.values()).hosts])
     warn_of_node_ports(cluster, connections, seen, emit)
     warn_of_ingresses(cluster, seen, emit)
     warn_of_failed_lists(plan_ctx.seen, emit)

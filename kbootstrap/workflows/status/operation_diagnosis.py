@@ -9,6 +9,7 @@ from kbootstrap.workflows.operation.admission import DEPARTURES, RESTORES, ROLLO
 from kbootstrap.workflows.operation.request import Kind, request_of
 from kbootstrap.workflows.status.status import Status
 
+_STOP_MEMBERS = frozenset({Kind.REBOOT, Kind.PATCH, Kind.ETCD})
 _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
 
 
@@ -45,6 +46,18 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
         is_stopped = one.code == "unit-stopped" and newest.kind in ROLLOUTS
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
             yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
+    for one in problems:
+        if one.code == "host-drained" and _needs_in_service(status, one.where) and _is_admitted(status, one):
+            yield Advice(f"first end the maintenance of {one.where}: {{}}", one.commands[0])
+
+
+def _needs_in_service(status: Status, host: str) -> bool:
+    """Whether the newest operation cannot skip a drained host."""
+    newest = status.unfinished[-1]
+    if newest.kind.command in ("node", "reset"):
+        return False
+    stops_members = newest.kind in _STOP_MEMBERS and not status.members.keys().isdisjoint(newest.hosts or status.hosts)
+    return newest.kind == Kind.ROTATE or host in newest.hosts or (stops_members and host in status.members)
 
 
 def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
