@@ -74,6 +74,7 @@ def test_the_vip_holder_is_drained_powered_off_and_resumed(bed: Bed) -> None:
     assert report.summary.unnoticed, report.summary.problems
 
 
+@pytest.mark.variant("resume")
 def test_a_cordon_by_hand_is_kept(bed: Bed) -> None:
     bed.kubectl("cordon w2")
     try:
@@ -84,6 +85,7 @@ def test_a_cordon_by_hand_is_kept(bed: Bed) -> None:
         bed.kubectl("uncordon w2")
 
 
+@pytest.mark.variant("resume")
 def test_resume_undoes_an_interrupted_drain(bed: Bed) -> None:
     bed.kill_after(("node", "drain", "cp3"), "disable keepalived")
     bed.run("node", "resume", "cp3").expect(0, "is not in maintenance")

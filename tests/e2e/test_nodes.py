@@ -134,6 +134,7 @@ def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
             process.kill()
 
 
+@pytest.mark.variant("removal")
 def test_a_host_that_was_given_up_cannot_return_by_itself(bed: Bed) -> None:
     with bed.without_power("w2"):
         bed.run("node", "remove", "w2", "--gone", "--yes", "--no-verify").expect(0, "rotate")
@@ -145,6 +146,7 @@ def test_a_host_that_was_given_up_cannot_return_by_itself(bed: Bed) -> None:
     require_whole(bed)
 
 
+@pytest.mark.variant("removal")
 def test_hosts_are_added_removed_and_given_up(bed: Bed) -> None:
     five = bed.with_hosts(control_planes=5, workers=2)
     five.run("up").expect(0, "is ready")

@@ -224,6 +224,7 @@ spec:
 """One pod on each worker, which starts only if its host has the file."""
 
 
+@pytest.mark.variant("updates")
 def test_an_update_that_breaks_an_application_reaches_no_second_host(bed: Bed, tmp_path: Path) -> None:
     world, workers, patch = PackageWorld(tmp_path), ["w1", "w2"], ("patch", "--limit", "worker")
     available = "kubectl rollout status deployment/fragile --timeout=180s"

@@ -134,14 +134,14 @@ def bed(repairs_journey: Bed) -> Iterator[Bed]:
 
 
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.variant("damage", draw=4)
+@pytest.mark.variant("damage", draw=3)
 def test_the_advice_repairs(bed: Bed, case: str) -> None:
     CASES[case].run(bed)
     host_port = f"http://{bed.spec.hosts['w1'].address}:8089/health"
     bed.ssh("w1", f"curl --fail --silent --retry 20 --retry-all-errors {host_port}")
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Bed) -> None:
     pods = "-n kube-system get pods --selector=k8s-app=kube-dns --output=name"
     before = set(bed.kubectl(pods).split())
@@ -149,7 +149,7 @@ def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Be
     assert len(set(bed.kubectl(pods).split()) - before) == 2
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed) -> None:
     state = "cat /sys/class/net/cni0/ifindex; ls /var/lib/cni/networks/cbr0"
     before = bed.ssh("w1", state)
@@ -157,7 +157,7 @@ def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed
     assert bed.ssh("w1", state) == before
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.change({"hosts": {"w2": None}})
     try:
@@ -167,7 +167,7 @@ def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
     bed.run("up").expect()
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
     bed.kubectl("cordon w2")
     try:
@@ -177,14 +177,14 @@ def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
         bed.kubectl("uncordon w2")
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_a_run_that_was_killed(bed: Bed) -> None:
     bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
     bed.kill_after(["up"], "ChangeMade")
     require_repaired(bed, "kbootstrap resume", require_reported(bed, "is unfinished"))
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_a_reboot_that_was_killed(bed: Bed) -> None:
     boot_id = "cat /proc/sys/kernel/random/boot_id"
     before = bed.on_all(boot_id, bed.nodes)
@@ -195,7 +195,7 @@ def test_a_reboot_that_was_killed(bed: Bed) -> None:
     assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_certificates_that_expire_soon(bed: Bed) -> None:
     pki = "/etc/kubernetes/pki"
     ca = CA(*(bed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))
@@ -207,14 +207,14 @@ def test_certificates_that_expire_soon(bed: Bed) -> None:
     require_repaired(bed, "kbootstrap certs renew", require_reported(bed, "apiserver.crt expires in"))
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
     bed.kubectl("delete node w1")
     bed.ssh("w1", "systemctl restart kubelet")
     require_repaired(bed, UP, require_reported(bed, "w1: flannel uses the pod CIDR"))
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
     """A drop-in is not kbootstrap's to remove, so only the final check can notice."""
     drop_in = "/etc/systemd/system/kube-proxy.service.d"
@@ -227,7 +227,7 @@ def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
     bed.run("up").expect(0, "is ready")
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
     case = blocked("w1 w2", "input", "udp dport 8472")
     case.damage.do(bed)
@@ -240,7 +240,7 @@ def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
     bed.run("up").expect(0, "is ready")
 
 
-@pytest.mark.variant("other", draw=2)
+@pytest.mark.variant("other")
 def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
     everywhere = " ".join(bed.control_planes)
     deleted = Damage(everywhere, "rm -rf /var/lib/kbootstrap/backups/*")
@@ -272,6 +272,7 @@ def test_a_typo_in_a_manifest_does_not_block_a_repair(bed: Bed) -> None:
     bed.run("up").expect()
 
 
+@pytest.mark.variant("other")
 def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
     bed.run("verify").expect()
     bed.require_converged()

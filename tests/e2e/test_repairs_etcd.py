@@ -148,6 +148,7 @@ def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
     require_repaired(bed, UP, require_reported(bed, "disarms the alarm"))
 
 
+@pytest.mark.variant("damage", draw=3)
 def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
     bed.run("verify").expect()
     bed.require_converged()

@@ -85,6 +85,7 @@ def test_a_minor_upgrade_causes_no_downtime(bed: Bed, older: str) -> None:
     older_inventory(bed, NEWER)
 
 
+@pytest.mark.variant("afterward")
 def test_rollback_resumes_after_being_blocked_killed_and_broken(bed: Bed, older: str, stubborn: None) -> None:
     """A rollback resumes after a blocking PodDisruptionBudget, a kill, and an apiserver that does not start.
 
@@ -127,6 +128,7 @@ def test_rollback_resumes_after_being_blocked_killed_and_broken(bed: Bed, older:
     bed.require_converged()
 
 
+@pytest.mark.variant("afterward")
 def test_rolling_reboot_causes_no_downtime(bed: Bed) -> None:
     """Includes the host that holds the VIP."""
     [holder] = vip_holders(bed)
