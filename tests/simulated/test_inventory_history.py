@@ -167,3 +167,16 @@ def test_a_setting_that_a_copy_of_up_cannot_apply_is_named(component):
     simulation.files["up.yml"] = (directory("playbooks") / "up.yml").read_text().replace(f"[{component}]", "[packages]")
     text = simulation.ok("playbook run up.yml").text
     assert text.count("cannot apply") == text.count("cannot apply `etcd.defrag`") == (component == "etcd-defrag")
+
+
+def test_a_repair_with_the_inventory_from_before_an_upgrade():
+    sim = clusters.running()
+    yesterday = sim.inventory
+    sim.ok(f"upgrade --to {clusters.NEW} --no-probes --no-verify")
+    sim.inventory = yesterday
+    sim["w1"].sh("systemctl stop kubelet")
+    first = sim.run("status --json").json["problems"][0]
+    assert (first["code"], first["commands"]) == ("version-older", [["upgrade", "--to", clusters.NEW]])
+    sim.ok(f"upgrade --to {clusters.NEW} --no-probes --no-verify")
+    sim.ok("up")
+    sim.ok("status")

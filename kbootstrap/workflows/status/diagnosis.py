@@ -7,7 +7,7 @@ from operator import itemgetter
 from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.errors import Advice, Problem
+from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
@@ -17,8 +17,10 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.layouts.catalogue import LAYOUTS
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.versions import Version
 from kbootstrap.workflows.certificates.check import renewal_advice
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
+from kbootstrap.workflows.converge.mixed_versions import require_version_in_use
 from kbootstrap.workflows.converge.versions import kubelet_versions
 from kbootstrap.workflows.history import CUT_SHORT
 from kbootstrap.workflows.operation.admission import way_on
@@ -46,7 +48,22 @@ _REVERT = Advice("{} reverts changes to its objects; otherwise: ", "up")
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
     """All problems, most important first. Empty for a healthy cluster."""
     outdated = [problem for problem in status.inventory_problems if problem.fatal]
-    return with_operations(status, [*outdated, *failures(status, settings), *_collect(_MAINTENANCE, status, settings)])
+    found = [*failures(status, settings), *_collect(_MAINTENANCE, status, settings)]
+    return with_operations(status, [*outdated, *(_older_version(status) if found else ()), *found])
+
+
+def _older_version(status: Status) -> Iterator[Problem]:
+    """Report an inventory from before the last upgrade. Alone it harms nothing, but repairs are refused with it."""
+    wanted = Version.parse(status.version)
+    installed = {version for one in status.host_runtimes.values() for version in one.versions}
+    if installed and wanted < min(installed) and not status.unfinished:
+        try:
+            require_version_in_use(
+                wanted, {*installed, *kubelet_versions(status.api.nodes if status.api else ()).values()}
+            )
+        except PreflightFailed as refusal:
+            what = f"has Kubernetes {wanted}, and the cluster {max(installed)}"
+            yield Problem.of("inventory", refusal.code, what, refusal.hint)
 
 
 def failures(status: Status, settings: Settings) -> list[Problem]:
