@@ -54,13 +54,11 @@ def diagnose(status: Status, settings: Settings) -> list[Problem]:
 
 def _older_version(status: Status) -> Iterator[Problem]:
     """Report an inventory from before the last upgrade. Alone it harms nothing, but repairs are refused with it."""
-    wanted = Version.parse(status.version)
     installed = {version for one in status.host_runtimes.values() for version in one.versions}
-    if installed and wanted < min(installed) and not status.unfinished:
+    if installed and (wanted := Version.parse(status.version)) < min(installed) and not status.unfinished:
+        kubelets = kubelet_versions(status.api.nodes if status.api else ())
         try:
-            require_version_in_use(
-                wanted, {*installed, *kubelet_versions(status.api.nodes if status.api else ()).values()}
-            )
+            require_version_in_use(wanted, {*installed, *kubelets.values()})
         except PreflightFailed as refusal:
             what = f"has Kubernetes {wanted}, and the cluster {max(installed)}"
             yield Problem.of("inventory", refusal.code, what, refusal.hint)
