@@ -110,6 +110,7 @@ class Operator:
                 self.provide_machine()
             outcome = self.run(*command)
             self.followed[-1] += f" (exit {outcome.code})"
+            assert outcome.code == 0 or advice_of(outcome), f"{self.followed[-1]} has no advice: see {self.log}"
 
     def provide_machine(self) -> None:
         if self.lost:

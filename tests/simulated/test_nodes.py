@@ -131,9 +131,10 @@ def test_repairs_work(state):
     cluster = running()
     STATES[state](cluster)
     cluster.swap("cp3")
-    cluster.ok(f"node replace cp3 {GO}")
+    is_whole = state in ("paused rotation", "missing file")
+    assert ("Not verified" not in cluster.ok("node replace cp3 --yes").text) == is_whole
     assert cluster.members() == ["cp1", "cp2", "cp3"]
-    cluster.ok(f"node remove w1 {GO}")
+    assert ("Not verified" not in cluster.ok("node remove w1 --yes").text) == is_whole
     assert sorted(cluster.nodes()) == ["cp1", "cp2", "cp3", "w2"]
     assert ("cp1" in cluster.versions("kube-apiserver")) == (state != "drained member")
     assert secrets(cluster) == {"saved", "recent"}

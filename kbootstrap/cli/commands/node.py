@@ -12,8 +12,8 @@ from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
 from kbootstrap.cli.commands.screen import Screen
-from kbootstrap.cli.commands.verify import run_verification
-from kbootstrap.errors import Advice, CheckFailed, InvalidInput
+from kbootstrap.cli.commands.verify import verify_repair
+from kbootstrap.errors import Advice, InvalidInput
 from kbootstrap.events import Note, Sink, ignore
 
 if TYPE_CHECKING:
@@ -108,9 +108,10 @@ def replace(
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     order = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
-    if pending := _operate(cluster, Departure(order), Screen(dry_run=dry_run, verbose=verbose, json_=json_), yes=yes):
+    screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    if pending := _operate(cluster, Departure(order), screen, yes=yes):
         return pending
-    return 0 if not verify or run_verification(cluster, json_=json_) else CheckFailed.exit_code
+    return verify_repair(cluster, screen.run, json_=json_) if verify else 0
 
 
 def remove(
@@ -154,7 +155,7 @@ def remove(
         return pending
     if any(edited):
         screen.print(escape(f"Removed {', '.join(written)} from {inventory}."))
-    return 0 if not verify or run_verification(rest, json_=json_) else CheckFailed.exit_code
+    return verify_repair(rest, screen.run, json_=json_) if verify else 0
 
 
 def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> int:

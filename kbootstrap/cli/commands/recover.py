@@ -10,6 +10,7 @@ from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.restore import RestoreScreen
+from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
 
 if TYPE_CHECKING:
@@ -58,7 +59,7 @@ def recover(
     text = f"Cluster [bold]{escape(cluster.name)}[/] recovered from {record.survivor} in {screen.seconds:.1f} s."
     result = {"survivor": record.survivor, "members": record.members, "without": recovery.without, "advice": advice}
     screen.show_result("Recovered", cluster, text, **result)
-    code = screen.verify() if verify else 0
+    code = verify_repair(screen.run.cluster, screen.run, json_=json_) if verify else 0
     for line in advice:
         screen.print(escape(line))
     return code

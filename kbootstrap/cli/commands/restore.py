@@ -16,10 +16,10 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
 from kbootstrap.cli.commands.screen import Screen
-from kbootstrap.cli.commands.verify import run_verification
+from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import CheckFailed, InvalidInput
+from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
 
@@ -106,13 +106,11 @@ def restore(
     else:
         screen.report(outcome)
         screen.print("The unfinished operation has ended. This run has not replaced etcd's data.")
-    return screen.verify() if verify and (result or not undo) else 0
+    return verify_repair(screen.run.cluster, screen.run, json_=json_) if verify and (result or not undo) else 0
 
 
 class RestoreScreen(Screen):
     """The output that `restore` and `recover` share."""
-
-    _run: "Run"
 
     def replace_data(
         self, cluster: Cluster, operation: "Operation", show: Callable[[], None], *, yes: bool
@@ -122,7 +120,6 @@ class RestoreScreen(Screen):
         from kbootstrap.workflows.restore.stages import drained_hosts  # noqa: PLC0415
 
         def review(run: "Run", proposal: "Proposal") -> None:
-            self._run = run
             show()
             if proposal.prompt == Prompt.CLUSTER_NAME and (drained := drained_hosts(run)):
                 self.warn(f"The maintenance of {', '.join(drained)} ends: all services start there, and pods return.")
@@ -145,13 +142,6 @@ class RestoreScreen(Screen):
         elif text:
             Output(aside=True).print(self.timings.table())
             self.print(text)
-
-    def verify(self) -> int:
-        """Verify the cluster, unless the run has skipped some of its hosts. Return the exit code."""
-        cluster = self._run.cluster
-        if cluster.away:
-            self.warn(f"Not verified without {', '.join(sorted(cluster.away))}: see `kbootstrap status`.")
-        return 0 if cluster.away or run_verification(cluster, json_=self.json_) else CheckFailed.exit_code
 
 
 def _restore_objects(cluster: Cluster, restore: "ObjectRestore", screen: RestoreScreen, *, yes: bool) -> int:

@@ -56,6 +56,9 @@ SKIPPED = "Skipped to avoid data loss; apply with `kbootstrap up --allow-data-lo
 class Screen:
     """The output of a command that changes hosts, and of its dry run."""
 
+    run: "Run"
+    """The last operation's run, once it has a proposal."""
+
     def __init__(self, *, dry_run: bool, verbose: bool, json_: bool) -> None:
         self.dry_run, self.verbose, self.json_ = dry_run, verbose, json_
         self.console = Output()
@@ -105,6 +108,7 @@ class Screen:
 
         def review(run: "Run", proposal: "Proposal") -> None:
             nonlocal began
+            self.run = run
             prompt = Prompt.NONE if yes or self.dry_run else proposal.prompt
             if show is None and prompt == Prompt.NONE:
                 return

@@ -16,6 +16,7 @@ from kbootstrap.errors import CheckFailed, InvalidInput
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.verify.reports.report import Report
+    from kbootstrap.workflows.operation.run import Run
 
 
 def register(app: typer.Typer) -> None:
@@ -68,6 +69,20 @@ def verify(
         options.write(junit, as_junit(report))
     _show(report, json_=json_, verbose=verbose)
     return 0 if report.ok else CheckFailed.exit_code
+
+
+def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
+    """Verify the cluster after a repair, unless what that had to leave alone would fail it. Return the exit code."""
+    from kbootstrap.workflows.operation.request import Kind  # noqa: PLC0415 - heavy; not for --help
+
+    if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
+        reason = f"without {', '.join(skipped)}"
+    elif run.cluster.kept_versions or any(one.kind == Kind.UPGRADE for one in run.unfinished):
+        reason = "before the upgrade has finished"
+    else:
+        return 0 if run_verification(cluster, json_=json_) else CheckFailed.exit_code
+    Output(stderr=True).print(f"Not verified {reason}: see `kbootstrap status`.", markup=False)
+    return 0
 
 
 def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
