@@ -75,7 +75,7 @@ def _find(top: Path, name: str) -> Iterator[Path]:
         children[:] = [child for child in children if not child.startswith(_PREFIX)]
 
 
-def create(lab: str, host: str, weight: int, *, limited: bool) -> list[Path]:
+def create(lab: str, host: str, weight: float, *, limited: bool) -> list[Path]:
     """Recreate the cgroups of a powered-off host, one per hierarchy, with `weight` times the default CPU weight.
 
     A `limited` host gets at most `cpu_limit` CPUs.
@@ -87,7 +87,7 @@ def create(lab: str, host: str, weight: int, *, limited: bool) -> list[Path]:
     return groups
 
 
-def _create(hierarchy: Hierarchy, lab: str, host: str, weight: int) -> Path:
+def _create(hierarchy: Hierarchy, lab: str, host: str, weight: float) -> Path:
     group = hierarchy.parent / (_PREFIX + lab)
     group.mkdir(exist_ok=True)
     own = group / host
@@ -113,11 +113,11 @@ def _inherit_cpuset(group: Path) -> None:
     (group / "cgroup.clone_children").write_text("1")
 
 
-def _set_weight(group: Path, weight: int) -> None:
+def _set_weight(group: Path, weight: float) -> None:
     """Set a group's CPU weight to `weight` times the default."""
     for name, default, maximum in _WEIGHTS:
         if (group / name).exists():
-            (group / name).write_text(str(min(weight * default, maximum)))
+            (group / name).write_text(str(min(round(weight * default), maximum)))
 
 
 def cpu_limit() -> int:

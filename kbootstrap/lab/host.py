@@ -28,7 +28,7 @@ class Boot:
     package: str
     script: str
     environment: Mapping[str, str]
-    weight: int = 1
+    weight: float = 1
     limited: bool = True
 
 

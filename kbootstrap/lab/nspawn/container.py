@@ -9,6 +9,7 @@ from kbootstrap.lab import cgroups, machine, network
 from kbootstrap.lab.base import Recipe
 from kbootstrap.lab.contents import HostFile
 from kbootstrap.lab.host import Boot, Host
+from kbootstrap.model.cluster import Role
 
 _OUTSIDE_OVERLAY = ("containerd", "kubelet", "etcd")
 """Directories in /var/lib that are not on overlayfs, because containerd's overlay cannot be stacked on another."""
@@ -28,6 +29,10 @@ _READ_ONLY = HostFile(
     ),
 )
 """Cilium sets these parameters, which belong to the whole machine; the first cannot be reset until it reboots."""
+
+_WORKER_WEIGHT = 0.25
+"""A worker's CPU weight relative to other hosts. With equal weights, starting pods starves etcd and the apiservers of
+other hosts, which separate machines cannot do."""
 
 _VAR = ("var", "var/upper", "var/work")
 """The directories of a host whose /var is a separate file system."""
@@ -80,4 +85,5 @@ class Container(Host):
             "LAB_SECOND_MAC": network.mac_address(lab, f"{self.name}/2"),
             "LAB_SECOND_PORT": network.second_port(lab, self.name),
         }
-        return Boot(__package__, "boot.sh", environment, limited=False)
+        weight = _WORKER_WEIGHT if {*self.lab.hosts[self.name].roles} == {Role.WORKER} else 1
+        return Boot(__package__, "boot.sh", environment, weight, limited=False)

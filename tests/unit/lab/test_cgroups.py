@@ -68,6 +68,8 @@ def test_a_weight_is_a_multiple_of_the_default(tmp_path: Path) -> None:
     assert not (tmp_path / "cpu.weight").exists()
     cgroups._set_weight(tmp_path, 1000)
     assert (tmp_path / "cpu.shares").read_text() == "262144"
+    cgroups._set_weight(tmp_path, 0.25)
+    assert (tmp_path / "cpu.shares").read_text() == "256"
 
 
 def test_a_labs_weight_is_its_number_of_hosts(tmp_path: Path) -> None:
