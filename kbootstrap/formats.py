@@ -75,7 +75,7 @@ JSON_FIELDS = {
     "probes.spec.Probe": (
         "name targets path kept=connections secure body rate many=slow_after prefix credentials strict throttled"
     ),
-    "probes.spec.Spec": "samples credentials probes census=replicas watch patience=timeout limit",
+    "probes.spec.Spec": "samples credentials probes census=replicas watch patience=timeout limit keep_resolution",
     "probes.spec.Target": "host port name",
     "probes.spec.Watch": "target path patience=timeout",
     "verify.reports.report.Reason": "message expected found command output hint",

@@ -10,7 +10,7 @@ from statistics import fmean
 from kbootstrap.probes.recording import Observation, Recording
 from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Samples, Track
-from kbootstrap.probes.throttle import BUSY_SECONDS
+from kbootstrap.probes.throttle import BUSY_SECONDS, IDLE_RATE
 
 BASELINE_SECONDS = 4.0
 """The required time without a failed or slow request before any change. It is shorter than a backoff, so that hosts
@@ -21,9 +21,6 @@ BASELINE_TIMEOUT = 30.0
 
 STEP_SECONDS = 2.0
 """How long each rate is tried."""
-
-IDLE_RATE = 1.0
-"""Requests per second of each probe on hosts that are too busy to be measured."""
 
 QUEUEING_FACTOR = 2.0
 QUEUEING_SECONDS = 0.01

@@ -15,7 +15,15 @@ from kbootstrap.probes.http.watch import Watcher
 from kbootstrap.probes.replicas import ready_replicas
 from kbootstrap.probes.samples import CUT, LIMIT, REPLICAS, SEEN, event_line, sample_line
 from kbootstrap.probes.spec import Probe, ReplicaCount, Spec, Watch
-from kbootstrap.probes.throttle import BUSY_SECONDS, OVERDUE_SECONDS, SCATTER, Throttle, next_slot
+from kbootstrap.probes.throttle import (
+    BUSY_SECONDS,
+    IDLE_RATE,
+    OVERDUE_SECONDS,
+    SATURATED_SECONDS,
+    SCATTER,
+    Throttle,
+    next_slot,
+)
 
 FLUSH_SECONDS = 0.5
 """The maximum delay before a sample appears in the file, for concurrent readers."""
@@ -61,7 +69,7 @@ class Prober:
         start = time.monotonic()
         loops = [self._run_probe(start, number, probe) for number, probe in enumerate(self.spec.probes)]
         if (census := self.spec.replicas) is not None:
-            loops.append(self._schedule(start, lambda _: census.interval, self._census_action(census)))
+            loops.append(self._schedule(start, partial(self._census_interval, census), self._census_action(census)))
         tasks = [asyncio.create_task(loop) for loop in (*loops, self._flush())]
         watching = asyncio.create_task(self._run_watch(self.spec.watch)) if self.spec.watch else None
         await self._stop.wait()
@@ -90,7 +98,10 @@ class Prober:
         if (limit := self.throttle.rate(now)) != self._recorded_limit:
             self._recorded_limit = limit
             self._record(LIMIT, now, limit)
-        return probe.interval(serial, limit)
+        return probe.interval(serial, self.throttle.rate(now, expensive=probe.secure))
+
+    def _census_interval(self, census: ReplicaCount, _serial: int) -> float:
+        return census.interval * (2 if self.throttle.rate(time.monotonic()) <= IDLE_RATE else 1)
 
     async def _schedule(
         self, start: float, interval: Callable[[int], float], act: Action, phase: float = 0.0, scatter: float = 0.0
@@ -128,6 +139,8 @@ class Prober:
             seconds = time.monotonic() - began
             if seconds > BUSY_SECONDS:
                 self._back_off()
+            if seconds > SATURATED_SECONDS and not outcome.error and not self.spec.keep_resolution:
+                self.throttle.relieve(time.monotonic())
             self.file.write(sample_line(number, serial, began, seconds, outcome))
 
         return act

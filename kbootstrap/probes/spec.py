@@ -121,6 +121,8 @@ class Spec:
     watch: Watch | None = None
     timeout: float = REQUEST_TIMEOUT
     limit: float = RATE
+    keep_resolution: bool = False
+    """Whether to stay at MIN_RATE on saturated hosts."""
 
     def to_json(self) -> str:
         """Serialize the spec as one line of JSON."""

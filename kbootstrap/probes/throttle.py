@@ -6,11 +6,18 @@ from dataclasses import dataclass
 MIN_RATE = 5.0
 """Requests per second of each probe at the start and during a backoff: fewer cannot resolve half a second."""
 
+IDLE_RATE = 1.0
+"""Requests per second of each probe on hosts that are too busy to be measured."""
+
 BUSY_SECONDS = 0.25
 """A response that takes longer is slow: half of the shortest outage that a budget allows."""
 
 OVERDUE_SECONDS = 2 * BUSY_SECONDS
 """A pending request starts a backoff only after this time, so that short outages keep the full resolution."""
+
+SATURATED_SECONDS = 1.0
+"""A request that succeeds only after this time has queued on saturated hosts. Even MIN_RATE then lengthens the queue,
+until requests and the proxies' health checks time out."""
 
 BACKOFF_SECONDS = 5.0
 """How long the rate stays low after the last slow response."""
@@ -26,13 +33,20 @@ class Throttle:
 
     limit: float
     _low_until: float = -math.inf
+    _idle_until: float = -math.inf
 
     def back_off(self, now: float) -> None:
         """Lower the probe rate for a while, so that requests queued in an outage do not hit a recovering cluster."""
         self._low_until = now + BACKOFF_SECONDS
 
-    def rate(self, now: float) -> float:
-        """Return the requests per second that each probe may send at the time `now`."""
+    def relieve(self, now: float) -> None:
+        """Lower the rate of expensive requests to IDLE_RATE for a while, so that saturated hosts can catch up."""
+        self._idle_until = now + BACKOFF_SECONDS
+
+    def rate(self, now: float, *, expensive: bool = True) -> float:
+        """Return the requests per second that a probe may send at the time `now`."""
+        if expensive and now < self._idle_until:
+            return min(self.limit, IDLE_RATE)
         return min(self.limit, MIN_RATE) if now < self._low_until else self.limit
 
 

@@ -22,7 +22,7 @@ from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.pace import IDLE_RATE
+from kbootstrap.probes.throttle import IDLE_RATE
 from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
 from kbootstrap.workflows.backups.targets import target_sources
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS

@@ -170,6 +170,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
 
     settings = ProbeSettings(
         rate=rate,
+        keep_resolution=True,
         needed_rate=max((REQUESTS_PER_BUDGET / one.seconds for one in limits if one.probes and one.seconds), default=0),
         # Load balancers are not nodes, so they do not expose NodePorts.
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",

@@ -9,13 +9,13 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import (
     BASELINE_SECONDS,
     BASELINE_TIMEOUT,
-    IDLE_RATE,
     PROBER_DELAYED,
     give_up,
     wait_until_fast,
     was_delayed,
 )
 from kbootstrap.probes.recording import Recording
+from kbootstrap.probes.throttle import IDLE_RATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 

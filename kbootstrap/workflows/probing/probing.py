@@ -89,6 +89,8 @@ class ProbeSettings:
     rate: float = RATE
     needed_rate: float = 0.0
     """The rate that resolves the shortest outage of interest. If it is sustained, it is kept even without headroom."""
+    keep_resolution: bool = False
+    """Whether measuring matters more than relieving saturated hosts, as in a drill, whose fault delays responses."""
     timeout: float = REQUEST_TIMEOUT
     entry: Entry = "nodes"
     samples: Path | None = None
@@ -154,6 +156,7 @@ def probe_cluster(
             watch=Watch(endpoint, stage.objects) if settings.watch else None,
             timeout=settings.timeout,
             limit=min(settings.rate, MIN_RATE),
+            keep_resolution=settings.keep_resolution,
         )
         names = tuple(probe.name for probe in probes)
         recording = Recording(

@@ -13,7 +13,7 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.summary import resolution, spacing
 from kbootstrap.probes.samples import Samples, read_samples, sample_lines
 from kbootstrap.probes.spec import Probe, Spec
-from kbootstrap.probes.throttle import BACKOFF_SECONDS, MIN_RATE, Throttle, next_slot
+from kbootstrap.probes.throttle import BACKOFF_SECONDS, IDLE_RATE, MIN_RATE, Throttle, next_slot
 from tests.unit.drills.stage import track
 from tests.unit.probes.server import Reaction, Server, answer, serving
 
@@ -30,6 +30,13 @@ def test_a_backoff_never_raises_the_rate() -> None:
     throttle = Throttle(2)
     throttle.back_off(0)
     assert throttle.rate(1) == 2
+
+
+def test_saturation_slows_only_expensive_requests_and_only_for_a_while() -> None:
+    throttle = Throttle(50)
+    throttle.relieve(10)
+    assert throttle.rate(11) == IDLE_RATE
+    assert throttle.rate(11, expensive=False) == throttle.rate(10 + BACKOFF_SECONDS) == 50
 
 
 def test_probes_stay_spread_out_when_the_interval_changes() -> None:
@@ -98,3 +105,14 @@ def test_requests_do_not_pile_up_on_a_slow_server(tmp_path: Path, reaction: Reac
         time.sleep(3)
     assert [limit for _, limit in recording.samples().limits] == [50, MIN_RATE]
     assert len(server.requests) < 75  # 150 without a backoff
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keep_resolution", "lowest"), [(False, IDLE_RATE), (True, MIN_RATE)])
+def test_only_a_drill_keeps_its_rate_on_saturated_hosts(tmp_path: Path, keep_resolution: bool, lowest: float) -> None:
+    recording = Recording(("get",))
+    with serving(tmp_path, lambda _: Reaction(answer(), after=1.1), plain=True) as server:
+        wanted = replace(spec(server, MIN_RATE), timeout=30.0, keep_resolution=keep_resolution)
+        with probing(wanted, recording):
+            wait_for(lambda: recording.samples().tracks[0].requests >= 8)
+    assert recording.samples().lowest_limit(0) == lowest
