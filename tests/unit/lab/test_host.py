@@ -75,7 +75,7 @@ def test_a_disk_is_prepared_once(tmp_path: Path) -> None:
 
 
 def test_a_worker_yields_the_cpu_to_the_control_plane(tmp_path: Path) -> None:
-    assert [Container(special(), name, tmp_path, tmp_path).boot().weight for name in ("cp1", "w1")] == [1, 0.25]
+    assert [Container(standard(), name, tmp_path, tmp_path).boot().weight for name in ("cp1", "w1")] == [1, 0.25]
 
 
 def test_hosts_have_distinct_identities(tmp_path: Path) -> None:
