@@ -116,7 +116,12 @@ def break_manifest(cluster):
     cluster.inventory += "manifests: {shop: missing.yaml}\n"
 
 
+def leave_a_worker_behind(cluster):
+    cluster.ok(f"upgrade --to {NEW} --no-probes --limit !w2 {GO}")
+
+
 STATES = {
+    "old worker": leave_a_worker_behind,
     "mixed versions": lambda cluster: cluster.run(f"upgrade --to {NEW} --no-probes {GO}", kill="apiservers"),
     "paused rotation": lambda cluster: cluster.ok("rotate all --pause --yes"),
     "drained worker": lambda cluster: cluster.ok("node drain w2"),

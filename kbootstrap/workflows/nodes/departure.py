@@ -154,7 +154,10 @@ class Departure:
 
     def _converge(self, run: Run, cluster: Cluster) -> Plan:
         in_service = {name: one for name, one in run.connections.items() if name not in cluster.away}
-        return apply_late_plan(replace(run, connections=in_service), cluster, self._plan(run, cluster))
+        planned = self._plan(run, cluster)
+        kept = next(iter(planned.contexts.values())).cluster.kept_versions
+        run.cluster = replace(run.cluster, kept_versions=kept)  # the closing `verify` expects a single version
+        return apply_late_plan(replace(run, connections=in_service), cluster, planned)
 
     def _plan(self, run: Run, cluster: Cluster, *, ahead: bool = False) -> PlanContext:
         connections = {host.name: run.connections[host.name] for host in cluster.hosts if host.name in run.connections}
