@@ -326,7 +326,10 @@ def _charts(status: Status, _: Settings) -> Iterator[Problem]:
     for name, state in status.charts.items() if status.api else ():
         if not state:
             yield Problem.of(name, "chart-missing", "the chart is not installed", Advice("{} installs it", "up"))
-        elif state not in (DEPLOYED, UNKNOWN):
+        elif state == UNKNOWN:
+            hint = "kubectl get secrets --all-namespaces --selector=owner=helm"
+            yield Problem.of(name, "chart-unknown", "the API did not list Helm's releases", hint, warning=True)
+        elif state != DEPLOYED:
             yield Problem.of(
                 name,
                 "chart-failed",

@@ -480,7 +480,12 @@ def test_an_add_on(pods: tuple[int, int] | None, says: list[str]) -> None:
 
 @pytest.mark.parametrize(
     ("state", "says"),
-    [("", ["the chart is not installed"]), ("failed", ["its last upgrade is failed"]), ("deployed", []), (None, [])],
+    [
+        ("", ["the chart is not installed"]),
+        ("failed", ["its last upgrade is failed"]),
+        ("deployed", []),
+        (None, ["the API did not list Helm's releases"]),
+    ],
 )
 def test_a_chart(state: str | None, says: list[str]) -> None:
     settings = CLUSTER.settings.model_copy(update={"charts": {"web": Chart(chart="/web", namespace="shop")}})
