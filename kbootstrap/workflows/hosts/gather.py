@@ -59,16 +59,23 @@ def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambd
     with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
         read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
         outcomes = {**failures, **_query_with_timeout(cluster, connections, read)}
-        found = identify(cluster, _answers(outcomes).seen)
-        outcomes |= {name: as_failure(problem) for name, problem in found.mismatches.items()}
-        seen = _answers(outcomes).seen
+        first = without_mismatches(cluster, _answers(outcomes))
+        seen = first.seen
         more = then(seen)
         second = _query_with_timeout(
             cluster,
             {name: connections[name] for name in more},
             lambda host: seen[host.name].merged(read_facts(host, more[host.name])),
         )
-    return replace(_answers({**outcomes, **second}), identity=found.identity, mismatches=found.mismatches)
+    both = _answers({**seen, **second})
+    return replace(first, seen=both.seen, unread={**first.unread, **both.unread})
+
+
+def without_mismatches(cluster: Cluster, facts: GatheredFacts) -> GatheredFacts:
+    """Identify the hosts by their MEMBERSHIP_FACTS, and count those as unread that are other machines."""
+    found = identify(cluster, facts.seen)
+    own = _answers({**facts.seen, **{name: as_failure(problem) for name, problem in found.mismatches.items()}})
+    return GatheredFacts(own.seen, {**facts.unread, **own.unread}, found.identity, found.mismatches)
 
 
 def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:

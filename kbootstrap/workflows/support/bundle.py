@@ -21,8 +21,8 @@ from kbootstrap.model.yaml.document import is_secret, parse_document
 from kbootstrap.transport.log import newest_files
 from kbootstrap.transport.masking import MASK, mask
 from kbootstrap.workflows.hosts.access import connect_unidentified, log_directory
-from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts_over
-from kbootstrap.workflows.hosts.identity import as_failure, identify
+from kbootstrap.workflows.hosts.gather import gather_facts_over, without_mismatches
+from kbootstrap.workflows.hosts.identity import as_failure
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
 from kbootstrap.workflows.support.hosts import FILE_BYTES, collect_host
@@ -55,12 +55,11 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
         facts = gather_facts_over(
             cluster, connections, lambda host: (*all_facts(cluster, host), *MEMBERSHIP_FACTS), skipped | failures
         )
+        facts = without_mismatches(cluster, facts)
         # A host whose facts cannot be read stays in: its logs matter most.
-        foreign = identify(cluster, facts.seen).mismatches
+        foreign = facts.mismatches
         failures |= {name: as_failure(problem) for name, problem in foreign.items()}
-        seen = {name: one for name, one in facts.seen.items() if name not in foreign}
-        unread = {**facts.unread, **{name: ReadFailure(one.message, one.hint or "") for name, one in foreign.items()}}
-        status = replace(build_full_status(cluster, seen, unread, datetime.now(UTC)), mismatches=foreign)
+        status = replace(build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC)), mismatches=foreign)
         own = {name: one for name, one in connections.items() if name not in foreign}
         found = on_all(own, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
     errors = {name: mask(failure.message) for name, failure in failures.items()}
