@@ -21,9 +21,12 @@ def texts(source: str) -> Iterator[str]:
     """Yield every string in Python source, with `value` in place of each interpolation."""
     tree = ast.parse(source)
     inside = {id(part) for node in ast.walk(tree) if isinstance(node, ast.JoinedStr) for part in node.values}
+    calls = (node for node in ast.walk(tree) if isinstance(node, ast.Call) and getattr(node.func, "id", "") == "Advice")
+    advice = {id(part) for call in calls for part in ast.walk(call.args[0])}  # there, `{}` stands for a command
     for node in ast.walk(tree):
         if isinstance(node, ast.JoinedStr):
-            yield "".join(str(part.value) if isinstance(part, ast.Constant) else "value" for part in node.values)
+            text = "".join(str(part.value) if isinstance(part, ast.Constant) else "value" for part in node.values)
+            yield text.replace("{}", "value") if id(node) in advice else text
         elif isinstance(node, ast.Constant) and isinstance(node.value, str) and id(node) not in inside:
             plain = re.sub(r"\{[\w.]*\}", "value", node.value)
             yield plain.replace("{{", "{").replace("}}", "}") if "{{" in plain else plain
@@ -61,7 +64,7 @@ def unknown_keys(value: object, place: tuple[str, ...]) -> Iterator[str]:
 def places(key: str, value: dict[str, object]) -> list[tuple[str, ...]]:
     """Return the valid locations of a mapping; a user-chosen name is located by its content."""
     found = [tuple(place.split(".")) for place in paths_of(key)]
-    named = [tuple(place.split("."))[:-1] for place in paths_of(next(iter(value)))]
+    named = [tuple(place.split("."))[:-1] for place in paths_of(next(iter(value), ""))]
     return found or [place for place in named if place[-1:] == ("*",)]
 
 
@@ -70,7 +73,7 @@ def invalid_keys(text: str) -> list[str]:
     found = []
     for mapping in mappings(text):
         ((key, value),) = yaml.safe_load(mapping.replace("…", "value")).items()
-        if key in OTHERS or "value" in value or not value:  # an interpolated value, or the command of an Advice
+        if key in OTHERS or "value" in (value or [key]):  # an interpolated key
             continue
         mistakes = [list(unknown_keys(value, place)) for place in places(key, value)]
         if all(mistakes):
@@ -87,7 +90,9 @@ def test_every_key_that_a_message_names_exists() -> None:
     assert found == {}
 
 
-@pytest.mark.parametrize("text", ["write `ssh: {address: …}`", "`hots: {swap: disable}`", "host: {swop: allow}"])
+@pytest.mark.parametrize(
+    "text", ["write `ssh: {address: …}`", "`hots: {swap: disable}`", "host: {swop: allow}", "hots: {}"]
+)
 def test_a_key_that_does_not_exist_is_found(text: str) -> None:
     assert invalid_keys(text)
 
