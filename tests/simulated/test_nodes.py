@@ -253,3 +253,15 @@ def test_a_second_member_is_lost_during_a_replacement():
     cluster.run(f"node replace cp2 --force {GO}", kill="marks")
     cluster.lose("cp1")
     assert refused(cluster, "rotate all")[0] == "recover --without cp1"
+
+
+def test_objects_are_pruned_while_the_first_control_plane_host_is_new():
+    cluster = running()
+    without = cluster.inventory
+    cluster.files["app.yml"] = "{apiVersion: v1, kind: ConfigMap, metadata: {name: app, namespace: default}}"
+    cluster.inventory += "manifests: {app: app.yml}\n"
+    cluster.ok("up")
+    cluster.inventory = without + "manifests: {}\n"
+    cluster.swap("cp1")
+    cluster.ok(f"node replace cp1 {GO}")
+    cluster.ok("plan")

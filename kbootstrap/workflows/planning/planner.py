@@ -14,6 +14,7 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.binaries import CRANE, HELM
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
+from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.apparmor import APPARMOR_FACTS
 from kbootstrap.components.node.drop_ins import DropIns
@@ -260,12 +261,15 @@ def _build_plan(
         (name, steps.setdefault(name, _steps(playbook, directory, ctx, extra_steps, faults.get(name, ()))))
         for name, ctx in contexts.items()
     )
-    seen = on_all_streamed(
-        host_steps_by_name,
-        lambda name, own: _gather_step_facts(
-            connections[name], _reusable(facts[name]).merged(installed.facts[name]), own
-        ),
-    )
+    api_hosts = _api_hosts(reachable, facts)
+
+    def gather(name: str, own: HostSteps) -> Facts:
+        known = _reusable(facts[name]).merged(installed.facts[name])
+        if api_hosts and name not in api_hosts and (objects := _object_steps(own)):  # it has no API access yet
+            known = _gather_step_facts(next(iter(api_hosts.values())), known, objects)
+        return _gather_step_facts(connections[name], known, own)
+
+    seen = on_all_streamed(host_steps_by_name, gather)
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
     require_space(plan, artifacts.all, installed)
     return PlanContext(contexts, plan, artifacts, steps, {name: facts[name].merged(seen[name]) for name in contexts})
@@ -302,6 +306,17 @@ def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps) -
     return seen
 
 
+def _api_hosts(connections: Mapping[str, Connection], facts: Mapping[str, Facts]) -> dict[str, Connection]:
+    """Return the hosts to which the API has responded."""
+    return {name: one for name, one in connections.items() if facts[name].get(RELEASES, None) is not None}
+
+
+def _object_steps(steps: HostSteps) -> HostSteps:
+    """Return the steps that apply the inventory's objects. All their facts come from the API."""
+    found = {phase: [one for one in own if isinstance(one, InventoryObjects)] for phase, own in steps.items()}
+    return {phase: own for phase, own in found.items() if own}
+
+
 def _chart_planner(
     cluster: Cluster,
     facts: Mapping[str, Facts],
@@ -312,7 +327,7 @@ def _chart_planner(
     """Return the chart planner, if the run includes the host that charts are installed from."""
     if cluster.first_control_plane.name not in connections:
         return None
-    api_hosts = (connection for name, connection in connections.items() if facts[name].get(RELEASES, None) is not None)
+    api_hosts = iter(_api_hosts(connections, facts).values())
     known, is_new_version = known_releases(facts), playbook.name in VERSION_PLAYBOOKS
     added = addon_files.charts(cluster, release_of(cluster))
     return ChartPlanner(
