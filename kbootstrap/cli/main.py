@@ -131,7 +131,7 @@ def _invoke(arguments: list[str], logged: Run) -> int:
             return USAGE
         return _fail(crash.report_crash(error, arguments), arguments, logged)
     if outcome == INTERRUPTED:
-        Output(stderr=True).print("interrupted; run the same command again to resume")
+        Output(stderr=True).print("interrupted")
     return outcome if isinstance(outcome, int) else 0
 
 

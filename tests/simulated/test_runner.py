@@ -104,6 +104,7 @@ def test_a_failure_is_recorded_until_a_run_ends_it(small, monkeypatch, error, co
     outcome = small.run("up")
     assert (outcome.code, last_run(small)) == (code, journal)
     assert "nothing was changed" not in outcome.text
+    assert outcome.text.count("resume") == 1
     assert [one["error"] for one in record(small)["operations"]] == [journal[1]]
     monkeypatch.setattr(Converge, "propose", lambda *_: Proposal(()))
     small.ok("resume")
