@@ -49,7 +49,8 @@ class Meeting:
         if outcome.code not in (*REFUSALS, UNREACHABLE):
             self.requested.append(cell.command)
         if cell.command == "restore" and not outcome.code:
-            self.require(secrets(sim) == {"saved"}, "a restore that succeeds has restored")
+            saved = {"saved", "recent"} if _backups(start) > _backups(before(cell.operation)) else {"saved"}
+            self.require(secrets(sim) == saved, "a restore that succeeds has restored")
         self._follow_advice(outcome)
         if self._is_reset():
             return None
@@ -144,6 +145,12 @@ class Meeting:
         if operation == "restore":
             return {"saved"} | (set() if "recent" in visible else visible)
         return {"saved", "recent"} | (visible if "recent" in visible else set())
+
+
+def _backups(sim):
+    """The complete backups on the hosts that are left. A rotation takes one of its own."""
+    paths = (path for host in sim.world.hosts.values() if host.is_on for path in host.disk)
+    return {path for path in paths if path.startswith(f"{STATE_DIR}/backups/") and path.endswith(".json")}
 
 
 def _remedies(outcome):
