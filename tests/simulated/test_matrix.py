@@ -28,6 +28,8 @@ UNRECORDED_PHASES = ("health",)
 ONCE_BROKEN = [
     ("install", "packages", "cp1", "resume --abandon"),
     ("reboot", "workers", "cp2", "adopt"),
+    ("drain", "drain", "cp1", "status"),
+    ("undrain", "apiservers", "cp1", "node remove w1"),
     ("replace", "services", USUAL, "resume --abandon"),
     ("replace", "state", "cp1", "reboot"),
     ("replace", "runtime", "cp2", "reboot"),

@@ -102,8 +102,11 @@ def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> 
 def _in_maintenance(status: Status) -> Iterator[Problem]:
     for host, entry in status.maintenance.items():
         what = f"is in maintenance since {entry.since}, drained by {entry.who}"
-        when = "once it is reachable, " if host in status.unreachable else ""
-        yield Problem.of(host, "host-drained", what, when + entry.advice)
+        advice = entry.advice
+        if host in status.unreachable:
+            if_lost = Advice("; if it is lost permanently: {}", ("node", "replace", host))
+            advice = "once it is reachable, " + advice + if_lost
+        yield Problem.of(host, "host-drained", what, advice)
 
 
 def _mixed_versions(status: Status, _: Settings) -> Iterator[Problem]:

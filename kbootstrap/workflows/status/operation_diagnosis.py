@@ -47,8 +47,17 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
             yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
     for one in problems:
-        if one.code == "host-drained" and _needs_in_service(status, one.where) and _is_admitted(status, one):
-            yield Advice(f"first end the maintenance of {one.where}: {{}}", one.commands[0])
+        if one.code == "host-drained" and _is_admitted(status, one):
+            yield from _for_drained_host(status, one)
+
+
+def _for_drained_host(status: Status, drained: Problem) -> Iterator[str]:
+    newest, host = status.unfinished[-1], drained.where
+    is_subject = newest.kind in (Kind.NODE_DRAIN, Kind.NODE_RESUME) and host in newest.hosts
+    if host in status.unreachable and (is_subject or _needs_in_service(status, host)):
+        yield Advice(f"first bring back {host}; if lost permanently: {{}}", drained.commands[-1])
+    elif _needs_in_service(status, host):
+        yield Advice(f"first end the maintenance of {host}: {{}}", drained.commands[0])
 
 
 def _needs_in_service(status: Status, host: str) -> bool:

@@ -19,7 +19,8 @@ def test_a_host_in_maintenance_is_reported_once_with_the_way_back() -> None:
         "cp3",
         "host-drained",
         "is in maintenance since today, drained by me@here",
-        "once it is reachable, `kbootstrap node resume cp3` returns it to service",
+        "once it is reachable, `kbootstrap node resume cp3` returns it to service;"
+        " if it is lost permanently: `kbootstrap node replace cp3`",
     )
     assert problems(found) == degraded(found, CLUSTER.settings) == etcd_problems(found, CLUSTER.settings) == [expected]
 
