@@ -20,6 +20,8 @@ class RestoreApiservers:
     """Returns apiservers marked for maintenance to this host's proxy. An unready one rejoins once it is ready."""
 
     seconds: int
+    absent: frozenset[str] = frozenset()
+    """The addresses of apiservers that a later phase installs, so that waiting for them is futile."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (ProxyUpstreams(SCRIPT),)
@@ -28,10 +30,11 @@ class RestoreApiservers:
         out = [server for server in seen[ProxyUpstreams(SCRIPT)] if server.state == "out"]
         if not out:
             return None
+        waits = {server.address: 1 if server.address in self.absent else self.seconds for server in out}
         return Change(
             title="put apiservers back into the proxy's list",
             # The marker is removed at once, even if the wait fails: another component repairs an unready apiserver.
-            script="\n".join(f"{SCRIPT} in {quote(server.address)} {self.seconds} || :" for server in out),
+            script="\n".join(f"{SCRIPT} in {quote(address)} {seconds} || :" for address, seconds in waits.items()),
             fingerprint=fingerprint("returned", *(server.address for server in out)),
             diff="\n".join(f"{server.address} is out since {server.since}: {server.reason}" for server in out),
         )
@@ -44,4 +47,5 @@ def apiserver_upstreams(ctx: HostContext) -> list[Step]:
     """
     if not has_proxy(ctx.cluster, ctx.host):
         return []
-    return [RestoreApiservers(ctx.cluster.settings.timeouts.scaled(READY_SECONDS))]
+    absent = frozenset(str(ctx.cluster.host(name).address) for name in ctx.joining)
+    return [RestoreApiservers(ctx.cluster.settings.timeouts.scaled(READY_SECONDS), absent)]

@@ -1,6 +1,7 @@
 """Apiservers that a failed run removed from a proxy's list are restored, even if they are not ready yet."""
 
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 from kbootstrap.components.endpoint.health import SCRIPT
@@ -40,3 +41,11 @@ def test_hosts_without_a_proxy_have_no_steps() -> None:
     vip = TOPOLOGIES["vip"]
     assert apiserver_upstreams(ctx(vip, "w1")) == []
     assert apiserver_upstreams(ctx(vip, "cp2")) == [RestoreApiservers(30)]
+
+
+def test_the_apiserver_of_a_replaced_host_is_not_waited_for() -> None:
+    context = replace(ctx(TOPOLOGIES["vip"], "cp2"), joining=frozenset({"cp1"}))
+    [step], address = apiserver_upstreams(context), str(context.cluster.host("cp1").address)
+    change = step.diff(seen(Upstream(address, "out", "planned", "-")), frozenset())
+    assert change is not None
+    assert change.script == f"{SCRIPT} in {address} 1 || :"
