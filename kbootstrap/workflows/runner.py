@@ -6,7 +6,7 @@ A dry run is the first part, without the lock.
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -49,7 +49,7 @@ from kbootstrap.workflows.guards.drain_checks import (
 from kbootstrap.workflows.hosts.access import connect_unidentified
 from kbootstrap.workflows.hosts.gather import FactsOfHost, gather_facts_over
 from kbootstrap.workflows.hosts.local_state import claim_local_state
-from kbootstrap.workflows.operation.admission import admit, way_on
+from kbootstrap.workflows.operation.admission import admit, are_admitted, way_on
 from kbootstrap.workflows.operation.identity import identify_hosts
 from kbootstrap.workflows.operation.inventory_history import history_facts, require_current_inventory
 from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -117,7 +117,8 @@ def run_operation(cluster: Cluster, operation: Operation, operator: Operator) ->
             if run.dry_run:
                 return Outcome(proposal.plan, list_evictions(run.cluster, run.connections, drains))
             claim_local_state(run.identity)
-            return Outcome(_apply(run, proposal, recorder))
+            with nullcontext() if request.kind.is_recorded else _advising_like_status(cluster, run):
+                return Outcome(_apply(run, proposal, recorder))
 
 
 def _cluster_facts(host: Host) -> Sequence[Fact[Any]]:
@@ -175,16 +176,17 @@ def _admit(run: Run, operator: Operator) -> None:
 
 @contextmanager
 def _advising_like_status(cluster: Cluster, run: Run) -> Iterator[None]:
-    """Give a refusal that points to `resume` the advice of `status`, which knows the repair that must precede it."""
+    """Give an error the advice of `status` if its own is not admitted, or is a `resume` that may need a repair."""
     try:
         yield
-    except PreflightFailed as refusal:
-        if run.unfinished and advised_commands(refusal.hint) == way_on(run.unfinished).commands:
+    except KbootstrapError as error:
+        commands, unfinished = advised_commands(error.hint), run.unfinished
+        if unfinished and (commands == way_on(unfinished).commands or not are_admitted(unfinished, commands[:1])):
             status = replace(read_status(cluster), lock=None)  # the lock is this run's
             found = (one.hint for one in diagnose(status, cluster.settings) if one.code == "operation-unfinished")
             repair = next(found, None)
-            if advised_commands(repair) not in ((), advised_commands(refusal.hint)):
-                refusal.hint = repair
+            if advised_commands(repair) not in ((), commands):
+                error.hint = repair
         raise
 
 

@@ -35,11 +35,14 @@ ONCE_BROKEN = [
     ("replace", "runtime", "cp2", "reboot"),
     ("renew", "etcd", "w2", "resume --rollback"),
     ("reset", "programs", "cp3", "reboot"),
+    ("reset", "state", "w2", "backup run"),
     ("restore", "etcd", YESTERDAY, "resume"),
     ("restore", "controllers", "cp2", "up"),
     ("undo", "fence", "cp1", "status"),
+    ("undo", "controllers", "cp3", "recover --without cp2 --without cp3"),
     ("recover", "unfence", USUAL, "restore --undo"),
     ("recover", "aside", USUAL, "resume --rollback"),
+    ("adopt", "inventory", USUAL, "node remove w1"),
 ]
 """Meetings that have shown a fault, as arguments of `killed_after`. They are always played."""
 

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from collections.abc import Set as AbstractSet
 
-from kbootstrap.errors import Advice, PreflightFailed
+from kbootstrap.errors import Advice, Command, PreflightFailed
 from kbootstrap.workflows.operation.record import Unfinished
-from kbootstrap.workflows.operation.request import Kind, Request
+from kbootstrap.workflows.operation.request import Kind, Request, request_of
 
 RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
 DEPARTURES = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
@@ -54,6 +54,16 @@ def admit(unfinished: Sequence[Unfinished], request: Request, resumed: str = "")
                 code="operation-unfinished",
             )
     return taken
+
+
+def are_admitted(unfinished: Sequence[Unfinished], commands: Sequence[Command]) -> bool:
+    """Whether none of the commands must wait for an unfinished operation."""
+    try:
+        for request in filter(None, map(request_of, commands)):
+            admit(unfinished, request)
+    except PreflightFailed:
+        return False
+    return True
 
 
 def way_on(unfinished: Sequence[Unfinished]) -> Advice:

@@ -106,7 +106,7 @@ def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], removal:
     if foreign := [name for name in managed if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
         raise PreflightFailed(
             f"kubeadm or kubespray has installed {named(foreign)}; nothing was changed",
-            hint=Advice("reset these hosts with that tool; if an adoption has begun, first run {}", "adopt --undo"),
+            hint=Advice("reset these hosts with that tool; if an adoption has begun, first complete it: {}", "adopt"),
             code="reset-foreign-host",
         )
     plan = make_plan(playbook, managed, seen)

@@ -146,7 +146,8 @@ class Recover:
             if earlier and earlier.is_replaced and earlier.is_taken_over(run):
                 error.hint = Advice("{} ends the unfinished restore, and keeps the current data", "resume")
             elif any(one.kind in RESTORES for one in run.taken_over):
-                error.hint = Advice("{} rolls back what is unfinished", command_without(UNDO, self.without))
+                lost = [name for name in self.without if name not in reachable]  # the quorum may need the others
+                error.hint = Advice("{} rolls back what is unfinished", command_without(UNDO, lost))
             raise
         if run.unreachable:
             raise HostsFailed(

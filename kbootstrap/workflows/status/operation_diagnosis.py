@@ -3,9 +3,9 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from kbootstrap.errors import Advice, PreflightFailed, Problem, advised_commands
+from kbootstrap.errors import Advice, Problem, advised_commands
 from kbootstrap.workflows.converge.member_hints import recover_command
-from kbootstrap.workflows.operation.admission import DEPARTURES, RESTORES, ROLLOUTS, admit, way_on
+from kbootstrap.workflows.operation.admission import DEPARTURES, RESTORES, ROLLOUTS, are_admitted, way_on
 from kbootstrap.workflows.operation.request import Kind, request_of
 from kbootstrap.workflows.status.status import Status
 
@@ -90,12 +90,7 @@ def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[
 
 
 def _is_admitted(status: Status, problem: Problem) -> bool:
-    try:
-        for request in filter(None, map(request_of, problem.commands)):
-            admit(status.unfinished, request)
-    except PreflightFailed:
-        return False
-    return True
+    return are_admitted(status.unfinished, problem.commands)
 
 
 def _postponed(problem: Problem) -> Problem:
