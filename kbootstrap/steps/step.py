@@ -95,7 +95,10 @@ class FollowUpStep(ABC):
 
     @abstractmethod
     def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        """Return the facts that `diff` needs beyond `seen`. Called again once they are read, until none remain."""
+        """Return the facts that `diff` needs beyond `seen`. Called again once they are read, until none remain.
+
+        They come from the Kubernetes API. While that is down, `diff` is called without them.
+        """
 
 
 def fingerprint(*parts: object) -> str:

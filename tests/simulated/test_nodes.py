@@ -4,6 +4,7 @@ import shlex
 
 import pytest
 
+from kbootstrap.workflows.planning import planner
 from tests.simulated.clusters import HOSTS, NEW, bare, running, secrets
 
 GO = "--yes --no-verify"
@@ -264,4 +265,24 @@ def test_objects_are_pruned_while_the_first_control_plane_host_is_new():
     cluster.inventory = without + "manifests: {}\n"
     cluster.swap("cp1")
     cluster.ok(f"node replace cp1 {GO}")
+    cluster.ok("plan")
+
+
+def test_no_object_is_looked_up_before_the_quorum_is_repaired(monkeypatch):
+    cluster, lookups, follow_up_facts = running(), [], planner.follow_up_facts
+    cluster.files["app.yml"] = "{apiVersion: v1, kind: ConfigMap, metadata: {name: app, namespace: default}}"
+    cluster.inventory += "manifests: {app: app.yml}\n"
+
+    def recording(steps, seen):
+        lookups.extend(facts := follow_up_facts(steps, seen))
+        return facts
+
+    monkeypatch.setattr(planner, "follow_up_facts", recording)
+    cluster.ok("up")
+    assert lookups
+    lookups.clear()
+    for host in ("cp2", "cp3"):
+        cluster[host].sh("systemctl stop etcd")
+    cluster.ok("up")
+    assert lookups == []
     cluster.ok("plan")

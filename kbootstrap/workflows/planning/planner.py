@@ -15,6 +15,7 @@ from kbootstrap.components.binaries import CRANE, HELM
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
+from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.apparmor import APPARMOR_FACTS
 from kbootstrap.components.node.drop_ins import DropIns
@@ -267,7 +268,7 @@ def _build_plan(
         known = _reusable(facts[name]).merged(installed.facts[name])
         if api_hosts and name not in api_hosts and (objects := _object_steps(own)):  # it has no API access yet
             known = _gather_step_facts(next(iter(api_hosts.values())), known, objects)
-        return _gather_step_facts(connections[name], known, own)
+        return _gather_step_facts(connections[name], known, own, api_failed=not api_hosts)
 
     seen = on_all_streamed(host_steps_by_name, gather)
     plan = leaders_last(make_plan(playbook, steps, seen, batch_groups(cluster)), connections)
@@ -299,8 +300,10 @@ def _reusable(initial: Facts) -> Facts:
     return Facts({fact: initial[fact] for fact in REUSED_FACTS if fact in initial})
 
 
-def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps) -> Facts:
+def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps, *, api_failed: bool = False) -> Facts:
     seen = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
+    if api_failed and seen.get(ClusterNodes(), {}) is None:
+        return seen  # still down; without etcd's quorum, the lookups would delay its repair until they time out
     while more := follow_up_facts(steps, seen):
         seen = seen.merged(read_facts(connection, more))
     return seen
