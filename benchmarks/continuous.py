@@ -22,7 +22,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Track
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.targets import target_sources
+from kbootstrap.workflows.backups.archives.targets import target_sources
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.hosts.parallel import on_all
 from tests.e2e.object_store import ObjectStore, bucket_target

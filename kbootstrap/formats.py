@@ -85,20 +85,20 @@ JSON_FIELDS = {
     ),
     "workflows.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
     "workflows.backups.operations.CopyCheck": "place=location id ok reason",
-    "workflows.backups.overview.StoredBackup": (
+    "workflows.status.backups.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed"
     ),
-    "workflows.backups.overview.Overview": (
+    "workflows.status.backups.Overview": (
         "seen_at backups runs next revision pause=interval windows recorders volumes"
     ),
-    "workflows.backups.windows.Window": "since until first_revision last_revision locations",
+    "workflows.status.backup_windows.Window": "since until first_revision last_revision locations",
     "workflows.certificates.check.Certificates": "listed unread",
-    "workflows.inventory.references.Reference": "kind name keys present copy",
+    "workflows.backups.inventory.references.Reference": "kind name keys present copy",
     "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
     "workflows.operation.record.Unfinished": "kind arguments run who since hosts target progress error paused",
-    "workflows.rehearsal.rehearse.Rehearsal": (
+    "workflows.backups.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared"
     ),
     "workflows.status.balancing.Forwarding": "host address server",

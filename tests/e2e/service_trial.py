@@ -19,9 +19,9 @@ from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrS
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.workflows.backups.serving.apiserver import USER, Api
+from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, free_ports, wait_until_ready
 from kbootstrap.workflows.converge.service_cidr import stranded_services
-from kbootstrap.workflows.rehearsal.apiserver import USER, Api
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, free_ports, wait_until_ready
 from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.e2e.versions import lab_release
 from tests.golden import contexts

@@ -15,9 +15,9 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.rehearsal.apiserver import Api, start_apiserver
-from kbootstrap.workflows.rehearsal.etcd import ETCD_BINARIES, NAME, Member, _credentials, _is_healthy
-from kbootstrap.workflows.rehearsal.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
+from kbootstrap.workflows.backups.serving.apiserver import Api, start_apiserver
+from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials, _is_healthy
+from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
 from tests.e2e.versions import DEFAULT, lab_release
 from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
 

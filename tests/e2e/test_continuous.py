@@ -9,10 +9,11 @@ from functools import partial
 
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
-from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.backups.targets import target_sources
-from kbootstrap.workflows.rehearsal.replay import require_same_keys
-from kbootstrap.workflows.rehearsal.serve import scratch_etcd
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
+from kbootstrap.workflows.backups.archives.targets import target_sources
+from kbootstrap.workflows.backups.serving.replay import require_same_keys
+from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from tests.e2e.conftest import wait_until
 
 MOMENTS = 20

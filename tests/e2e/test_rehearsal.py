@@ -13,9 +13,9 @@ from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, ensure_key
-from kbootstrap.workflows.archives.errors import BackupDamaged, BackupUnusable, Unproven, WrongKey
-from kbootstrap.workflows.archives.opening import BackupSelection
-from kbootstrap.workflows.rehearsal.rehearse import Rehearsal, rehearse
+from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupUnusable, Unproven, WrongKey
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.rehearse import Rehearsal, rehearse
 from tests.e2e.observe import showing
 from tests.e2e.small_cluster import KUBERNETES, small_cluster
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory

@@ -23,11 +23,11 @@ from kbootstrap.lab.lab import Lab
 from kbootstrap.probes.reports import report as probe_report
 from kbootstrap.workflows import history as run_history
 from kbootstrap.workflows.access import operations as access_operations
-from kbootstrap.workflows.backups import operations, overview
+from kbootstrap.workflows.backups import listing, operations
+from kbootstrap.workflows.backups.rehearse import Rehearsal
 from kbootstrap.workflows.certificates import check
 from kbootstrap.workflows.converge import saved_plan
 from kbootstrap.workflows.preflight import report
-from kbootstrap.workflows.rehearsal.rehearse import Rehearsal
 from kbootstrap.workflows.status import status as cluster_status
 from tests.golden.screens import SCREENS
 from tests.unit.drills.reports import examples
@@ -116,7 +116,7 @@ OUTPUTS: Mapping[str, Callable[[], str]] = {
         _fixture("access-list", access, access.show),
     ),
     "backup-list": lambda: _printed(
-        backup.list_, overview, overview.list_backups, _fixture("backup-list", backup, backup.show)
+        backup.list_, listing, listing.list_backups, _fixture("backup-list", backup, backup.show)
     ),
     "backup-verify": lambda: _printed(
         backup.verify, operations, operations.verify_backups, _fixture("backup-verify", backup, backup.show_copies)

@@ -38,7 +38,6 @@ from kbootstrap.model.versions import Version
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.access.store import Binding, Records
 from kbootstrap.workflows.backups.operations import CopyCheck
-from kbootstrap.workflows.backups.overview import summarize
 from kbootstrap.workflows.certificates.check import Certificates
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
@@ -46,6 +45,7 @@ from kbootstrap.workflows.history import PastRun
 from kbootstrap.workflows.hosts.gather import ReadFailure
 from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
+from kbootstrap.workflows.status.backups import summarize
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.upgrade.upgrade import Rollout
 from tests.unit.drills.reports.examples import suite

@@ -25,7 +25,7 @@ from kbootstrap.formats import JSON_FIELDS, TEMPLATE_ALIASES, TYPE_NAMES, json_f
 from kbootstrap.lab.lab import _State
 from kbootstrap.model.cluster import PasswordSource, Ssh, Taint
 from kbootstrap.render.renderer import render_text
-from kbootstrap.workflows.archives.manifest import Listing
+from kbootstrap.workflows.backups.archives.manifest import Listing
 from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from tests.golden.json_outputs import OUTPUTS
 from tests.unit.workflows import looks

@@ -24,8 +24,8 @@ from kbootstrap.events import ChangeMade, PhaseFinished
 from kbootstrap.facts import fact
 from kbootstrap.probes import process
 from kbootstrap.transport import ssh
+from kbootstrap.workflows.backups.serving import apiserver, on_host, placement
 from kbootstrap.workflows.hosts import access
-from kbootstrap.workflows.rehearsal import apiserver, on_host, placement
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
 from tests.simulated.world.host import binary

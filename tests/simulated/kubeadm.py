@@ -5,7 +5,7 @@ from functools import cache
 
 import yaml
 
-from kbootstrap.workflows.inventory.discover import to_yaml
+from kbootstrap.workflows.adoption.discover import to_yaml
 from tests.simulated.clusters import KEY, KEY_FILE, OLD, add_application, address, bare, running
 from tests.simulated.world.apiserver import merged, plural
 from tests.simulated.world.controllers import IMAGES, MANIFESTS

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kbootstrap.workflows.backups.operations import CopyCheck
-    from kbootstrap.workflows.backups.overview import Overview, StoredBackup
+    from kbootstrap.workflows.status.backups import Overview, StoredBackup
 
 
 def register(app: typer.Typer) -> None:
@@ -52,7 +52,7 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.workflows.backups.install import InstallBackups  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.install import InstallBackups  # noqa: PLC0415
     from kbootstrap.workflows.backups.operations import TakeBackups  # noqa: PLC0415
 
     cluster = options.load(inventory, foreign=True)
@@ -82,7 +82,7 @@ def list_(
 
     Exits with 7 if there is no valid backup.
     """
-    from kbootstrap.workflows.backups.overview import list_backups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.listing import list_backups  # noqa: PLC0415
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
@@ -245,7 +245,7 @@ def schedule(
 
     A change is written to the inventory and applied to the hosts.
     """
-    from kbootstrap.workflows.backups.overview import next_backup_times  # noqa: PLC0415
+    from kbootstrap.workflows.backups.listing import next_backup_times  # noqa: PLC0415
     from kbootstrap.workflows.backups.schedule import ScheduleBackups  # noqa: PLC0415
 
     if when is not None and off:

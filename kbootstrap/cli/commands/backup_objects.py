@@ -18,8 +18,8 @@ from kbootstrap.grouping import grouped
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.objects.api import Key
-    from kbootstrap.workflows.objects.restore import ObjectRestore
+    from kbootstrap.workflows.backups.objects.api import Key
+    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
@@ -47,10 +47,11 @@ def kubectl(
 
     Example: kbootstrap backup kubectl --to 14:02 -- get deploy -n shop. Once kubectl runs, its exit code is returned.
     """
-    from kbootstrap.workflows.archives.opening import BackupSelection, open_backup  # noqa: PLC0415 - not for --help
-    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.objects import backup as workflow  # noqa: PLC0415
-    from kbootstrap.workflows.rehearsal.serve import scratch_apiserver, scratch_etcd  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.opening import open_backup  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.targets import target_sources  # noqa: PLC0415
+    from kbootstrap.workflows.backups.objects import backup as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.serving.serve import scratch_apiserver, scratch_etcd  # noqa: PLC0415
 
     workflow.require_kubectl_arguments(arguments or ())
     cluster, key, console = (
@@ -85,10 +86,10 @@ def diff(
     Values of Secrets are masked. Status, events, leases and objects that controllers generate are left out. Exits with
     2 if there are differences, and with 1 if a kind could not be compared.
     """
-    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.objects.diff import diff_backup  # noqa: PLC0415
-    from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.targets import target_sources  # noqa: PLC0415
+    from kbootstrap.workflows.backups.objects.diff import diff_backup  # noqa: PLC0415
+    from kbootstrap.workflows.backups.objects.scope import Scope  # noqa: PLC0415
 
     scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)

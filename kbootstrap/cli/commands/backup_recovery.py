@@ -66,9 +66,9 @@ def rehearse(
 
     Runs on this machine or on a host, reads the restored data, and marks the backup as proven.
     """
-    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.backups.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.rehearsal.rehearse import rehearse as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.targets import target_sources  # noqa: PLC0415
+    from kbootstrap.workflows.backups.rehearse import rehearse as workflow  # noqa: PLC0415
 
     if schedule is not None and to is not None:
         raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
@@ -77,7 +77,7 @@ def rehearse(
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
-        from kbootstrap.workflows.rehearsal import schedule as timers  # noqa: PLC0415
+        from kbootstrap.workflows.backups import rehearsal_schedule as timers  # noqa: PLC0415
 
         paths = inventory.absolute(), key, origin, keys.absolute() if keys else None
         console.print(
@@ -105,7 +105,7 @@ def runbook(
 
     The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
-    from kbootstrap.workflows.restore.runbook import runbook as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.runbook import runbook as workflow  # noqa: PLC0415
 
     options.require_file(inventory)
     text = workflow(options.load(inventory), inventory.absolute())
@@ -126,8 +126,8 @@ def export_keys(
     Writes the cluster's keys, the inventory and the targets' secrets to one file, encrypted like a backup. No secrets
     are printed. With --identity, checks that this key decrypts the file.
     """
-    from kbootstrap.workflows.archives.export import export_keys, read_exported_keys  # noqa: PLC0415
-    from kbootstrap.workflows.restore.runbook import runbook as render_runbook  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.export import export_keys, read_exported_keys  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.runbook import runbook as render_runbook  # noqa: PLC0415
 
     options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

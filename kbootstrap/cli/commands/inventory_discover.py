@@ -28,7 +28,7 @@ def discover(
     """
     from kbootstrap.model.load import load_document  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415
-    from kbootstrap.workflows.inventory import discover as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.adoption import discover as workflow  # noqa: PLC0415
 
     to_stdout = inventory == options.STDIO
     if not to_stdout:

@@ -25,7 +25,7 @@ from kbootstrap.table import Column, Table
 if TYPE_CHECKING:
     from kbootstrap.facts.installed.inventory import InventoryCopy
     from kbootstrap.model.cluster import Ssh
-    from kbootstrap.workflows.inventory.references import Reference
+    from kbootstrap.workflows.backups.inventory.references import Reference
 
 _PRIVATE_KEY = re.compile(rb"^(-----BEGIN [A-Z ]*PRIVATE KEY-----|AGE-SECRET-KEY-)", re.MULTILINE)
 
@@ -97,8 +97,8 @@ def recover(
     Also lists the files and environment variables that it refers to, and where copies of the missing ones may be.
     """
     from kbootstrap.model.yaml.document import encoding_of, parse_document  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.inventory.recover import from_backup, from_host  # noqa: PLC0415
-    from kbootstrap.workflows.inventory.references import list_references  # noqa: PLC0415
+    from kbootstrap.workflows.backups.inventory.recover import from_backup, from_host  # noqa: PLC0415
+    from kbootstrap.workflows.backups.inventory.references import list_references  # noqa: PLC0415
 
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:

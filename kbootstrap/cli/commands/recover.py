@@ -14,7 +14,7 @@ from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.restore.recover import Recover
+    from kbootstrap.workflows.backups.restore.recover import Recover
 
 
 def register(app: typer.Typer) -> None:
@@ -42,7 +42,7 @@ def recover(
     Starts a new etcd cluster from the newest data on any member. Refuses while there is a quorum, or a lost host
     responds. Runs all checks and asks for confirmation first.
     """
-    from kbootstrap.workflows.restore.recover import Recover  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.backups.restore.recover import Recover  # noqa: PLC0415
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)

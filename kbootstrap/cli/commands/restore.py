@@ -24,11 +24,11 @@ from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.objects.restore import ObjectRestore
+    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
+    from kbootstrap.workflows.backups.restore.restore import Restore
+    from kbootstrap.workflows.backups.restore.undo import Undo
     from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
     from kbootstrap.workflows.operation.run import Run
-    from kbootstrap.workflows.restore.restore import Restore
-    from kbootstrap.workflows.restore.undo import Undo
 
 
 def register(app: typer.Typer) -> None:
@@ -68,11 +68,11 @@ def restore(
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
     --object, recreates only those objects, in the running cluster.
     """
-    from kbootstrap.workflows.archives.opening import BackupSelection  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.objects.restore import ObjectRestore  # noqa: PLC0415
-    from kbootstrap.workflows.objects.scope import Scope  # noqa: PLC0415
-    from kbootstrap.workflows.restore.restore import Restore  # noqa: PLC0415
-    from kbootstrap.workflows.restore.undo import Undo  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
+    from kbootstrap.workflows.backups.objects.restore import ObjectRestore  # noqa: PLC0415
+    from kbootstrap.workflows.backups.objects.scope import Scope  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.restore import Restore  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.undo import Undo  # noqa: PLC0415
 
     if (namespaces or objects) and (undo or without):
         raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
@@ -116,8 +116,8 @@ class RestoreScreen(Screen):
         self, cluster: Cluster, operation: "Operation", show: Callable[[], None], *, yes: bool
     ) -> "Outcome":
         """Run an operation that replaces etcd's data. `show` says what it does."""
+        from kbootstrap.workflows.backups.restore.stages import drained_hosts  # noqa: PLC0415
         from kbootstrap.workflows.operation.proposal import Prompt  # noqa: PLC0415 - heavy; not for --help
-        from kbootstrap.workflows.restore.stages import drained_hosts  # noqa: PLC0415
 
         def review(run: "Run", proposal: "Proposal") -> None:
             show()

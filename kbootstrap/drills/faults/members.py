@@ -17,11 +17,11 @@ from kbootstrap.drills.model.prerequisites import own_cluster, quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
-from kbootstrap.workflows.archives.opening import BackupSelection
-from kbootstrap.workflows.backups import program
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.restore.recover import Recover
+from kbootstrap.workflows.backups.restore.restore import Restore
+from kbootstrap.workflows.hosts import backup_program
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.restore.recover import Recover
-from kbootstrap.workflows.restore.restore import Restore
 from kbootstrap.workflows.runner import Operator, run_operation
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
@@ -161,7 +161,7 @@ class _BackupRestore:
 
     def back_up(self, ctx: DrillContext) -> None:
         ctx.durable_until = time.monotonic()
-        self.backup = program.take_backup(ctx.connections[self.member.name], ctx.timeline.emit)
+        self.backup = backup_program.take_backup(ctx.connections[self.member.name], ctx.timeline.emit)
         ctx.timeline.note(EventKind.NOTE, f"created the backup {self.backup}", self.member.name)
 
     def restore(self, ctx: DrillContext) -> None:

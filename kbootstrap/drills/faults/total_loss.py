@@ -23,10 +23,11 @@ from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.throttle import IDLE_RATE
-from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.backups.targets import target_sources
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
+from kbootstrap.workflows.backups.archives.targets import target_sources
+from kbootstrap.workflows.backups.restore.restore import Restore
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.restore.restore import Restore
 from kbootstrap.workflows.runner import Operator, run_operation
 
 WRITE_RATE = 50.0

@@ -32,7 +32,7 @@ from kbootstrap.workflows.adoption import steps
 from kbootstrap.workflows.adoption.health import require_healthy, require_reachable, wait_until_healthy
 from kbootstrap.workflows.adoption.survey import IS_DONE, Survey, survey
 from kbootstrap.workflows.adoption.undo import require_before_last_step
-from kbootstrap.workflows.backups.overview import list_backups
+from kbootstrap.workflows.backups.listing import list_backups
 from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
 from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
 from kbootstrap.workflows.converge.inventory_copy import storing_inventory

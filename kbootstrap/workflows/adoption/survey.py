@@ -28,6 +28,7 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.adoption.discover import to_yaml
 from kbootstrap.workflows.adoption.obstacles import (
     cluster_obstacles,
     host_obstacles,
@@ -36,7 +37,6 @@ from kbootstrap.workflows.adoption.obstacles import (
     setting_of,
 )
 from kbootstrap.workflows.adoption.translation import Findings, Translation
-from kbootstrap.workflows.inventory.discover import to_yaml
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
 from kbootstrap.workflows.status.foreign import is_unencrypted
 

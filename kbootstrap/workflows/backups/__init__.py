@@ -1,1 +1,1 @@
-"""`backup`: run the backup script on etcd hosts and list the existing backups."""
+"""Backups: take, list, verify, prune, open, rehearse and restore them."""

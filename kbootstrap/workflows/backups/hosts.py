@@ -1,21 +1,15 @@
-"""The hosts that take backups, and the facts that list their backups."""
+"""The hosts that take backups."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from kbootstrap.components.control_plane import backup
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.installed.backups import HostBackups
-from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.operation.request import Needs
-
-BACKUPS = HostBackups(backup.DIRECTORY, backup.TARGET_CACHE, backup.LAST_RESULT, backup.TIMER)
-CHANGES = HostChanges(backup.SCRIPT)
 
 
 def require_configured(cluster: Cluster) -> None:

@@ -14,9 +14,10 @@ from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups import program
-from kbootstrap.workflows.backups.hosts import BACKUPS, backup_needs, etcd_hosts, reachable_members
-from kbootstrap.workflows.backups.volumes import back_up_volumes
+from kbootstrap.workflows.backups.hosts import backup_needs, etcd_hosts, reachable_members
+from kbootstrap.workflows.backups.volumes.runs import back_up_volumes
+from kbootstrap.workflows.hosts import backup_program
+from kbootstrap.workflows.hosts.backup_program import BACKUPS
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
 from kbootstrap.workflows.operation.proposal import Proposal, action
@@ -94,7 +95,7 @@ def _back_up_etcd(
         started, error = time.monotonic(), None
         emit(PhaseStarted("backup", name))
         try:
-            backup_ids[name] = program.take_backup(connections[name], emit)
+            backup_ids[name] = backup_program.take_backup(connections[name], emit)
         except KbootstrapError as failure:
             failures.append(failure)
             error = failure.message
@@ -124,13 +125,13 @@ def _newest_id(connections: Mapping[str, Connection]) -> str:
 
 
 def _verify(connection: Connection, place: str, backup: str | None) -> list[CopyCheck]:
-    result = program.verify(connection, place, backup)
+    result = backup_program.verify(connection, place, backup)
     results = []
     for line in result.text.splitlines():
         word, where, name, *reason = line.split(" ", 3)
         results.append(CopyCheck(connection.name if where == LOCAL else where, name, word == "ok", "".join(reason)))
     if not result.ok and all(copy.ok for copy in results):
-        raise CommandFailed(program.last_error(result) or "the backup copies cannot be read", host=result.host)
+        raise CommandFailed(backup_program.last_error(result) or "the backup copies cannot be read", host=result.host)
     return results
 
 
@@ -156,7 +157,7 @@ class PruneBackups:
 
 
 def _prune(connection: Connection, place: str, *, dry_run: bool) -> list[tuple[str, str]]:
-    deleted = [line.split(" ", 1) for line in program.prune(connection, place, dry_run=dry_run)]
+    deleted = [line.split(" ", 1) for line in backup_program.prune(connection, place, dry_run=dry_run)]
     return [(connection.name if where == LOCAL else where, name) for where, name in deleted]
 
 

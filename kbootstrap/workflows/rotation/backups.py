@@ -6,7 +6,7 @@ from kbootstrap.components.control_plane.snapshot import DIRECTORY, snapshot_scr
 from kbootstrap.errors import Locked
 from kbootstrap.events import Sink
 from kbootstrap.workflows.backups.operations import take_backups
-from kbootstrap.workflows.backups.program import RUN_SECONDS
+from kbootstrap.workflows.hosts.backup_program import RUN_SECONDS
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rotation.api import Hosts
 

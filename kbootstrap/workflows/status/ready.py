@@ -14,7 +14,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups import program
+from kbootstrap.workflows.hosts import backup_program
 from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.planning.planner import PlanContext
@@ -180,7 +180,7 @@ def _backups_due(cluster: Cluster, status: Status) -> list[str]:
 def _back_up(connection: Connection, emit: Sink) -> bool:
     """Take a backup on a host. Return True if another backup is already running there."""
     try:
-        emit(Note(f"created backup {program.take_backup(connection, emit)}", connection.name))
+        emit(Note(f"created backup {backup_program.take_backup(connection, emit)}", connection.name))
     except Locked:
         return True
     except KbootstrapError as error:  # the host has recorded the cause, and the next status reports it

@@ -41,10 +41,9 @@ from kbootstrap.model.values.families import IpAddress
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import needs_renewal
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.hosts import BACKUPS, CHANGES
-from kbootstrap.workflows.backups.overview import Overview, summarize
 from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
+from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
 from kbootstrap.workflows.hosts.gather import ReadFailure, gather_facts, gather_facts_over
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
@@ -55,6 +54,7 @@ from kbootstrap.workflows.operation.inventory_history import history_facts, inve
 from kbootstrap.workflows.operation.record import Unfinished
 from kbootstrap.workflows.operation.unfinished import operation_facts, unfinished_operations
 from kbootstrap.workflows.status.advice import RESTORE_FILES
+from kbootstrap.workflows.status.backups import Overview, summarize
 from kbootstrap.workflows.status.balancing import (
     Forwarding,
     UnusedApiServer,

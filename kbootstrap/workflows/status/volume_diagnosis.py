@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.backups.overview import OVERDUE
+from kbootstrap.workflows.status.backups import OVERDUE
 from kbootstrap.workflows.status.status import Status
 
 

@@ -20,7 +20,7 @@ from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.verify import layout
-from kbootstrap.workflows.restore.steps import STOPPED_UNITS
+from kbootstrap.workflows.backups.restore.steps import STOPPED_UNITS
 from tests.golden import contexts
 from tests.golden.contexts import SHOWN, TOPOLOGIES, pki, steps
 

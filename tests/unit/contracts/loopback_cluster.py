@@ -22,9 +22,9 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
+from kbootstrap.workflows.backups.serving.apiserver import USER
 from kbootstrap.workflows.converge.losses import confirm_losses
 from kbootstrap.workflows.planning.planner import _gather_step_facts
-from kbootstrap.workflows.rehearsal.apiserver import USER
 from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.golden.bare import bare
 from tests.local_host import LocalConnection

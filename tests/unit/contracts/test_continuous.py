@@ -25,12 +25,13 @@ from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
-from kbootstrap.workflows.archives.errors import BackupUnusable, Unproven
-from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.rehearsal.replay import read_keys, require_same_keys
-from kbootstrap.workflows.rehearsal.scratch import free_ports
-from kbootstrap.workflows.rehearsal.serve import scratch_etcd
-from kbootstrap.workflows.restore.database import with_changes
+from kbootstrap.workflows.backups.archives.errors import BackupUnusable, Unproven
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
+from kbootstrap.workflows.backups.restore.database import with_changes
+from kbootstrap.workflows.backups.serving.replay import read_keys, require_same_keys
+from kbootstrap.workflows.backups.serving.scratch import free_ports
+from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from tests.e2e.conftest import wait_until
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.contracts.cached import program

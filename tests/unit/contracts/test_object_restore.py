@@ -13,13 +13,13 @@ import pytest
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ChangeMade, Event, Note, Sink, ignore
 from kbootstrap.probes.api import ApiError
-from kbootstrap.workflows.objects.api import Key, Listing, ObjectApi
-from kbootstrap.workflows.objects.apply import apply_steps
-from kbootstrap.workflows.objects.backup import read_unlisted
-from kbootstrap.workflows.objects.diff import compare
-from kbootstrap.workflows.objects.kinds import TRANSIENT
-from kbootstrap.workflows.objects.plan import ObjectStep, plan_objects
-from kbootstrap.workflows.objects.scope import Scope, select_for_restore
+from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
+from kbootstrap.workflows.backups.objects.apply import apply_steps
+from kbootstrap.workflows.backups.objects.backup import read_unlisted
+from kbootstrap.workflows.backups.objects.diff import compare
+from kbootstrap.workflows.backups.objects.kinds import TRANSIENT
+from kbootstrap.workflows.backups.objects.plan import ObjectStep, plan_objects
+from kbootstrap.workflows.backups.objects.scope import Scope, select_for_restore
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, made
 

@@ -13,7 +13,7 @@ import pytest
 from kbootstrap.components.control_plane.backup import rclone_config, script_variables
 from kbootstrap.errors import CommandFailed
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.workflows.backups.targets import TargetDirectory, target_sources
+from kbootstrap.workflows.backups.archives.targets import TargetDirectory, target_sources
 from tests.golden.contexts import cluster, ctx, host
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.transport.conftest import Server

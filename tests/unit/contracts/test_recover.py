@@ -10,10 +10,16 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from kbootstrap.workflows.rehearsal.on_host import host_scratch
-from kbootstrap.workflows.restore import survivors
-from kbootstrap.workflows.restore.survivors import SNAPSHOT, Survivor, choose_survivor, read_survivor, take_snapshot
-from kbootstrap.workflows.restore.wal import LogEnd
+from kbootstrap.workflows.backups.restore import survivors
+from kbootstrap.workflows.backups.restore.survivors import (
+    SNAPSHOT,
+    Survivor,
+    choose_survivor,
+    read_survivor,
+    take_snapshot,
+)
+from kbootstrap.workflows.backups.restore.wal import LogEnd
+from kbootstrap.workflows.backups.serving.on_host import host_scratch
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command, running

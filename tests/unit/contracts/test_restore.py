@@ -9,10 +9,10 @@ from unittest.mock import Mock
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.workflows.archives.archive import open_archive
-from kbootstrap.workflows.archives.opening import BackupSelection
-from kbootstrap.workflows.restore.claims import plan_volumes
-from kbootstrap.workflows.volumes.restore import PROVISIONER
+from kbootstrap.workflows.backups.archives.archive import open_archive
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.restore.claims import plan_volumes
+from kbootstrap.workflows.backups.volumes.restore import PROVISIONER
 from tests.fakes import FakeConnection
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, made

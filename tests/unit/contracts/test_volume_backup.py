@@ -20,9 +20,9 @@ from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.archives.errors import WrongKey
-from kbootstrap.workflows.archives.opening import BackupSelection
-from kbootstrap.workflows.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
+from kbootstrap.workflows.backups.archives.errors import WrongKey
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
 from tests.debian_programs import unpacked
 from tests.golden import contexts
 

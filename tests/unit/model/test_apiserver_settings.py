@@ -20,7 +20,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import MASKED, Step
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.inventory.references import list_references
+from kbootstrap.workflows.backups.inventory.references import list_references
 from kbootstrap.workflows.planning.artifacts import read_daemon_files, read_inventory_files
 from tests.golden.contexts import ctx
 from tests.local_host import due, make

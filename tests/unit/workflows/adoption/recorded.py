@@ -9,7 +9,7 @@ from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
 from kbootstrap.model.load import load_document
 from kbootstrap.model.yaml.document import parse_document
-from kbootstrap.workflows.inventory.discover import inventory_value, to_yaml
+from kbootstrap.workflows.adoption.discover import inventory_value, to_yaml
 
 CP1 = "198.18.193.11"
 

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.errors import InvalidInput
 from kbootstrap.layouts.setup import Setup, parse_flags
 from kbootstrap.model.yaml.document import parse_document
-from kbootstrap.workflows.inventory.discover import to_yaml
+from kbootstrap.workflows.adoption.discover import to_yaml
 from tests.unit.workflows.adoption.recorded import CP1, Recorded, load
 
 

@@ -12,7 +12,7 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.backups.overview import Overview, summarize
+from kbootstrap.workflows.status.backups import Overview, summarize
 from kbootstrap.workflows.status.diagnosis import diagnose
 from tests.unit.workflows.status.test_status import CLUSTER, NOW, status
 

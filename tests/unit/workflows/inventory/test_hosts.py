@@ -14,9 +14,9 @@ from kbootstrap.events import Event, Note
 from kbootstrap.facts.installed import inventory as facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Host
+from kbootstrap.workflows.backups.inventory import recover
 from kbootstrap.workflows.converge import inventory_copy
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.inventory import recover
 from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.operation.run import Run
 from tests.local_host import LocalConnection

@@ -13,10 +13,10 @@ import pytest
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.archives.errors import Unproven
-from kbootstrap.workflows.rehearsal.etcd import require_snapshot
-from kbootstrap.workflows.rehearsal.on_host import HIGHEST_PORT, LOWEST_PORT, host_scratch
-from kbootstrap.workflows.rehearsal.scratch import LocalScratch, Rejected, wait_until_ready, why_not_runnable
+from kbootstrap.workflows.backups.archives.errors import Unproven
+from kbootstrap.workflows.backups.serving.etcd import require_snapshot
+from kbootstrap.workflows.backups.serving.on_host import HIGHEST_PORT, LOWEST_PORT, host_scratch
+from kbootstrap.workflows.backups.serving.scratch import LocalScratch, Rejected, wait_until_ready, why_not_runnable
 from tests.fakes import FakeConnection
 
 pytestmark = pytest.mark.slow

@@ -17,11 +17,11 @@ from kbootstrap.artifacts.store.cache import bundled_key, default_cache
 from kbootstrap.errors import ArtifactError, CommandFailed, Unreachable
 from kbootstrap.events import Event, Note, ignore
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.backups.targets import target_sources
+from kbootstrap.workflows.backups.archives.targets import target_sources
+from kbootstrap.workflows.backups.serving import serve
+from kbootstrap.workflows.backups.serving.placement import NotRunnableHere, binaries_for_host, scratch_here
 from kbootstrap.workflows.planning.artifacts import release_of, with_artifact_settings
 from kbootstrap.workflows.planning.local_commands import local_binary
-from kbootstrap.workflows.rehearsal import serve
-from kbootstrap.workflows.rehearsal.placement import NotRunnableHere, binaries_for_host, scratch_here
 from tests.e2e.laptop import publish_for_macos
 from tests.fakes import FakeConnection
 from tests.golden import contexts
@@ -103,7 +103,7 @@ def test_targets_are_read_with_the_pinned_rclone_unless_one_is_installed(
     cluster = contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"backup": backup, "artifacts": {"source": "cache"}})
     ref = release_of(cluster).ref("rclone")
     monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr("kbootstrap.workflows.backups.targets.private_dir", lambda: nullcontext(tmp_path))
+    monkeypatch.setattr("kbootstrap.workflows.backups.archives.targets.private_dir", lambda: nullcontext(tmp_path))
 
     def binaries() -> list[Path]:
         with target_sources(cluster) as targets:

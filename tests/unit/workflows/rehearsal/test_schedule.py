@@ -3,7 +3,7 @@
 from dataclasses import replace
 from pathlib import Path
 
-from kbootstrap.workflows.rehearsal.schedule import RehearsalSchedule, schedule_rehearsals
+from kbootstrap.workflows.backups.rehearsal_schedule import RehearsalSchedule, schedule_rehearsals
 from kbootstrap.workflows.timers import LocalSystemd
 from tests.unit.workflows.systemd import recorded_calls
 

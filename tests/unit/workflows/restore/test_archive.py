@@ -11,8 +11,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.pki import paths
-from kbootstrap.workflows.archives.archive import check_archive, open_archive
-from kbootstrap.workflows.archives.errors import (
+from kbootstrap.workflows.backups.archives.archive import check_archive, open_archive
+from kbootstrap.workflows.backups.archives.errors import (
     BackupDamaged,
     BackupIncomplete,
     BackupMissing,

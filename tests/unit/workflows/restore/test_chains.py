@@ -14,9 +14,10 @@ import pytest
 
 from kbootstrap.facts.installed.changes import parse_segment
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
-from kbootstrap.workflows.archives.opening import BackupSelection, open_backup
-from kbootstrap.workflows.archives.sources import HostDirectory
+from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
+from kbootstrap.workflows.backups.archives.sources import HostDirectory
 from tests.unit.workflows.restore.backups import BACKUP, MADE, BackupFactory
 from tests.unit.workflows.restore.test_sources import cluster
 

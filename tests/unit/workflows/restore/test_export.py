@@ -10,9 +10,9 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
-from kbootstrap.workflows.archives.archive import open_archive
-from kbootstrap.workflows.archives.errors import BackupDamaged, WrongCluster, WrongKey
-from kbootstrap.workflows.archives.export import KIND, METADATA, _tar, _write_private, read_exported_keys
+from kbootstrap.workflows.backups.archives.archive import open_archive
+from kbootstrap.workflows.backups.archives.errors import BackupDamaged, WrongCluster, WrongKey
+from kbootstrap.workflows.backups.archives.export import KIND, METADATA, _tar, _write_private, read_exported_keys
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, BackupFactory, tar_of
 
 Members = dict[str, bytes]

@@ -16,10 +16,10 @@ from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, Provider
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.pki.replacement import retire_encryption
-from kbootstrap.workflows.archives.archive import _with_export
-from kbootstrap.workflows.archives.backup_keys import backup_pki
-from kbootstrap.workflows.archives.errors import BackupDamaged, BackupIncomplete
-from kbootstrap.workflows.restore.keys import describe_keys, restored_keys
+from kbootstrap.workflows.backups.archives.archive import _with_export
+from kbootstrap.workflows.backups.archives.backup_keys import backup_pki
+from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupIncomplete
+from kbootstrap.workflows.backups.restore.keys import describe_keys, restored_keys
 from tests.unit.pki.test_rotation_record import stages
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import MADE

@@ -6,7 +6,7 @@ from datetime import datetime
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.workflows.archives.moments import describe_moment, parse_moment
+from kbootstrap.workflows.backups.archives.moments import describe_moment, parse_moment
 
 NOW = datetime.fromisoformat("2026-11-21T14:30:00+01:00")
 

@@ -17,15 +17,15 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import EtcdMembers
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
-from kbootstrap.workflows.archives.protobuf import encode
-from kbootstrap.workflows.archives.sources import DirectoryPath
+from kbootstrap.workflows.backups.archives.protobuf import encode
+from kbootstrap.workflows.backups.archives.sources import DirectoryPath
+from kbootstrap.workflows.backups.restore import liveness
+from kbootstrap.workflows.backups.restore.liveness import _speaks_tls, require_lost, require_no_quorum
+from kbootstrap.workflows.backups.restore.newer_backups import newer_backups
+from kbootstrap.workflows.backups.restore.survivors import Survivor, choose_survivor
+from kbootstrap.workflows.backups.restore.validation import recovery_advice
+from kbootstrap.workflows.backups.restore.wal import LogEnd, _frame, read_log_end
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
-from kbootstrap.workflows.restore import liveness
-from kbootstrap.workflows.restore.liveness import _speaks_tls, require_lost, require_no_quorum
-from kbootstrap.workflows.restore.newer_backups import newer_backups
-from kbootstrap.workflows.restore.survivors import Survivor, choose_survivor
-from kbootstrap.workflows.restore.validation import recovery_advice
-from kbootstrap.workflows.restore.wal import LogEnd, _frame, read_log_end
 from kbootstrap.workflows.status.status import Status
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import listed

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.restore.start import restart_system_workloads
+from kbootstrap.workflows.backups.restore.start import restart_system_workloads
 from tests.fakes import FakeConnection
 from tests.unit.workflows.looks import cluster
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.workflows.restore.runbook import runbook
+from kbootstrap.workflows.backups.restore.runbook import runbook
 from tests.unit.workflows.looks import cluster
 
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"

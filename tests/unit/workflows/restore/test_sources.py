@@ -8,9 +8,9 @@ import pytest
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Event, Note, ignore
-from kbootstrap.workflows.archives.errors import BackupIncomplete, BackupMissing
-from kbootstrap.workflows.archives.opening import BackupSelection, find_backup
-from kbootstrap.workflows.archives.sources import DirectoryPath, HostDirectory, choose_backup
+from kbootstrap.workflows.backups.archives.errors import BackupIncomplete, BackupMissing
+from kbootstrap.workflows.backups.archives.finding import BackupSelection, find_backup
+from kbootstrap.workflows.backups.archives.sources import DirectoryPath, HostDirectory, choose_backup
 from tests.fakes import FakeConnection
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import BACKUP, BackupFactory
@@ -105,7 +105,7 @@ def test_missing_directory() -> None:
 
 def test_a_target_by_its_name(tmp_path: Path) -> None:
     place = FakeSource("offsite", complete(NEW))
-    from kbootstrap.workflows.archives.errors import BackupDamaged
+    from kbootstrap.workflows.backups.archives.errors import BackupDamaged
 
     with pytest.raises(BackupDamaged, match="is empty"), fetch(NEW, "offsite", place):
         pass

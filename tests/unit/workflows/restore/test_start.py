@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.workflows.restore import start
+from kbootstrap.workflows.backups.restore import start
 from tests.golden.contexts import TOPOLOGIES
 
 

@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
+from kbootstrap.workflows.backups.restore import steps as module
 from kbootstrap.workflows.hosts.restore_record import RestoreRecord
-from kbootstrap.workflows.restore import steps as module
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.local_host import due, shell
 from tests.unit.workflows.looks import cluster

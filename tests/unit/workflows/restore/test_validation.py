@@ -13,17 +13,17 @@ from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.archives.errors import WrongVersion
-from kbootstrap.workflows.archives.manifest import Manifest
-from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord, last_restore
-from kbootstrap.workflows.nodes.remaining import cluster_without
-from kbootstrap.workflows.restore.validation import (
+from kbootstrap.workflows.backups.archives.errors import WrongVersion
+from kbootstrap.workflows.backups.archives.manifest import Manifest
+from kbootstrap.workflows.backups.restore.validation import (
     SPACES,
     STATUS,
     estimate_loss,
     require_free_space,
     require_versions,
 )
+from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS, RestoreRecord, last_restore
+from kbootstrap.workflows.nodes.remaining import cluster_without
 from tests.unit.workflows.looks import cluster
 from tests.unit.workflows.restore.backups import BACKUP, MADE
 

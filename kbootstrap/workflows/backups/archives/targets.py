@@ -1,0 +1,147 @@
+"""Access backup targets with rclone on this machine, which works even if every host of the cluster is lost."""
+
+import json
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from kbootstrap.components.control_plane.backup import rclone_config, remote_path
+from kbootstrap.errors import ArtifactError, CommandFailed
+from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.facts.installed.changes import CHANGES
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.private import private_dir
+from kbootstrap.workflows.backups.archives.host_keys import known_hosts
+from kbootstrap.workflows.planning.artifacts import read_inventory_files, release_of
+from kbootstrap.workflows.planning.local_commands import local_binary
+
+LIST_SECONDS = 60.0
+COPY_SECONDS = 3600.0
+_OPTIONS = ("--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
+_NO_SUCH_DIRECTORY = 3
+"""rclone's exit code for a missing directory, and also for a missing bucket."""
+
+
+@dataclass(frozen=True, slots=True)
+class TargetDirectory:
+    """A cluster's directory at a backup target. Methods raise CommandFailed with the end of rclone's error output."""
+
+    name: str
+    path: str
+    config: Path
+    binary: str = "rclone"
+    host_keys: Path | None = None
+    """The known_hosts file of an SFTP server."""
+
+    def names(self) -> Sequence[str]:
+        """List the file names; empty if the directory does not exist."""
+        result = self._rclone("lsf", "--files-only", self.path, timeout=LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            if self._lacks_bucket():
+                raise CommandFailed(
+                    f"backup target {self.name}: its bucket does not exist",
+                    hint="create the bucket, or correct the target in the inventory's `backup.targets`",
+                )
+            return ()
+        return [
+            name for name in self._require_success(result, "cannot be read").splitlines() if not name.startswith(".")
+        ]
+
+    def fetch(self, name: str, target: Path) -> None:
+        """Copy a file to this machine."""
+        self._require_success(self._rclone("copyto", f"{self.path}/{name}", str(target)), f"{name} cannot be read")
+
+    def write(self, name: str, content: bytes) -> None:
+        """Write a small file atomically."""
+        temporary = f"{self.path}/.new.{name}"
+        self._require_success(self._rclone("rcat", temporary, stdin=content), f"{name} cannot be written")
+        self._require_success(self._rclone("moveto", temporary, f"{self.path}/{name}"), f"{name} cannot be written")
+
+    def segments(self) -> Mapping[str, int]:
+        """List the files of recorded changes, with their sizes."""
+        listing = ("lsf", "--files-only", "--format=sp", "--separator= ", f"{self.path}/{CHANGES}")
+        result = self._rclone(*listing, timeout=5 * LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            return {}
+        lines = (line.partition(" ") for line in self._require_success(result, "cannot be read").splitlines())
+        return {name: int(size) for size, _, name in lines if size.isdecimal()}
+
+    def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
+        """Copy files of recorded changes to a local directory, skipping missing ones."""
+        copy = ("copy", "--files-from=-", "--no-traverse", "--transfers=8", f"{self.path}/{CHANGES}", str(directory))
+        self._require_success(self._rclone(*copy, stdin="\n".join(sizes).encode()), "its changes cannot be read")
+
+    def concatenate(self, directory: str, pattern: str) -> str:
+        """Return the contents of the files in a subdirectory whose names match a glob; empty if there are none."""
+        result = self._rclone("cat", f"--include=/{pattern}", f"{self.path}/{directory}", timeout=LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            self.names()  # raises if the bucket is missing
+            return ""
+        return self._require_success(result, "cannot be read")
+
+    def _lacks_bucket(self) -> bool:
+        features = self._rclone("backend", "features", f"{self.name}:", timeout=LIST_SECONDS)
+        if not json.loads(self._require_success(features, "cannot be read"))["Features"]["BucketBased"]:
+            return False
+        bucket = self.path.partition(":")[2].strip("/").partition("/")[0]
+        return self._rclone("lsf", f"{self.name}:{bucket}", timeout=LIST_SECONDS).returncode == _NO_SUCH_DIRECTORY
+
+    def _rclone(
+        self, *arguments: str, stdin: bytes = b"", timeout: float = COPY_SECONDS
+    ) -> subprocess.CompletedProcess[bytes]:
+        command = [self.binary, *_OPTIONS, "--config", str(self.config), *arguments]
+        if self.host_keys:  # as a flag: rclone before 1.54 refuses it, but would ignore it in the configuration
+            command.append(f"--sftp-known-hosts-file={self.host_keys}")
+        # Without the variables that could select other accounts than those in the inventory.
+        env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
+        try:
+            return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False, env=env)
+        except subprocess.TimeoutExpired:
+            raise CommandFailed(f"the backup target {self.name} did not respond within {timeout:.0f} s") from None
+
+    def _require_success(self, result: subprocess.CompletedProcess[bytes], what: str) -> str:
+        if result.returncode != 0:
+            lines = result.stderr.decode(errors="replace").strip().splitlines()
+            raise CommandFailed(
+                f"backup target {self.name}: {what}", output="\n".join(lines[-3:]), hint=self._hint(result.stderr)
+            )
+        return result.stdout.decode(errors="replace")
+
+    def _hint(self, errors: bytes) -> str | None:
+        if b"unknown flag: --sftp-known" in errors:
+            return "rclone before 1.54 cannot check host keys: update it, or remove it so that kbootstrap gets its own"
+        if b"knownhosts: key" in errors:
+            return f"the server's host key is not in {self.host_keys}: if you trust it, put it there (ssh-keyscan)"
+        return None
+
+
+@contextmanager
+def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[TargetDirectory, ...]]:
+    """Yield the inventory's backup targets, except directories on hosts. Empty if rclone is unavailable."""
+    settings = cluster.settings.backup
+    remote = {name: target for name, target in settings.targets.items() if target.type != "local"}
+    for name in [*remote]:
+        if any(cluster.unusable_in("backup", "targets", name, key) for key in ("secrets", "known_hosts")):
+            emit(Note(f"the target {name} is not queried from here, because its files cannot be used", level="warning"))
+            del remote[name]
+    settings = settings.model_copy(update={"targets": remote})
+    rclone = shutil.which("rclone") or ""  # first, so that a recovery does not depend on a download
+    if remote and not rclone:
+        try:
+            rclone = str(local_binary(cluster, release_of(cluster).ref("rclone"), emit))
+        except ArtifactError as error:
+            emit(Note(f"{error.message}; without rclone, the targets cannot be queried from here", level="warning"))
+            remote = {}
+    with private_dir() as directory:
+        config = directory / "rclone.conf"
+        config.touch(mode=0o600)
+        keys = {name: known_hosts(cluster.name, name, one, emit) for name, one in remote.items() if one.has_host_key}
+        config.write_bytes(rclone_config(settings, read_inventory_files(cluster), {}) if remote else b"")
+        yield tuple(
+            TargetDirectory(name, remote_path(name, target, cluster.name), config, rclone, keys.get(name))
+            for name, target in remote.items()
+        )

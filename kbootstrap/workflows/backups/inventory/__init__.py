@@ -1,0 +1,1 @@
+"""`inventory recover`: get the inventory back from a host or a backup."""

@@ -1,0 +1,91 @@
+"""`backup diff`: the objects that were deleted, created or changed since a backup."""
+
+import difflib
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Literal
+
+import yaml
+
+from kbootstrap.events import Sink
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.probes.api import Object
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
+from kbootstrap.workflows.backups.objects import kinds
+from kbootstrap.workflows.backups.objects.api import Key, Listing, cluster_api
+from kbootstrap.workflows.backups.objects.backup import describe_unreadable, read_backup
+from kbootstrap.workflows.backups.objects.manifests import comparable
+from kbootstrap.workflows.backups.objects.scope import Scope, require_namespaces, select, with_dependents
+from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.phases import reported_phase
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """What has happened to an object since the backup. A changed object has a unified `diff`, without secrets."""
+
+    key: Key
+    change: Literal["deleted", "created", "changed"]
+    diff: str = ""
+
+
+def diff_backup(
+    cluster: Cluster, selection: BackupSelection, scope: Scope, emit: Sink
+) -> tuple[str, list[Difference], list[str]]:
+    """Compare a backup with the cluster. Return its description, the differences, and the kinds that are unreadable.
+
+    Raises InvalidInput, BackupUnusable and Unreachable.
+    """
+    with connect_reachable(cluster, cluster.control_planes) as (hosts, _), cluster_api(cluster, hosts) as api:
+        with open_backup(cluster, selection, emit) as backup:
+            stored = read_backup(cluster, backup, scope, emit)
+        with reported_phase(emit, "compare"):
+            live = api.read(scope.namespaces or None, kinds.TRANSIENT, stored)
+    deletions = backup.changes.deleted_namespaces if backup.changes else {}
+    require_namespaces(
+        [one for one in scope.namespaces if Key(*kinds.NAMESPACE, "", one) not in live.objects],
+        stored.objects,
+        deletions,
+    )
+    unreadable = [*describe_unreadable(stored, "the backup"), *describe_unreadable(live, "the cluster")]
+    return backup.describe(), compare(stored, live, scope), unreadable
+
+
+def compare(backup: Listing, live: Listing, scope: Scope) -> list[Difference]:
+    """Compare the scope's objects, except those that controllers generate. Raises InvalidInput for unknown names."""
+    both = Listing({**live.resources, **backup.resources}, live.objects | backup.objects)
+    unreadable = backup.unreadable | live.unreadable
+    differences = []
+    for key in sorted(with_dependents(select(scope, both), both), key=lambda key: (key.namespace, key.kind, key)):
+        item, before, now = both.objects[key], backup.objects.get(key), live.objects.get(key)
+        if key.group_kind in unreadable or kinds.is_generated(item, both.objects) or kinds.is_revision(item):
+            continue
+        if before is None or now is None:
+            differences.append(Difference(key, "created" if now else "deleted"))
+        elif diff := _diff(before, now):
+            differences.append(Difference(key, "changed", diff))
+    return differences
+
+
+def _diff(stored: Object, live: Object) -> str:
+    before, now = comparable(stored), comparable(live)
+    for shown, item in ((before, stored), (now, live)):
+        if kinds.is_terminating(item):
+            shown["metadata"]["deletionTimestamp"] = item["metadata"]["deletionTimestamp"]
+    if before == now:
+        return ""
+    if kinds.is_kind(stored, kinds.SECRET):
+        _mask(before, now, "data")
+        _mask(before["metadata"], now["metadata"], "annotations")  # deployment tools copy the values there
+    old, new = (yaml.safe_dump(item, allow_unicode=True).splitlines() for item in (before, now))
+    return "\n".join(list(difflib.unified_diff(old, new, lineterm=""))[2:])
+
+
+def _mask(before: Object, now: Object, name: str) -> None:
+    """Replace the values of the map `name` in both versions by text that shows only whether they differ."""
+    old: Mapping[str, str] = dict(before.get(name, {}))
+    for entry in old:
+        before[name][entry] = "(hidden)"
+    for entry, value in now.get(name, {}).items():
+        now[name][entry] = "(hidden)" if old.get(entry, value) == value else "(hidden, changed)"

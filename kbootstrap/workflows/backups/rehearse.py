@@ -1,0 +1,134 @@
+"""`backup rehearse`: restore a backup in a scratch environment, start it, read its data, and clean up.
+
+The running cluster is not affected: its hosts only supply the backup and store the result.
+"""
+
+import getpass
+import json
+import socket
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from kbootstrap.engine.journal import current_time
+from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.formats import to_value
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.steps.step import quote
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.backups.archives.errors import BackupUnusable, WrongCluster, WrongKey
+from kbootstrap.workflows.backups.archives.finding import BackupSelection, find_backup
+from kbootstrap.workflows.backups.archives.opening import OpenBackup, decrypt_backup
+from kbootstrap.workflows.backups.archives.sources import FetchedBackup
+from kbootstrap.workflows.backups.serving.apiserver import read_objects
+from kbootstrap.workflows.backups.serving.etcd import (
+    COMMAND_SECONDS,
+)
+from kbootstrap.workflows.backups.serving.replay import require_same_keys
+from kbootstrap.workflows.backups.serving.serve import ScratchEtcd, kms_aware, scratch_apiserver, scratch_etcd
+from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.phases import reported_phase
+
+
+@dataclass(frozen=True, slots=True)
+class Rehearsal:
+    """A test restore's result, saved as `ID.rehearsed.json`. `keys` counts live etcd keys; `objects` counts by kind.
+
+    `replayed` counts the revisions of recorded changes, and `replay_compared` says whether the result was compared with
+    the running cluster.
+    """
+
+    id: str
+    at: str
+    by: str
+    ok: bool
+    seconds: float
+    revision: int = 0
+    keys: int = 0
+    hash_compared: bool = False
+    objects: dict[str, int] = field(default_factory=dict)
+    error: str = ""
+    replayed: int = 0
+    replay_compared: bool = False
+
+    def as_json(self) -> str:
+        return json.dumps(to_value(self)) + "\n"
+
+
+def rehearse(cluster: Cluster, selection: BackupSelection, emit: Sink, on: str | None = None) -> Rehearsal:
+    """Test the backup by restoring it in a scratch environment, on the host `on` or here. Record the result next to it.
+
+    Raises BackupUnusable for a bad backup, after recording the failure. Other errors say nothing about the backup.
+    """
+    started = time.monotonic()
+
+    def record(backup: FetchedBackup, **details: Any) -> Rehearsal:  # noqa: ANN401 - the other fields of Rehearsal
+        by, seconds = f"{getpass.getuser()}@{socket.gethostname()}", round(time.monotonic() - started, 1)
+        result = Rehearsal(id=backup.listing.id, at=current_time(), by=by, seconds=seconds, **details)
+        backup.source.write(f"{result.id}.rehearsed.json", result.as_json().encode())
+        return result
+
+    with find_backup(cluster, selection, emit) as found:
+        try:
+            with decrypt_backup(cluster, found, selection, emit) as backup:
+                details = _restore_and_read(cluster, backup, on, emit)
+        except BackupUnusable as error:
+            if not isinstance(error, WrongKey | WrongCluster):
+                with suppress(KbootstrapError):  # the backup's own error is more important
+                    record(found.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
+            raise
+        return record(found.fetched, ok=True, **details)
+
+
+def _restore_and_read(cluster: Cluster, backup: OpenBackup, on: str | None, emit: Sink) -> dict[str, object]:
+    """Restore and read the backup, and return the fields for its Rehearsal. Raises BackupUnusable."""
+    with scratch_etcd(cluster, backup, emit, on) as etcd:
+        compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
+        api = scratch_apiserver(etcd, backup, emit)
+        with reported_phase(emit, "objects"), kms_aware(etcd.pki):
+            objects = read_objects(api)
+    if not objects["secrets"]:
+        emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
+    return {
+        "revision": backup.revision,
+        "keys": etcd.keys,
+        "hash_compared": etcd.hash_compared,
+        "objects": objects,
+        "replayed": backup.revision - backup.archive.manifest.revision,
+        "replay_compared": compared,
+    }
+
+
+def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtcd, emit: Sink) -> bool:
+    """Compare every key of the replayed backup with the running cluster, if that still has the revision.
+
+    Return whether they were compared. Raises Unproven if they differ.
+    """
+    reason, layout = "no etcd member of the backup's cluster responds", layout_of(cluster)
+    with (
+        reported_phase(emit, "compare"),
+        connect_reachable(cluster, cluster.etcd_members, strict=False) as (connections, _),
+    ):
+        for connection in connections.values():
+            status = read_facts(connection, (layout.etcd_status,))[layout.etcd_status]
+            if status is None or f"{status.cluster:x}" != backup.archive.manifest.cluster_id:
+                continue
+            try:
+                replayed = partial(etcd.member.run_etcdctl, etcd.scratch)
+                require_same_keys(replayed, partial(_run_etcdctl, connection, layout.etcdctl), backup.revision)
+            except CommandFailed as error:
+                reason = "it has compacted that revision" if "compacted" in (error.output or "") else error.message
+            else:
+                return True
+    emit(Note(f"the replayed changes were not compared with the cluster: {reason}", level="warning"))
+    return False
+
+
+def _run_etcdctl(connection: Connection, etcdctl: str, *arguments: str) -> str:
+    words = " ".join(map(quote, (f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json")))
+    return connection.run(f"{etcdctl} {words}", timeout=2 * COMMAND_SECONDS).require("etcd cannot be read").text

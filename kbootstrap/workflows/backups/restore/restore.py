@@ -1,0 +1,225 @@
+"""`restore`: return the cluster to the state of a backup, on its own hosts or on new ones.
+
+Every possible check runs before anything is stopped. Only `resume` completes a restore that has replaced etcd's data:
+the command itself always replaces it.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from itertools import pairwise
+
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.node.reservations import MARKER, has_marker
+from kbootstrap.engine.journal import current_time
+from kbootstrap.errors import (
+    Advice,
+    Command,
+    InvalidInput,
+    PreflightFailed,
+)
+from kbootstrap.events import Note
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.backups.archives.archive import Archive
+from kbootstrap.workflows.backups.archives.errors import BackupUnusable
+from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.manifest import Manifest
+from kbootstrap.workflows.backups.archives.opening import OpenBackup, open_backup
+from kbootstrap.workflows.backups.archives.pinning import pinned
+from kbootstrap.workflows.backups.archives.targets import target_sources
+from kbootstrap.workflows.backups.restore.claims import plan_volumes
+from kbootstrap.workflows.backups.restore.database import check_snapshot, with_changes
+from kbootstrap.workflows.backups.restore.earlier import Earlier, Progress, read_earlier, succeeding
+from kbootstrap.workflows.backups.restore.keys import describe_keys, restored_keys
+from kbootstrap.workflows.backups.restore.stages import (
+    UNDO,
+    abandon_hosts,
+    any_hosts,
+    command_without,
+    data_stages,
+    facts_of,
+    gather,
+    propose_completion,
+    require_reachable,
+    send_stage,
+)
+from kbootstrap.workflows.backups.restore.start import apply_playbook, start_stages
+from kbootstrap.workflows.backups.restore.validation import (
+    Loss,
+    estimate_loss,
+    recovery_advice,
+    require_free_space,
+    require_versions,
+    revision_bump,
+)
+from kbootstrap.workflows.backups.volumes.restore import (
+    VolumeRestore,
+    is_set_up,
+    volume_stage,
+)
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.hosts.phases import reported_phase
+from kbootstrap.workflows.hosts.restore_record import RestoreRecord
+from kbootstrap.workflows.operation.identity import take_backup_identity
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.planning.artifacts import release_of
+
+_REQUEST = "restore-request"
+"""The key in a run's memory for what the user has selected."""
+
+
+@dataclass(slots=True)
+class Restore:
+    """Restores a backup, and abandons the hosts in `without`. `propose` sets the other attributes."""
+
+    selection: BackupSelection | None
+    """None without the backups' key, which only a resumed run can spare."""
+    without: tuple[str, ...] = ()
+    earlier: Earlier | None = field(init=False, default=None)
+    completes: bool = field(init=False, default=False)
+    """Whether only the rest of `earlier` is done. If so, the attributes after `record` are not set."""
+    record: RestoreRecord = field(init=False)
+    manifest: Manifest = field(init=False)
+    source: str = field(init=False)
+    moment: str = field(init=False)
+    """A description of the moment that is restored, if changes are replayed."""
+    loss: Loss = field(init=False)
+    fresh: bool = field(init=False)
+    """Whether all hosts are without etcd data, so that there is nothing to move aside or lose."""
+    volume_warnings: tuple[str, ...] = field(init=False)
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.RESTORE, rollback=command_without(UNDO, self.without))
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return any_hosts(cluster, self.without)
+
+    def propose(self, run: Run) -> Proposal:
+        inventory = run.cluster
+        abandon_hosts(run, self.without)
+        earlier = self.earlier = read_earlier(run)
+        asked = self.selection and _describe(self.selection)
+        # Options after `resume --` may select other data.
+        resumed = run.resumed if not asked or run.memory.get(_REQUEST, asked) == asked else None
+        target = resumed.target if resumed else ""
+        if resumed and earlier and earlier.is_taken_over(run):
+            if earlier.progress == Progress.UNDOING:
+                message, hint = "the restore is partly undone; nothing was changed", Advice("{} finishes that", UNDO)
+                raise PreflightFailed(message, hint=hint, code="restore-partly-undone")
+            if earlier.is_replaced:
+                self.completes, self.record = True, earlier.record
+                run.request = replace(run.request, target=target)
+                return propose_completion(run, inventory, earlier, self.without)
+        if not target and earlier and earlier.progress == Progress.HALTED and earlier.record.request == asked:
+            target = earlier.record.arguments
+        require_reachable(run, _with_revision(run.request.arguments, target))
+        if self.selection is None:
+            raise InvalidInput(
+                "the unfinished restore needs the backups' private key, which is not stored on the cluster",
+                hint=Advice("add `-- --identity FILE` to `resume`; {} needs no key", self.request.rollback),
+            )
+        return self._propose_restore(run, self.selection, _open(run, self.selection, target))
+
+    def _propose_restore(self, run: Run, selection: BackupSelection, backup: OpenBackup) -> Proposal:
+        take_backup_identity(run, backup.archive.manifest.cluster_uid, backup.archive.keys)
+        looks = gather(run, goes_back=True)
+        cluster, emit, seen, manifest = run.cluster, run.emit, facts_of(looks), backup.archive.manifest
+        _require_readable(run, manifest)
+        with reported_phase(emit, "snapshot"):
+            check_snapshot(cluster, backup.archive, emit, dry_run=run.dry_run)
+        record = RestoreRecord(
+            backup=manifest.id,
+            run=run.owner.run,
+            began=current_time(),
+            revision=backup.revision if backup.changes else None,
+            request=_describe(selection),
+            members=tuple(host.name for host in cluster.etcd_members),
+            bump=revision_bump(manifest, seen, cluster),
+        )
+        record = self.record = succeeding(self.earlier, record)
+        run.request, run.memory[_REQUEST] = replace(run.request, target=record.arguments), record.request
+        pki = restored_keys(cluster, seen, backup.archive.keys, manifest.made)
+        for message in describe_keys(pki, seen, backup.archive.keys):
+            emit(Note(message, level="warning"))
+        archive = with_changes(cluster, backup, pki, emit, dry_run=run.dry_run)
+        require_free_space(archive.manifest.db_bytes, seen, cluster)
+        if not record.attempt and (advice := recovery_advice(archive.manifest, seen, cluster)):
+            emit(Note(advice, level="warning"))
+        self.manifest, self.source = archive.manifest, backup.where
+        self.moment = backup.describe() if backup.changes else ""
+        self.loss = estimate_loss(archive.manifest, seen, cluster, datetime.now(UTC))
+        self.fresh = not any(_has_data(run.connections[host.name]) for host in cluster.etcd_members)
+        serving = {} if self.fresh or record.attempt else seen
+        volumes, self.volume_warnings = plan_volumes(run, archive, pki, selection, serving)
+
+        *stages, unfence = send_stage(run, archive.database), *data_stages(run, "restore", looks, pki, record)
+        if archive.reserves != has_marker(cluster, seen):
+            stages.append(_reservations_stage(run, archive))
+        stages = [*_with_volumes(run, stages, volumes, selection), unfence, *start_stages(run, looks, self.without)]
+        return Proposal(stages, Prompt.CLUSTER_NAME, health=cluster)
+
+
+def _require_readable(run: Run, manifest: Manifest) -> None:
+    """Raise WrongVersion unless the hosts' versions can read the backup."""
+    # In an unfinished upgrade, a backup names the versions of its host. Its data is what the older hosts read too.
+    upgrade = next((one for one in run.unfinished if one.kind == Kind.UPGRADE and one.since), None)
+    if not (upgrade and manifest.made >= datetime.fromisoformat(upgrade.since)):
+        require_versions(manifest, run.cluster, release_of(run.cluster))
+
+
+def _describe(selection: BackupSelection) -> str:
+    return " --to ".join(filter(None, (selection.backup_id, selection.to)))
+
+
+def _with_revision(command: Command, target: str) -> Command:
+    """Return a command whose `--to`, which may be relative to the clock, is the revision of `target`."""
+    revision = target.partition(" --to ")[2]
+    return tuple(revision if revision and option == "--to" else word for option, word in pairwise(("", *command)))
+
+
+def _open(run: Run, selection: BackupSelection, target: str) -> OpenBackup:
+    """Open the selected backup for the run, or else the `target` of an unfinished restore. Raises BackupUnusable."""
+    targets = selection.targets or run.resources.enter_context(target_sources(run.cluster, run.emit))
+    try:
+        return run.resources.enter_context(
+            open_backup(run.cluster, pinned(replace(selection, targets=targets), target), run.emit)
+        )
+    except BackupUnusable as error:
+        if target or run.resumed:
+            undo = Advice("{} returns to the data from before the unfinished restore", run.request.rollback)
+            error.hint = undo + f"; or `resume --` with another --identity or --from; or {error.hint}"
+        raise
+
+
+def _with_volumes(
+    run: Run, stages: Sequence[Stage], volumes: Sequence[VolumeRestore], selection: BackupSelection
+) -> Sequence[Stage]:
+    """Add the volumes' stages: if possible first, while the API serves, so that a failure causes no outage."""
+    if not volumes:
+        return stages
+    copy = volume_stage(run, volumes, selection)
+    if all(is_set_up(run.connections[host]) for host in {one.host for one in volumes}):
+        return [copy, *stages]
+    set_up = action(run, "volumes", "set up volume backups", lambda: apply_playbook(run, "volumes"), reported=False)
+    return [*stages, set_up, copy]
+
+
+def _reservations_stage(run: Run, archive: Archive) -> Stage:
+    """Return the stage that records on the hosts whether the cluster of the backup reserves resources by default."""
+
+    def record(_name: str, host: Connection) -> None:
+        if archive.reserves:
+            host.put(MARKER.content, str(MARKER.path), mode=MARKER.mode)
+        else:
+            host.run(f"rm -f {MARKER.path}").require(f"cannot remove {MARKER.path}")
+
+    return action(run, "reservations", "use the backup's default reservations", lambda: on_all(run.connections, record))
+
+
+def _has_data(connection: Connection) -> bool:
+    """Whether a host has etcd data, either current or moved aside by a restore."""
+    return connection.run(f"ls -d {etcd.DATA}/member {etcd.DATA}/*/member 2>/dev/null | grep -q .").ok

@@ -1,0 +1,106 @@
+"""`restore --undo`: return etcd to its state before a restore, whether or not the restore finished."""
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from kbootstrap.errors import (
+    Advice,
+    PreflightFailed,
+)
+from kbootstrap.events import Note
+from kbootstrap.grouping import named
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.workflows.backups.restore.earlier import Earlier, read_earlier
+from kbootstrap.workflows.backups.restore.stages import (
+    any_hosts,
+    command_without,
+    data_stages,
+    gather,
+    hosts_keys,
+    require_reachable,
+    skip_hosts,
+)
+from kbootstrap.workflows.backups.restore.start import start_stages
+from kbootstrap.workflows.backups.restore.steps import STAGE, UNDONE
+from kbootstrap.workflows.hosts.access import require_all
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.admission import RESTORES
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+
+STALE_WATCH_WARNING = (
+    "pods that watch the API (operators, ingress controllers, metrics) may receive no updates until they"
+    " restart: kubectl --namespace=NAMESPACE rollout restart deployment,daemonset,statefulset"
+)
+"""Such clients have seen revisions newer than the current one and wait for later ones. The API server accepts such a
+watch, and client-go does not list again after a refused connection (reflector.go, isWatchErrorRetriable).
+"""
+
+
+@dataclass(slots=True)
+class Undo:
+    """Puts back etcd's data from before the last restore. The hosts in `without` are skipped, and remain members."""
+
+    without: tuple[str, ...] = ()
+    earlier: Earlier | None = field(init=False, default=None)
+    """The restore that is undone; None if the unfinished one has not touched etcd, or is already undone."""
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.RESTORE_UNDO)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return any_hosts(cluster, self.without)
+
+    def propose(self, run: Run) -> Proposal:
+        skip_hosts(run, self.without)
+        earlier = read_earlier(run)
+        is_unfinished = any(one.kind in RESTORES for one in run.taken_over)
+        if is_unfinished and (earlier is None or (earlier.is_replaced and not earlier.is_taken_over(run))):
+            return Proposal([_discard_snapshot(run)])  # the restore before it must stay
+        if earlier is None:
+            require_all(run.unreachable)
+            raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
+        _require_quorum(run, earlier, (*self.without, *run.unreachable))
+        require_reachable(run, run.request.arguments)
+        self.earlier, looks = earlier, gather(run, preflight=False, goes_back=True)
+        record = earlier.record.model_copy(update={"undoing": True})
+        stages = data_stages(run, "restore-undo", looks, hosts_keys(run.cluster, looks), record)
+        stages += start_stages(run, looks, (), UNDONE)
+        return Proposal(stages, Prompt.CLUSTER_NAME, around=lambda: _warning_afterward(run), health=run.cluster)
+
+
+@contextmanager
+def _warning_afterward(run: Run) -> Iterator[None]:
+    yield
+    run.emit(Note(STALE_WATCH_WARNING, level="warning"))
+
+
+def _discard_snapshot(run: Run) -> Stage:
+    def discard() -> None:
+        on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
+
+    return action(run, "discard", "remove the snapshot", discard)
+
+
+def _require_quorum(run: Run, earlier: Earlier, without: Collection[str]) -> None:
+    """Raise PreflightFailed unless a majority of etcd members have their pre-restore data, moved aside or in place."""
+    holders, members = len(earlier.with_previous_data), len(run.cluster.etcd_members)
+    if holders >= quorum(members):
+        return
+    hint = (
+        Advice("{} finishes it", "resume")
+        if run.taken_over
+        else Advice("{} shows the backups to restore instead", "backup list")
+    )
+    if holders and earlier.is_provisional:
+        hint = Advice("{} starts a new etcd cluster from that data", command_without(("recover",), without))
+    raise PreflightFailed(
+        f"cannot undo the restore: data from before the restore is on {holders} of {members} members,"
+        " which is not a quorum of etcd; nothing was changed",
+        hint=(f"bring back {named(run.unreachable)} if you can; otherwise, " if run.unreachable else "") + hint,
+        code="undo-no-quorum",
+    )

@@ -1,0 +1,124 @@
+"""Decide whether a backup can be restored on these hosts, and what would be lost."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import PurePosixPath
+from typing import Any
+
+from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.components import disks
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
+from kbootstrap.workflows.backups.archives.errors import WrongVersion
+from kbootstrap.workflows.backups.archives.manifest import Manifest
+from kbootstrap.workflows.backups.restore.steps import STAGE
+from kbootstrap.workflows.hosts.etcd import HAS_DATA
+from kbootstrap.workflows.hosts.restore_record import (
+    BUMP_REVISION,
+)
+
+SPARE_BYTES = 256 * 2**20
+"""Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
+
+STATUS = OWN.etcd_status
+SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
+
+ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values())
+"""The facts to read from etcd and control-plane hosts."""
+
+
+def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
+    """Raise WrongVersion unless the inventory's etcd and Kubernetes versions can read the backup.
+
+    As in an upgrade, each must be the backup's minor release or the next one, never an older one.
+    """
+    for part, made, new in (
+        ("etcd", manifest.etcd, Version.parse(release.etcd)),
+        ("Kubernetes", manifest.kubernetes, cluster.kubernetes),
+    ):
+        old = Version.parse(made)
+        if new.major != old.major or new.minor - old.minor not in (0, 1):
+            raise WrongVersion(
+                f"the backup {manifest.id} was taken with {part} {old}, but the inventory uses {part} {new}",
+                hint=f"restore with `kubernetes: {manifest.kubernetes}` in the inventory, and upgrade afterwards",
+            )
+
+
+def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:
+    """Raise PreflightFailed unless every etcd host has free space for the snapshot and the restored data."""
+    problems = []
+    for host in cluster.etcd_members:
+        needed: dict[str, int] = {}
+        free: dict[str, int] = {}
+        is_new = not disks.ETCD.placement(cluster, host, seen[host.name]).has_daemon
+        data = DiskSpace(disks.ETCD.location(cluster, host)) if is_new else SPACES[etcd.DATA]
+        for fact in (data, SPACES[STAGE]):
+            space = seen[host.name][fact]
+            needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
+            free[space.mount] = space.free_bytes
+        problems += [
+            Problem(f"{host.name}: {mount or 'a disk'} has {free[mount] // 2**20} MiB free, {size // 2**20} are needed")
+            for mount, size in needed.items()
+            if free[mount] < size
+        ]
+    if problems:
+        raise PreflightFailed(
+            "not enough free space for the restored data; nothing was changed",
+            problems,
+            hint="free up space on these hosts; the old data is kept, so the restore needs room for both",
+        )
+
+
+def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:
+    """Return advice to use `recover` if etcd has no quorum and a member may be newer than the backup; else ""."""
+    states = {host.name: seen[host.name][STATUS] for host in cluster.etcd_members}
+    if any(state and state.leader for state in states.values()):
+        return ""
+    for name, state in states.items():
+        if state is None and seen[name][HAS_DATA]:
+            newer = "data that may be newer than the backup"
+        elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id, 16)):
+            newer = "newer data than the backup"
+        else:
+            continue
+        return f"etcd has no quorum, and {name} has {newer}: `kbootstrap recover` uses that instead"
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """What a restore discards. `revisions` is None if it cannot be determined."""
+
+    age_seconds: float
+    running: bool
+    """Whether etcd currently responds."""
+    revisions: int | None = None
+    why_unknown: str = ""
+
+
+def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, now: datetime) -> Loss:
+    """Return what restoring the backup would discard: its age and, if known, the etcd revisions written since."""
+    age = manifest.age(now)
+    states = [state for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    if not states:
+        return Loss(age, running=False, why_unknown="no etcd member responds")
+    newest = max(states, key=lambda state: state.revision)
+    if f"{newest.cluster:x}" != manifest.cluster_id.removeprefix("0x").lstrip("0"):
+        return Loss(
+            age,
+            running=True,
+            why_unknown="etcd was recreated or restored since the backup: everything written to it is replaced",
+        )
+    return Loss(age, running=True, revisions=max(0, newest.revision - manifest.revision))
+
+
+def revision_bump(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> int:
+    """Return what to add to the backup's revision so that it exceeds the cluster's, even after earlier restores."""
+    revisions = [state.revision for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    return BUMP_REVISION + max(0, max(revisions, default=0) - manifest.revision)

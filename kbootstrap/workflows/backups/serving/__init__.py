@@ -1,0 +1,1 @@
+"""Serve a backup from a temporary etcd and apiserver."""

@@ -1,0 +1,112 @@
+"""Apply recorded changes to a scratch etcd member, and compare the result with the running cluster."""
+
+import base64
+import http.client
+import json
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from datetime import UTC, datetime
+from itertools import zip_longest
+from typing import Any
+
+from kbootstrap.errors import CommandFailed
+from kbootstrap.pki.ca import Pki
+from kbootstrap.pki.issue import issue_certificate
+from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.probes.http.tls import tls_context
+from kbootstrap.probes.spec import Credentials
+from kbootstrap.workflows.backups.archives.changes import Changes, Value
+from kbootstrap.workflows.backups.archives.errors import Unproven
+from kbootstrap.workflows.backups.serving.etcd import CERTIFICATE_DAYS, COMMAND_SECONDS, NAME, Member
+from kbootstrap.workflows.backups.serving.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment
+
+APISERVER_LEASES = "/registry/masterleases/"
+"""Where each API server renews its lease for the endpoints of the Service `kubernetes`, every 10 s with a TTL of 15 s
+(Kubernetes, pkg/controlplane/reconcilers; the prefix is the default of --etcd-prefix)."""
+
+LEASE_SECONDS = 3600
+"""The TTL of a lease that was granted after the snapshot. A watch does not report it; this is the TTL of Events."""
+BATCH_KEYS = 128
+"""etcd's default limit on the operations in a transaction."""
+BATCH_BYTES = 2**20
+PAGE_KEYS = 200
+"""Keys per read. With objects of the usual size, a page stays far below a connection's output limit."""
+
+Etcdctl = Callable[..., str]
+"""Runs etcdctl with these arguments and returns its JSON output."""
+
+
+def replay(scratch: ScratchEnvironment, member: Member, pki: Pki, changes: Changes) -> None:
+    """Write the last value of each changed key to the member. Raises CommandFailed.
+
+    The keys get new revisions. Kubernetes does not store those in its objects, and the work is bounded by the size of
+    the data rather than by the number of writes.
+    """
+    certificate, key = issue_certificate(
+        pki.etcd, CertificateSpec(NAME, client=True), datetime.now(UTC), CERTIFICATE_DAYS
+    )
+    tls = tls_context(Credentials(LOOPBACK, pki.etcd.certificate.decode(), certificate.decode(), key.decode()))
+    port = scratch.forward(int(member.url.rpartition(":")[2]))
+    with closing(http.client.HTTPSConnection(LOOPBACK, port, timeout=COMMAND_SECONDS, context=tls)) as gateway:
+        for batch in _batches(changes.values):
+            # For every batch: a lease from the snapshot may have expired meanwhile.
+            for lease in sorted({value.lease for value in batch.values() if value and value.lease}):
+                _post(gateway, "lease/grant", {"ID": str(lease), "TTL": LEASE_SECONDS}, "lease already exists")
+            _post(gateway, "kv/txn", {"success": [_operation(*entry) for entry in batch.items()]})
+
+
+def _batches(values: Mapping[bytes, Value | None]) -> Iterator[dict[bytes, Value | None]]:
+    batch: dict[bytes, Value | None] = {}
+    size = 0
+    for key, value in values.items():
+        batch[key] = value
+        size += len(value.base64) if value else 0
+        if len(batch) == BATCH_KEYS or size > BATCH_BYTES:
+            yield batch
+            batch, size = {}, 0
+    if batch:
+        yield batch
+
+
+def _operation(key: bytes, value: Value | None) -> dict[str, Any]:
+    encoded = base64.b64encode(key).decode()
+    if value is None:
+        return {"request_delete_range": {"key": encoded}}
+    return {"request_put": {"key": encoded, "value": value.base64, "lease": str(value.lease)}}
+
+
+def _post(gateway: http.client.HTTPSConnection, method: str, request: object, tolerated: str | None = None) -> None:
+    """Call a method of etcd's JSON gateway. An error whose text contains `tolerated` counts as success."""
+    try:
+        gateway.request("POST", f"/v3/{method}", json.dumps(request))
+        response = gateway.getresponse()
+        body = response.read().decode(errors="replace")
+    except (OSError, http.client.HTTPException) as error:
+        raise CommandFailed(f"the temporary etcd does not respond to {method}: {error}", hint=INCONCLUSIVE) from error
+    if response.status != http.HTTPStatus.OK and not (tolerated and tolerated in body):
+        raise CommandFailed("the temporary etcd refuses the recorded changes", output=body, hint=INCONCLUSIVE)
+
+
+def read_keys(etcdctl: Etcdctl, revision: int = 0) -> Iterator[tuple[str, str]]:
+    """Yield etcd's keys with their values in base64, in order, at a revision or the current one.
+
+    The API servers' leases are left out: they expire within seconds.
+    """
+    last = ""
+    while True:
+        page = json.loads(etcdctl("get", last, "--from-key", f"--limit={PAGE_KEYS}", f"--rev={revision}"))
+        revision, first = revision or page["header"]["revision"], last
+        for entry in page.get("kvs") or ():
+            last = base64.b64decode(entry["key"]).decode(errors="replace")
+            if last != first and not last.startswith(APISERVER_LEASES):
+                yield last, entry.get("value", "")
+        if not page.get("more"):
+            return
+
+
+def require_same_keys(replayed: Etcdctl, live: Etcdctl, revision: int) -> None:
+    """Raise Unproven unless the replayed etcd has the keys and values that the live one had at `revision`."""
+    for ours, theirs in zip_longest(read_keys(replayed), read_keys(live, revision)):
+        if ours != theirs:
+            key = min(entry[0] for entry in (ours, theirs) if entry)
+            raise Unproven(f"the replayed changes differ from the cluster at revision {revision}, first in {key}")

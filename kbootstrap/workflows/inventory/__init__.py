@@ -1,1 +1,0 @@
-"""`inventory recover`: get the inventory back after the loss of the control machine."""

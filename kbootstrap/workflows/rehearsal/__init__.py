@@ -1,1 +1,0 @@
-"""Verify backups by restoring them in a scratch environment."""

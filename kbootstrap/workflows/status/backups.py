@@ -1,0 +1,137 @@
+"""Which backups exist, where they are stored, and the current recovery point."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from types import MappingProxyType
+
+from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.changes import RecordedChanges, Recorder
+from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.facts.installed.volume_backups import VolumeRun
+from kbootstrap.workflows.status.backup_windows import Window, restorable_windows
+
+OVERDUE = 1.5
+"""Multiple of the backup interval: if the newest backup is older, a scheduled one was missed."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoredBackup:
+    """A backup and the hosts and targets that store it. `bytes` is the size of the encrypted file."""
+
+    id: str
+    host: str
+    created: datetime
+    revision: int
+    keys: int
+    bytes: int
+    valid: tuple[str, ...]
+    damaged: Mapping[str, str]
+    """What is wrong with each damaged copy, by location."""
+    verified: str
+    """When a copy was last verified successfully; empty if none has been since it was written."""
+    rehearsed: BackupCheck | None
+
+    @property
+    def proven(self) -> bool:
+        return self.rehearsed is not None and self.rehearsed.ok
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """All backups, newest first, and the result of each host's last run."""
+
+    seen_at: datetime
+    backups: tuple[StoredBackup, ...]
+    runs: Mapping[str, LastRun]
+    next: Mapping[str, str]
+    revision: int | None
+    """The current etcd revision; None if no member responds."""
+    interval: timedelta | None = None
+    """The longest interval between two scheduled backups; None without timers."""
+    windows: tuple[Window, ...] = ()
+    """The periods that continuous backups can restore, newest first."""
+    recorders: Mapping[str, Recorder] = field(default_factory=dict)
+    volumes: Mapping[str, VolumeRun] = field(default_factory=dict)
+    """The result of each host's last backup of its volumes."""
+
+    @property
+    def recovery_point(self) -> StoredBackup | None:
+        """The newest backup with a valid copy."""
+        return next((stored for stored in self.backups if stored.valid), None)
+
+    @property
+    def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
+        """The damaged copies, with their locations, that have no newer valid copy in the same location."""
+        replaced: set[str] = set()
+        found = []
+        for stored in self.backups:
+            found += [(stored, location) for location in stored.damaged if location not in replaced]
+            replaced.update(stored.valid)
+        return found
+
+    @property
+    def overdue(self) -> bool:
+        """Whether the schedule should have produced a newer valid backup."""
+        point = self.recovery_point
+        return (
+            point is not None and self.interval is not None and self.seen_at - point.created > OVERDUE * self.interval
+        )
+
+
+def summarize(
+    seen: Mapping[str, BackupListing],
+    refreshed: str | None,
+    members: Iterable[MemberStatus | None],
+    now: datetime,
+    changes: Mapping[str, RecordedChanges] = MappingProxyType({}),
+) -> Overview:
+    """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
+    copies: dict[str, dict[str, BackupCopy]] = {}
+    for host, view in seen.items():
+        for location, found in view.locations.items():
+            if location == LOCAL or refreshed in (None, host):
+                for copy in found:
+                    copies.setdefault(copy.id, {})[host if location == LOCAL else location] = copy
+    chains = {
+        host if location == LOCAL else location: found
+        for host, recorded in changes.items()
+        for location, found in recorded.chains.items()
+        if location == LOCAL or refreshed == host  # a host's record of a target is only as new as its last listing
+    }
+    snapshots = {location: [one[location] for one in copies.values() if location in one] for location in chains}
+    return Overview(
+        seen_at=now,
+        backups=tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True)),
+        runs={host: view.last_run for host, view in seen.items() if view.last_run is not None},
+        next={host: view.next_run for host, view in seen.items()},
+        revision=max((member.revision for member in members if member is not None), default=None),
+        interval=max((view.max_interval for view in seen.values() if view.max_interval is not None), default=None),
+        windows=restorable_windows(chains, snapshots),
+        recorders={host: recorded.recorder for host, recorded in changes.items() if recorded.recorder},
+    )
+
+
+def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
+    any_copy = next(iter(by_location.values()))
+    records = [copy.rehearsed for copy in by_location.values() if copy.rehearsed is not None]
+    return StoredBackup(
+        id=any_copy.id,
+        host=any_copy.host,
+        created=any_copy.created,
+        revision=any_copy.revision,
+        keys=any_copy.keys,
+        bytes=max(copy.bytes for copy in by_location.values()),
+        valid=tuple(location for location, copy in by_location.items() if copy.usable),
+        damaged={location: _describe_damage(copy) for location, copy in by_location.items() if not copy.usable},
+        verified=max(
+            (copy.verified.at for copy in by_location.values() if copy.verified and copy.verified.ok), default=""
+        ),
+        rehearsed=max(records, key=lambda record: record.at, default=None),
+    )
+
+
+def _describe_damage(copy: BackupCopy) -> str:
+    if not copy.complete:
+        return "its file is missing" if copy.bytes == 0 else "its file has the wrong size"
+    return copy.verified.error if copy.verified else ""
