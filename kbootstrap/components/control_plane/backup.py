@@ -217,7 +217,7 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
-        keep=tuple(f"{period}={count}" for period, count in keep if period != "changes_hours"),
+        keep=tuple(f"{period}={count}" for period, count in keep if "_" not in period),
         changes_hours=keep.changes_hours,
         keys=tuple(str(path.relative_to("/")) for path in (*KEY_FILES, *([MARKER.path] if ctx.reserves else []))),
         metrics=shlex.quote(str(wanted.metrics)),

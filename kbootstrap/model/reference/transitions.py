@@ -134,6 +134,9 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 backup.keep.changes_hours backup.continuous
                 backup.volumes backup.targets.volume_account backup.targets.volume_account.options
                 backup.targets.volume_account.secrets backup.targets.volume_account.secrets.file
+                backup.targets.append_only backup.targets.prune_account backup.targets.prune_account.options
+                backup.targets.prune_account.secrets backup.targets.prune_account.secrets.file
+                backup.keep.changes_gib backup.keep.protected_days
                 backup.upload backup.bandwidth backup.on_failure backup.metrics
             """,
             "flanneld restarts, host by host; pods are unaffected": "flannel flannel.backend",

@@ -75,8 +75,8 @@ def target_path(text: str) -> str:
 OptionName = Annotated[str, AfterValidator(option_name)]
 
 
-class VolumeAccount(Section):
-    """The account with which nodes reach a target. It needs access only to `PATH/CLUSTER/volumes/`."""
+class Account(Section):
+    """Another account at a target, with other permissions."""
 
     options: dict[OptionName, Annotated[ScalarText, AfterValidator(one_line)]] = Field(
         {}, description="rclone options that differ from the target's, such as access_key_id or user"
@@ -105,17 +105,25 @@ class Target(Section):
         None,
         description="sftp only: a file with the server's host keys, in ssh-keyscan format; default: trust on first use",
     )
-    volume_account: VolumeAccount | None = Field(
+    volume_account: Account | None = Field(
         None, description="with `backup.volumes`: a restricted account for the nodes; default: the target's own"
+    )
+    append_only: bool = Field(False, description="the hosts never delete, rename or overwrite anything there")
+    prune_account: Account | None = Field(
+        None, description="with `append_only`: the account of `backup prune`; the hosts never get its secrets"
     )
 
     def for_volumes(self) -> Self:
         """Return the target as nodes use it: with a volume account, it has none of its own secrets."""
-        if self.volume_account is None:
+        return self.with_account(self.volume_account)
+
+    def with_account(self, account: Account | None) -> Self:
+        """Return the target with an account's options and secrets instead of its own; unchanged for None."""
+        if account is None:
             return self
         public = {name: value for name, value in self.options.items() if name not in self.inline_secrets}
-        options = {**public, **self.volume_account.options}
-        return self.model_copy(update={"options": options, "secrets": self.volume_account.secrets})
+        options = {**public, **account.options}
+        return self.model_copy(update={"options": options, "secrets": account.secrets})
 
     @property
     def inline_secrets(self) -> list[str]:
@@ -132,6 +140,8 @@ class Target(Section):
         twice = sorted(self.options.keys() & self.secrets.keys())
         if twice:
             raise InvalidValue(f"{twice[0]!r} is set under both `options` and `secrets`", "remove one of the two")
+        if self.prune_account and (not self.append_only or self.type == "local"):
+            raise InvalidValue("'prune_account' is only for a remote target with `append_only: true`")
         if self.known_hosts is not None and not self.has_host_key:
             options = ", ".join(sorted(_HOST_KEY_OPTIONS & self.options.keys()))
             raise InvalidValue(f"'known_hosts' is not allowed with {options or f'type {self.type}'}", "remove it")
@@ -148,6 +158,12 @@ class Keep(Section):
     monthly: Annotated[int, Field(ge=0, le=10_000)] = Field(6, description="months with a backup")
     changes_hours: Annotated[int, Field(ge=1, le=14 * 24)] = Field(
         48, description="with `continuous`: how far back any moment can be restored"
+    )
+    changes_gib: Annotated[int, Field(ge=1, le=10_000)] = Field(
+        8, description="with `continuous`: GiB of changes on each etcd host; the oldest are deleted beyond that"
+    )
+    protected_days: Annotated[int, Field(ge=0, le=10_000)] = Field(
+        14, description="days for which `backup prune` keeps everything at an `append_only` target"
     )
 
 
