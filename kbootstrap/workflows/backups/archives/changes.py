@@ -58,7 +58,7 @@ def read_changes(chain: Chain, directory: Path, identity: Path, moment: Moment |
                 if revision > changes.revision + 1:
                     raise ValueError(f"it lacks revision {changes.revision + 1}")
                 _apply(changes, at, event)
-            if changes.revision != segment.last:
+            if changes.revision != max(previous, segment.last):
                 raise ValueError(f"it ends at revision {changes.revision}")
         except (ValueError, LookupError, TypeError, EOFError, gzip.BadGzipFile, zlib.error) as error:
             raise BackupDamaged(
