@@ -1,5 +1,6 @@
-"""Extracts single files from tar and zip archives, and writes reproducible tar archives."""
+"""Extracts single files from tar, zip and bzip2 files, and writes reproducible tar archives."""
 
+import bz2
 import io
 import shutil
 import tarfile
@@ -12,6 +13,7 @@ from typing import IO
 from kbootstrap.errors import ArtifactError
 
 _ZIP_MAGIC = b"PK\x03\x04"
+_BZIP2_MAGIC = b"BZh"
 
 
 def extract(archive: Path, members: Mapping[str, str], target: Path) -> dict[str, Path]:
@@ -36,10 +38,14 @@ def extract(archive: Path, members: Mapping[str, str], target: Path) -> dict[str
 
 
 def _files(archive: Path) -> Iterator[tuple[str, IO[bytes]]]:
-    """Yield the path and the content of each regular file in a tar or zip archive."""
+    """Yield the path and the content of each regular file in an archive. A bzip2 file has one, with the path `.`."""
     with archive.open("rb") as file:
-        is_zip = file.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
-    if is_zip:
+        magic = file.read(len(_ZIP_MAGIC))
+    if magic.startswith(_BZIP2_MAGIC):
+        with bz2.open(archive) as content:
+            yield ".", content
+        return
+    if magic == _ZIP_MAGIC:
         with zipfile.ZipFile(archive) as zipped:
             yield from ((entry.filename, zipped.open(entry)) for entry in zipped.infolist() if not entry.is_dir())
         return

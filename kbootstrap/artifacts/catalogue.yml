@@ -37,6 +37,7 @@ releases:
       vlagent: 1.54.0
       age: 1.3.2
       rclone: 1.76.0
+      restic: 0.19.1
       node-exporter: 1.13.1
       distribution: 3.1.4
       syncthing: 1.30.0
@@ -420,6 +421,35 @@ projects:
         rclone: github.com/rclone/rclone
       stamp:
         github.com/rclone/rclone/fs.Version: v{version}
+
+  restic:
+    optional: true
+    licence: BSD-2-Clause
+    download: &restic
+      file: github.com/restic/restic/releases/download/v{version}/restic_{version}_{os}_{arch}.bz2
+      digest: github.com/restic/restic/releases/download/v{version}/SHA256SUMS
+      member: .
+    darwin: *restic
+    go:
+      module: github.com/restic/restic
+      commands:
+        restic: github.com/restic/restic/cmd/restic
+      missing: # all targets are reached through rclone, and the clouds' SDKs are most of the build
+        internal/backend/all/all.go: |
+          package all
+
+          import (
+            "github.com/restic/restic/internal/backend/local"
+            "github.com/restic/restic/internal/backend/location"
+            "github.com/restic/restic/internal/backend/rclone"
+          )
+
+          func Backends() *location.Registry {
+            backends := location.NewRegistry()
+            backends.Register(local.NewFactory())
+            backends.Register(rclone.NewFactory())
+            return backends
+          }
 
   node-exporter:
     optional: true

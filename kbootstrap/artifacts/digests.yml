@@ -9,6 +9,8 @@ github.com/FiloSottile/age/releases/download/v1.3.2/age-v1.3.2-linux-amd64.tar.g
 github.com/FiloSottile/age/releases/download/v1.3.2/age-v1.3.2-linux-arm64.tar.gz: 6b8dc4333c53a5a57c9e5834e3a48f92605d7154014cd07269ff3327db5d37f4
 github.com/rclone/rclone/releases/download/v1.76.0/rclone-v1.76.0-linux-amd64.zip: b00f00b3266c3764413afe599d3ec316f6f43b3e0ea8a0bc1d186d2133e46df7
 github.com/rclone/rclone/releases/download/v1.76.0/rclone-v1.76.0-linux-arm64.zip: ee169016675e23a69d77240565133ff7dbc9b33d16fa8f7053d4af39f1eaeb78
+github.com/restic/restic/releases/download/v0.19.1/restic_0.19.1_linux_amd64.bz2: f415415624dcc452f2a02b8c33641791a8c6d6d3b65bbb3543fcf9a25151585c
+github.com/restic/restic/releases/download/v0.19.1/restic_0.19.1_linux_arm64.bz2: a5f64aaab53d51e311fa3829124c5b703f2d14cf187d8640b6be3b2b49376465
 github.com/prometheus/node_exporter/releases/download/v1.13.1/node_exporter-1.13.1.linux-amd64.tar.gz: 5c00c5234f1ee45900b25539a5a0ab82146a098c15c16a4ec3bc855b597a6477
 github.com/prometheus/node_exporter/releases/download/v1.13.1/node_exporter-1.13.1.linux-arm64.tar.gz: 96d82b3b261803f89815b325601cbbc58f49cd8265617bfde1527211934bdd48
 github.com/syncthing/syncthing/releases/download/v1.30.0/syncthing-linux-amd64-v1.30.0.tar.gz: a2edc833d6dd71a76b7c481dbcc81f8be37da9eb83993c512bf53eb096ba7a73

@@ -41,6 +41,8 @@ projects:
     1.3.2: &with-digests {evidence: in-use, where: "install scripts download both archives and pin their SHA-256"}
   rclone:
     1.76.0: *with-digests
+  restic:
+    0.19.1: *with-digests
   node-exporter:
     1.13.1: *with-digests
   syncthing:

@@ -22,8 +22,8 @@ class Download(Recipe):
     """A published file: its address without the scheme, where its digest is published, and what is in it.
 
     The addresses in `digest` are tried in order; without any, the file is used only when its digest is pinned.
-    `member` is a path inside an archive; without it the file itself is the binary. `only` lists the binaries that are
-    published, if not all are.
+    `member` is a path inside an archive, or `.` for the content of a bzip2 file; without it the file itself is the
+    binary. `only` lists the binaries that are published, if not all are.
     """
 
     file: str
@@ -50,7 +50,7 @@ class GoBuild(_FromModule):
     `commands` maps a binary's name to its package; `also` lists modules required at the same version; `stamp` maps
     linker variables to values; `static_c` links C libraries statically, and `libraries` names their Debian packages,
     which a cross build unpacks; `without` lists directories to remove from the module, with their imports; `missing`
-    holds files that the module needs but lacks, such as pages that upstream builds separately.
+    holds files to add to the module or replace in it, such as pages that upstream builds separately.
     """
 
     commands: Mapping[str, str]

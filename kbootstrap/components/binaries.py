@@ -91,6 +91,7 @@ KUBE_ROUTER = Binaries("kube-router", ("kube-router",))
 NODE_EXPORTER = Binaries("node-exporter", ("node_exporter",))
 AGE = Binaries("age", ("age",))
 RCLONE = Binaries("rclone", ("rclone",))
+RESTIC = Binaries("restic", ("restic",))
 REGISTRY = Binaries("distribution", ("registry",))
 SYNCTHING = Binaries("syncthing", ("syncthing",))
 
@@ -98,7 +99,7 @@ CONTROL_PLANE = (APISERVER, KUBECTL, CONTROLLER_MANAGER, SCHEDULER)
 
 
 def backup_binaries(cluster: Cluster) -> tuple[Binaries, ...]:
-    """The binaries that the cluster's backup scripts run."""
+    """The binaries that both backup scripts run."""
     backup = cluster.settings.backup
     if not backup.on:
         return ()
@@ -107,7 +108,11 @@ def backup_binaries(cluster: Cluster) -> tuple[Binaries, ...]:
 
 def optional_binaries(cluster: Cluster) -> tuple[str, ...]:
     """The names of the binaries that the cluster's backups and its registry need."""
-    wanted = (*backup_binaries(cluster), *((REGISTRY, SYNCTHING) if cluster.settings.registry.on else ()))
+    wanted = (
+        *backup_binaries(cluster),
+        *([RESTIC] if cluster.settings.backup.volumes else ()),
+        *((REGISTRY, SYNCTHING) if cluster.settings.registry.on else ()),
+    )
     return tuple(name for binaries in wanted for name in binaries.names)
 
 

@@ -46,8 +46,6 @@ class Distro(ABC):
     """The family's names for Debian's packages, where they differ."""
     base_packages: tuple[str, ...] = ()
     """What every host needs, and every Debian host has anyway."""
-    third_party: Mapping[str, str] = MappingProxyType({})
-    """The repository of each package that the distribution itself lacks."""
     takes_debs: bool = False
     """Whether the control machine can supply packages, from its own sources or from a bundle."""
 

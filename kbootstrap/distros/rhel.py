@@ -116,7 +116,6 @@ class Rhel(Distro):
         }
     )
     base_packages = ("perl-Errno", "perl-IO", "perl-Socket", "perl-interpreter")
-    third_party = MappingProxyType({"restic": "EPEL"})
 
     nginx_user = "nginx"
     nginx_stream_module = "/usr/lib64/nginx/modules/ngx_stream_module.so"

@@ -5,11 +5,12 @@ from pathlib import Path, PurePosixPath
 import pytest
 from pydantic import ValidationError
 
+from kbootstrap.components.binaries import RESTIC
 from kbootstrap.components.cluster import volume_backup
-from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.steps.file import File
+from kbootstrap.workflows.planning.binaries import binaries_of
 from tests.golden import contexts
 from tests.golden.test_backup import SECTION
 from tests.golden.test_tools import needs, place, run
@@ -20,7 +21,7 @@ def files(host: str = "w1", *, shared: bool = False, **changes: object) -> dict[
     cluster = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, settings)
     steps = volume_backup.volume_backup(contexts.ctx(cluster, host))
     found = {step.path: step for step in steps if isinstance(step, File)}
-    assert ("restic" in wanted_packages(cluster, cluster.host(host))) == bool(found)
+    assert (RESTIC in binaries_of(cluster, cluster.host(host))) == bool(found)
     return found
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path, PurePosixPath
 from types import MappingProxyType
 
-from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Architecture, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.http.failures import translate_os_errors
@@ -19,14 +19,13 @@ _BINARIES: Mapping[str, str] = MappingProxyType(
     {
         "age": "age",
         "rclone": "rclone",
+        "restic": "restic",
         "syncthing": "syncthing",
         "docker-registry": "registry",
         "prometheus-node-exporter": "node_exporter",
     }
 )
 """The artifact that replaced each package. A package's binary has the package's name."""
-_ARCH = "amd64"
-"""The only architecture of those releases."""
 _UPSTREAM_VERSION = re.compile(r"\d+\.\d+\.\d+")
 _TIMEOUT = 600.0
 
@@ -40,9 +39,10 @@ def unpack_former_packages(contents: BundleManifest, cache: Cache, emit: Sink) -
         return
     catalogue = load_catalogue()
     release = catalogue.release(catalogue.newest())
-    for item in _of_oldest_release(contents):
+    items = [(arch, one) for arch in contents.architectures for one in _of_oldest_release(contents, arch)]
+    for arch, item in items:
         pinned = release.ref(_BINARIES[item.name])
-        key, version = bundled_key(pinned.name, pinned.version, _ARCH), _UPSTREAM_VERSION.search(item.version)
+        key, version = bundled_key(pinned.name, pinned.version, arch), _UPSTREAM_VERSION.search(item.version)
         if version is None or cache.find({pinned: [key]}):
             continue
         package = ArtifactRef(item.name, item.version, ArtifactKind.PACKAGE)
@@ -53,9 +53,10 @@ def unpack_former_packages(contents: BundleManifest, cache: Cache, emit: Sink) -
         emit(Note(f"the bundle is from an earlier release: {ref} from its package is used if {pinned} is not cached"))
 
 
-def _of_oldest_release(contents: BundleManifest) -> list[BundleItem]:
+def _of_oldest_release(contents: BundleManifest, arch: str) -> list[BundleItem]:
     """The replaced packages of the distribution release with the oldest libc: their binaries run on the others too."""
-    packages = [item for item in contents.items if item.kind == ArtifactKind.PACKAGE]
+    items = (item for item in contents.items if (item.arch or Architecture.AMD64) == arch)
+    packages = [item for item in items if item.kind == ArtifactKind.PACKAGE]
     libc = min((item for item in packages if item.name == "libc6"), key=lambda item: item.version, default=None)
     directory = PurePosixPath(libc.path).parent if libc else None
     return [item for item in packages if item.name in _BINARIES and PurePosixPath(item.path).parent == directory]

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
-from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC
+from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC, RESTIC
 from kbootstrap.components.cluster.kubectl import CACHE
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import (
@@ -58,7 +58,7 @@ class VolumeBackupScript:
     targets: Mapping[str, str]
     servers: Mapping[str, str]
     query: str
-    search_path: str = SEARCH_PATH
+    search_path: str = f"{RESTIC.current}:{SEARCH_PATH}"
     state: PurePosixPath = STATE
     last: PurePosixPath = LAST_RESULT
     rclone: PurePosixPath = RCLONE
@@ -81,6 +81,7 @@ def volume_backup(ctx: HostContext) -> list[Step]:
     targets = {name: target.for_volumes() for name, target in wanted.targets.items()}
     return [
         *install_binaries(ctx),
+        *RESTIC.install(ctx),
         Directory(STATE, 0o700),
         Directory(KNOWN_HOSTS, 0o700),
         File(SCRIPT, render("volumes/volume-backup.sh.j2", script_variables(ctx.cluster, ctx.host)), 0o755),

@@ -33,13 +33,10 @@ _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
 _REGISTRY = ("nginx",)
 _BACKUP = ("jq",)
-_VOLUME_BACKUP = (*_BACKUP, "restic")
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}
-ALL = tuple(
-    sorted(set().union(_BASE, _NODE, _IPVS, _PROXY, _VIP, _LVS, _EDGE, _REGISTRY, _VOLUME_BACKUP, _SFTP, _ADDONS))
-)
+ALL = tuple(sorted(set().union(_BASE, _NODE, _IPVS, _PROXY, _VIP, _LVS, _EDGE, _REGISTRY, _BACKUP, _SFTP, _ADDONS)))
 """Every package that any host may need."""
 _SERVICES = {
     "docker-registry": "docker-registry.service",
@@ -127,12 +124,7 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
 
 def backup_packages(cluster: Cluster, host: Host) -> set[str]:
     """The packages that the backup scripts of a host need."""
-    wanted: set[str] = set()
-    if host.is_etcd and cluster.settings.backup.on:
-        wanted.update(_BACKUP)
-    if backs_up_volumes(cluster, host):
-        wanted.update(_VOLUME_BACKUP)
-    backs_up = host.is_etcd or backs_up_volumes(cluster, host)
-    if backs_up and any(target.has_host_key for target in cluster.settings.backup.targets.values()):
-        wanted.update(_SFTP)
-    return wanted
+    backup = cluster.settings.backup
+    if not (backup.on and (host.is_etcd or backs_up_volumes(cluster, host))):
+        return set()
+    return {*_BACKUP, *(_SFTP if any(target.has_host_key for target in backup.targets.values()) else ())}

@@ -270,6 +270,7 @@ Companion = Literal[
     "hydrophone",
     "age",
     "rclone",
+    "restic",
     "node-exporter",
     "distribution",
     "syncthing",

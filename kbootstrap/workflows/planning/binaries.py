@@ -33,6 +33,7 @@ def binaries_of(cluster: Cluster, host: Host) -> list[Binaries]:
         *([binaries.ETCD] if host.is_etcd else ()),
         *(binaries.of_nodes(cluster) if host.is_node else ()),
         *(binaries.backup_binaries(cluster) if host.is_etcd or backs_up_volumes(cluster, host) else ()),
+        *([binaries.RESTIC] if backs_up_volumes(cluster, host) else ()),
         *((binaries.REGISTRY, binaries.SYNCTHING) if has_registry else ()),
         *(one for one in of_addons if one.names[0] in programs(cluster.settings.addons)),
     ]

@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterator
 
 from kbootstrap.components.host.distro import SELINUX_ENFORCES
-from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.distros.catalogue import DISTROS, distro_of
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Facts
@@ -34,10 +33,6 @@ def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem
             message = f"has {unit} enabled, which {distro.conflicting_units[unit]}"
             hint = f"on the host: systemctl disable {unit} and any timer of that name, then reboot"
             yield Problem.of(host.name, "services-distribution", message, hint, warning=True)
-    for name in missing_packages(cluster, host, facts):
-        if source := distro.third_party.get(name):
-            message = f"needs the package {name}, which is in {source} and not in the distribution"
-            yield Problem.of(host.name, "system-repository", message, f"enable {source} on the host", warning=True)
 
 
 def _support(host: Host, identity: HostIdentity) -> Iterator[Problem]:

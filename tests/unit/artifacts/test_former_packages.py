@@ -71,3 +71,19 @@ def test_an_rclone_that_ignores_host_keys_is_refused_for_sftp(tmp_path: Path) ->
     old = replace(ctx, artifacts={**ctx.artifacts, "rclone": rclone_after_loading(Cache(tmp_path))})
     with pytest.raises(ArtifactError, match=r"rclone 1\.53\.3 cannot check the host key"):
         install_binaries(old)
+
+
+def test_each_architecture_gets_the_restic_of_its_own_package(tmp_path: Path) -> None:
+    cache, pinned = Cache(tmp_path), load_catalogue().release(load_catalogue().newest()).ref("restic")
+    items = tuple(
+        package(cache, arch or "amd64", name, "0.14.0-1").model_copy(update={"arch": arch})
+        for arch in ("arm64", None)
+        for name in ("libc6", "restic")
+    )
+    contents = BundleManifest(made_by="", cluster="a", kubernetes=(), arch="arm64,amd64", releases=(), items=items)
+    unpack_former_packages(contents, cache, ignore)
+    for arch in contents.architectures:
+        assert (
+            get_artifacts([pinned], SourceSettings(origin=Origin.CACHE, arch=arch), cache)[pinned].path.read_text()
+            == arch
+        )

@@ -1,3 +1,4 @@
+import bz2
 import errno
 import hashlib
 import io
@@ -393,3 +394,11 @@ def test_a_mac_gets_etcd_from_a_zip_archive(publisher: Publisher, settings: Sour
     publisher.publish(path, content.getvalue())
     publisher.files[f"{ETCD}/SHA256SUMS"] = publisher.files.pop(f"{path}.sha256") + f"  {Path(path).name}\n".encode()
     assert get_artifacts([ref], replace(settings, os="darwin", arch="arm64"), cache)[ref].path.read_bytes() == CONTENT
+
+
+def test_restic_comes_from_a_bzip2_file(publisher: Publisher, settings: SourceSettings, cache: Cache) -> None:
+    ref, name = ArtifactRef("restic", "0.18.0"), "restic_0.18.0_linux_amd64.bz2"
+    place = ETCD.replace("etcd-io/etcd", "restic/restic").replace("3.6.16", ref.version)
+    publisher.publish(f"{place}/{name}", bz2.compress(CONTENT))
+    publisher.files[f"{place}/SHA256SUMS"] = publisher.files.pop(f"{place}/{name}.sha256") + f"  {name}\n".encode()
+    assert get_artifacts([ref], settings, cache)[ref].path.read_bytes() == CONTENT
