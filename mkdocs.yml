@@ -71,6 +71,7 @@ nav:
           - how-to/troubleshooting.md
           - how-to/backups.md
           - how-to/volumes.md
+          - how-to/postgresql.md
           - how-to/restore.md
           - how-to/restore-objects.md
           - how-to/disaster-recovery.md

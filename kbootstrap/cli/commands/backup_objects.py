@@ -1,6 +1,7 @@
 """`backup kubectl` and `backup diff`, and the plan of `restore --namespace`: single objects in a backup."""
 
 import json
+from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Annotated
 
@@ -10,7 +11,7 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
-from kbootstrap.cli.commands.screen import DIFF_STYLES, Screen
+from kbootstrap.cli.commands.screen import DIFF_STYLES, LOSES_DATA, Screen, show_losses
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
@@ -18,7 +19,9 @@ from kbootstrap.grouping import grouped
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.backups.objects.api import Key
+    from kbootstrap.workflows.backups.objects.readiness import Workload
     from kbootstrap.workflows.backups.objects.restore import ObjectRestore
 
 Namespaces = Annotated[
@@ -114,6 +117,54 @@ def diff(
     return 1 if unreadable else CHANGES_PENDING if differences else 0
 
 
+def restore_objects(
+    cluster: "Cluster", restore: "ObjectRestore", screen: Screen, *, yes: bool, allow_data_loss: bool = False
+) -> int:
+    """Run a restore of objects or its dry run, print the result, and return the exit code."""
+    plan = screen.operate(
+        "restore of objects",
+        cluster,
+        restore,
+        yes=yes,
+        show=lambda *_: show_object_plan(restore, screen),
+        allow_data_loss=allow_data_loss,
+    ).plan
+    value = object_plan_value(restore) | {"losses": plan.losses, "withheld": plan.skipped_losses}
+    if screen.dry_run:
+        typer.echo(json.dumps(value) if screen.json_ else "Dry run: nothing was changed.")
+        return CHANGES_PENDING if restore.changes else 0
+    if screen.json_:
+        event = {"event": "Restored", "cluster": cluster.name, "seconds": round(screen.seconds, 2)}
+        typer.echo(json.dumps({**event, **value, "workloads": workloads_value(restore.workloads)}))
+        return 0
+    if restore.changes:
+        Output(aside=True).print(screen.timings.table())
+        screen.print(f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s.")
+    show_losses("Skipped to avoid data loss; to apply, add --allow-data-loss:", plan.skipped_losses, screen.console)
+    show_workloads(restore.workloads, screen)
+    return 0
+
+
+def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
+    """Print which workloads are ready, and why the others are not. With --json, see `workloads_value`."""
+    if screen.json_ or not workloads:
+        return
+    table = Table("workload", "ready", Column("note", prose=True))
+    for one in sorted(workloads, key=lambda one: bool(one.reason)):
+        table.row(str(one.key), (f"{one.ready}/{one.wanted}", "red" if one.reason else "green"), one.reason)
+    screen.console.print(table)
+    screen.print(
+        f"[bold]{sum(not one.reason for one in workloads)} of {pluralize(len(workloads), 'workload')} ready.[/]"
+    )
+
+
+def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
+    """Return the state of workloads as a JSON value."""
+    return [
+        {**_key_value(one.key), "ready": one.ready, "wanted": one.wanted, "reason": one.reason} for one in workloads
+    ]
+
+
 def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
     """Print what a restore of objects will do, in order. With --json, the prompt's stream is standard error."""
     console = Output(stderr=screen.json_)
@@ -131,7 +182,14 @@ def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
         console.print(f"Skipped ({reason}): {', '.join(names)}{more}", markup=False)
     for volume in restore.volumes:
         console.print(volume.describe(), style=None if volume.exists or volume.backup else "yellow", markup=False)
-    console.print(f"[bold]{pluralize(restore.changes, 'object')} to restore.[/] Nothing is deleted.")
+    if restore.on_request:
+        console.print(
+            "Not restored unless named. Afterward, repeat the command with those of these options that you want:"
+        )
+        typer.echo(f"  {restore.on_request}", err=screen.json_)
+    deletions = "" if restore.losses else " Nothing is deleted."
+    console.print(f"[bold]{pluralize(restore.changes, 'object')} to restore.[/]{deletions}")
+    show_losses(LOSES_DATA, restore.losses, console)
 
 
 def object_plan_value(restore: "ObjectRestore") -> dict[str, object]:

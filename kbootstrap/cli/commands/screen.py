@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from kbootstrap.workflows.operation.run import Run
 
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
+LOSES_DATA = "Loses data; applied only if confirmed at the prompt or with --allow-data-loss:"
 SKIPPED = "Skipped to avoid data loss; apply with `kbootstrap up --allow-data-loss`:"
 
 
@@ -232,7 +233,7 @@ def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
     if any(task.serving for task in plan.tasks if task.changes):
         restarts = [f"{escape(title)} on {', '.join(hosts)}" for title, hosts in plan.restarts.items()]
         console.print(f"One host at a time: {'; '.join(restarts)}." if restarts else "No running service restarts.")
-    show_losses("Loses data; applied only if confirmed at the prompt or with --allow-data-loss:", plan.losses, console)
+    show_losses(LOSES_DATA, plan.losses, console)
 
 
 def plan_value(plan: Plan) -> dict[str, object]:

@@ -15,13 +15,13 @@ NAMESPACE = ("", "Namespace")
 CRD = ("apiextensions.k8s.io", "CustomResourceDefinition")
 STATEFUL_SET = ("apps", "StatefulSet")
 SECRET = ("", "Secret")
-_VOLUME = ("", "PersistentVolume")
+VOLUME = ("", "PersistentVolume")
 
 HOLDS_DATA = {
     NAMESPACE: "everything in it, its volumes too",
     CRD: "all objects of its kind",
     ("", "PersistentVolumeClaim"): "its data",
-    _VOLUME: "its data",
+    VOLUME: "its data",
 }
 """By group and kind, what is deleted along with such an object."""
 
@@ -53,20 +53,35 @@ def deletion_loss(lookup: Lookup, item: Object) -> str | None:
     return f"delete {key} with the claims that it owns: {', '.join(owned)}" if owned else None
 
 
-def update_loss(live: Object, wanted: Object) -> str | None:
-    """Describe the volume data lost by applying `wanted` to the `live` object; None if nothing is lost."""
+def update_loss(live: Object, wanted: Object, before: Object | None = None) -> str | None:
+    """Describe the volume data lost by applying `wanted` to the `live` object; None if nothing is lost.
+
+    `before` is the manifest that was applied last: its fields return to their defaults if `wanted` lacks them.
+    """
     key, now = ObjectKey.of(live), live.get("spec") or {}
     if key[:2] == STATEFUL_SET:
-        merged = {**now, **(wanted.get("spec") or {})}
-        deletes = (merged.get("persistentVolumeClaimRetentionPolicy") or {}).get("whenScaled") == "Delete"
-        before, after = now.get("replicas"), merged.get("replicas")
-        if deletes and isinstance(before, int) and isinstance(after, int) and after < before:
-            return f"scale {key} from {before} to {after}, which deletes the claims of the other pods"
-    if key[:2] == _VOLUME and (live.get("status") or {}).get("phase") == "Released":
+        earlier, spec = ((item or {}).get("spec") or {} for item in (before, wanted))
+        policy = _merge(*(one.get("persistentVolumeClaimRetentionPolicy") or {} for one in (now, earlier, spec)))
+        old, new = _ordinals(now), _ordinals(_merge(now, earlier, spec))
+        if policy.get("whenScaled") == "Delete" and (lost := [f"{key.name}-{n}" for n in old if n not in new]):
+            change = f"scale {key} from {len(old)} to {len(new)}" if old.start == new.start else f"renumber {key}"
+            return f"{change}, which deletes the claims of {', '.join(lost)}"
+    if key[:2] == VOLUME and (live.get("status") or {}).get("phase") == "Released":
         policies = [spec.get("persistentVolumeReclaimPolicy") for spec in (now, wanted.get("spec") or {})]
         if policies == ["Retain", "Delete"]:
             return f"set the reclaim policy of the released {key} to Delete, which deletes its data"
     return None
+
+
+def _merge(live: Object, before: Object, wanted: Object) -> Object:
+    return {**live, **dict.fromkeys(before), **wanted}
+
+
+def _ordinals(spec: Object) -> range:
+    """The ordinals of a StatefulSet's pods."""
+    start, count = (spec.get("ordinals") or {}).get("start"), spec.get("replicas")
+    start = start if isinstance(start, int) else 0
+    return range(start, start + (count if isinstance(count, int) else 1))
 
 
 def describe_change(key: ObjectKey, before: Object | None, now: Object, verb: str = "change") -> str:

@@ -8,6 +8,7 @@ import base64
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -17,6 +18,7 @@ from kbootstrap.components.cluster.changes import (
     CRD,
     HOLDS_DATA,
     STATEFUL_SET,
+    VOLUME,
     deletion_loss,
     describe_change,
     describe_deletion,
@@ -176,9 +178,7 @@ class Release(FollowUpStep):
             if lookup.path(item) not in staying and not _is_kept(lookup.live(item) or item)
         }
         losses = [
-            *filter(
-                None, (*(deletion_loss(lookup, item) for item in deleted.values()), *self._scale_down_losses(lookup))
-            )
+            *filter(None, (*(deletion_loss(lookup, item) for item in deleted.values()), *self._update_losses(lookup)))
         ]
         what = f"upgrade {packed.key} to" if self.newest and self.newest.is_installed else f"install {packed.key} from"
         return Change(
@@ -190,10 +190,11 @@ class Release(FollowUpStep):
             losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in losses),
         )
 
-    def _scale_down_losses(self, lookup: Lookup) -> Iterator[str | None]:
+    def _update_losses(self, lookup: Lookup) -> Iterator[str | None]:
         for key, item in self.after.items():
-            if key[:2] == STATEFUL_SET and key in self.before and (live := lookup.live(item)):
-                yield update_loss(live, item)
+            before = self.before.get(key)
+            if key[:2] in (STATEFUL_SET, VOLUME) and before and lookup.get(item).status != HTTPStatus.NOT_FOUND:
+                yield update_loss(lookup.live(item) or before, item, before)
 
     def _protected(self, lookup: Lookup) -> list[ObjectKey]:
         """The namespaces, CRDs, PVCs and PVs to protect from Helm during an upgrade, as the plan expects them to stay.

@@ -231,9 +231,14 @@ class InventoryObjects(FollowUpStep):
                 is_missing = response.status == HTTPStatus.NOT_FOUND
                 return _Update(key, entry, item, f"create {key}", is_missing=is_missing, record=record)
             live, diff = response.body, f"take over {key}"
-        if is_builtin(item["apiVersion"]) and (fields := immutable_fields(lookup.dry_run(item, FIELD_MANAGER))):
-            return _Update(key, entry, None, _immutable_error(key, fields))
-        return _Update(key, entry, item, diff, update_loss(live, item), record=record)
+        loss = None
+        if is_builtin(item["apiVersion"]):
+            result = lookup.dry_run(item, FIELD_MANAGER)
+            if fields := immutable_fields(result):
+                return _Update(key, entry, None, _immutable_error(key, fields))
+            is_known = result.status == HTTPStatus.OK
+            loss = update_loss(live, result.body, live) if is_known else update_loss(live, item, before)
+        return _Update(key, entry, item, diff, loss, record=record)
 
     def _has_lost_namespace(self, lookup: Lookup, key: ObjectKey) -> bool:
         """Whether the object's namespace is missing and this run recreates it, so a Job's results there are lost."""

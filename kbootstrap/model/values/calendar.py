@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from datetime import date, datetime, time, tzinfo
 
 from kbootstrap.model.values.fields import InvalidValue
 
@@ -34,6 +35,21 @@ def to_calendar_event(text: str) -> str:
     if _EVENT.fullmatch(text.strip()) is None:
         raise InvalidValue(f"{text!r} is not a calendar event of systemd or a cron expression", _HINT)
     return text.strip()
+
+
+def cron_fires(text: str, zone: tzinfo, after: datetime, until: datetime) -> bool:
+    """Whether a cron expression, as Kubernetes reads it, matches a time in a period. Raises ValueError."""
+    minute, hour, day, month, weekday = _NICKNAMES.get(text.strip(), text).replace("?", "*").split()
+    times = [time(h, m) for h in _numbers(hour, 0, 23) for m in _numbers(minute, 0, 59)]
+    days, months, weekdays = _numbers(day, 1, 31), _numbers(month, 1, 12, _MONTHS), _numbers(weekday, 0, 6, _DAYS)
+    matches = all if {"*", "*/1"} & {day, weekday} else any
+    first, last = (moment.astimezone(zone).toordinal() for moment in (after, until))
+    return any(
+        after < datetime.combine(one, clock, zone) <= until
+        for one in map(date.fromordinal, range(first, last + 1))
+        if one.month in months and matches((one.day in days, one.isoweekday() % len(_DAYS) in weekdays))
+        for clock in times
+    )
 
 
 def _from_cron(text: str, fields: Sequence[str]) -> str:

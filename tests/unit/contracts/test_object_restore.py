@@ -48,7 +48,7 @@ class Cluster:
         return self.api.read(namespaces, TRANSIENT, None)
 
     def plan(self, backup: Listing, scope: Scope, *, overwrite: bool = False, seconds: float = 30) -> list[ObjectStep]:
-        selected = select_for_restore(scope, backup, {})
+        selected = select_for_restore(scope, backup, lambda _name: None)
         return plan_objects(backup, selected, self.api, lambda _missing: {}, ignore, seconds, overwrite=overwrite)
 
     def restore(self, backup: Listing, scope: Scope, emit: Sink = ignore, *, overwrite: bool = False) -> dict[Key, str]:
@@ -211,7 +211,7 @@ def test_rejected_objects_do_not_stop_the_others(cluster: Cluster) -> None:
     assert [key.name for key in failures] == ["data-db-0", "db"]
     assert "maximum storage usage" in next(iter(failures.values()))
     assert cluster.has("-n strict configmap/settings")
-    assert len([event for event in events if isinstance(event, Note) and "gets another" in event.text]) == 3
+    assert len([event for event in events if isinstance(event, Note) and "is taken" in event.text]) == 3
     cluster.create(made("LimitRange", "strict/a", spec={"limits": [limit | {"max": {"storage": "1Ti"}}]}))
     time.sleep(0.5)  # until the apiserver uses it
     assert cluster.restore(backup, scope) == {}

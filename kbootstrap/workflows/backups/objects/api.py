@@ -1,7 +1,7 @@
 """A client for objects of every kind that is stored in etcd, for a backup's apiserver and for the cluster's."""
 
 import json
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -25,6 +25,8 @@ USER = CertificateSpec("kbootstrap-restore", ("system:masters",), client=True)
 """The user that appears in the cluster's audit log."""
 
 PARALLEL_REQUESTS = 4
+
+RBAC = "rbac.authorization.k8s.io"
 
 _GO_ESCAPES = {ord(character): f"\\u{ord(character):04x}" for character in "<>&\u2028\u2029"}
 
@@ -142,6 +144,7 @@ class ObjectApi:
         """Read the cluster-scoped objects and those of `namespaces` (None: all), except for the `skipped` kinds.
 
         The API versions of `like` are preferred. Aggregated APIs are left out: their objects are not in etcd.
+        Roles and their bindings are read from all namespaces, because they may be for the accounts of another.
         """
         found = [*self._builtin_resources(), *map(Resource.of_crd, self._items(COUNTED["customresourcedefinitions"]))]
         listing = Listing({(resource.group, resource.kind): resource for resource in found if resource.versions})
@@ -150,9 +153,10 @@ class ObjectApi:
             resource = listing.resources[kind]
             preferred = (like or listing).resources.get(kind, resource).versions[0]
             versions = sorted(resource.versions, key=lambda version: version != preferred)
+            is_scoped = resource.namespaced and resource.group != RBAC
             try:
-                for namespace in namespaces if resource.namespaced and namespaces is not None else ("",):
-                    listing.objects.update({Key.of(item): item for item in self._list(resource, namespace, versions)})
+                for namespace in namespaces if is_scoped and namespaces is not None else ("",):
+                    listing.objects.update({Key.of(item): item for item in self.list(resource, namespace, versions)})
             except ApiError as error:
                 if is_builtin(f"{resource.group}/"):
                     raise
@@ -167,19 +171,21 @@ class ObjectApi:
                     listing.objects[key] = self.send("GET", path)
         return listing
 
-    def _list(self, resource: Resource, namespace: str, versions: Iterable[str]) -> list[Object]:
+    def list(
+        self, resource: Resource, namespace: str = "", versions: Sequence[str] = (), **selectors: str
+    ) -> list[Object]:
         """List a collection in the first version that works: objects may still be stored in an earlier one."""
         errors = []
-        for version in versions:
+        for version in versions or resource.versions:
             kind = {"apiVersion": f"{resource.group}/{version}".lstrip("/"), "kind": resource.kind}
             try:
-                return [kind | item for item in self._items(resource.path(namespace, version=version))]
+                return [kind | item for item in self._items(resource.path(namespace, version=version), **selectors)]
             except ApiError as error:
                 errors.append(error)
         raise errors[0]
 
-    def _items(self, path: str) -> Iterator[Object]:
-        query = {"limit": PAGE_SIZE}
+    def _items(self, path: str, **selectors: str) -> Iterator[Object]:
+        query = {"limit": PAGE_SIZE, **selectors}
         while True:
             page = self.send("GET", f"{path}?{urlencode(query)}")
             yield from map(dict, items(page))

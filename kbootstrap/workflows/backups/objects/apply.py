@@ -23,6 +23,7 @@ from kbootstrap.workflows.backups.objects.plan import (
     is_unfinished,
     owner_keys,
 )
+from kbootstrap.workflows.backups.objects.rollouts import has_first_manifest
 from kbootstrap.workflows.hosts.phases import HERE
 
 PHASE = "objects"
@@ -120,7 +121,7 @@ class _Writer:
                     lost := _give_up_allocation(manifest["spec"], error.message)
                 ):
                     raise
-                self.emit(Note(f"{key} cannot have {lost} again, and gets another", level="warning"))
+                self.emit(Note(f"{key}: {lost} is taken; a new one is assigned", level="warning"))
             else:
                 return
 
@@ -137,6 +138,10 @@ class _Writer:
         if key.group_kind == kinds.JOB and kinds.is_finished(stored):
             self.api.send("PATCH", f"{path}/status{query}", {"status": stored["status"]})
             patch["spec"] = {"suspend": stored["spec"].get("suspend", False)}
+        if kinds.partition(stored) and has_first_manifest(live := self.api.send("GET", path)):
+            if not live["status"].get("currentRevision"):
+                raise ApiError(f"GET {path}", HTTPStatus.CONFLICT, b"the StatefulSet controller has not seen it yet")
+            self._send("PUT", path, key, live | {"spec": stored["spec"]})
         self.api.send("PATCH", f"{path}{query}", patch)
 
     def _owners(self, key: Key) -> dict[Key, Object]:

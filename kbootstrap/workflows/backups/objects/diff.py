@@ -3,6 +3,7 @@
 import difflib
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Literal
 
 import yaml
@@ -10,6 +11,7 @@ import yaml
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.api import Object
+from kbootstrap.workflows.backups.archives.deletions import find_deletion
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
 from kbootstrap.workflows.backups.archives.opening import open_backup
 from kbootstrap.workflows.backups.objects import kinds
@@ -42,11 +44,10 @@ def diff_backup(
             stored = read_backup(cluster, backup, scope, emit)
         with reported_phase(emit, "compare"):
             live = api.read(scope.namespaces or None, kinds.TRANSIENT, stored)
-    deletions = backup.changes.deleted_namespaces if backup.changes else {}
     require_namespaces(
         [one for one in scope.namespaces if Key(*kinds.NAMESPACE, "", one) not in live.objects],
         stored.objects,
-        deletions,
+        partial(find_deletion, cluster, selection, backup.revision, emit),
     )
     unreadable = [*describe_unreadable(stored, "the backup"), *describe_unreadable(live, "the cluster")]
     return backup.describe(), compare(stored, live, scope), unreadable

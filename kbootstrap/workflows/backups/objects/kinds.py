@@ -10,7 +10,18 @@ NAMESPACE = ("", "Namespace")
 CRD = ("apiextensions.k8s.io", "CustomResourceDefinition")
 VOLUME, CLAIM = ("", "PersistentVolume"), ("", "PersistentVolumeClaim")
 ACCOUNT, SECRET, SERVICE, POD = ("", "ServiceAccount"), ("", "Secret"), ("", "Service"), ("", "Pod")
-JOB = ("batch", "Job")
+JOB, CRONJOB = ("batch", "Job"), ("batch", "CronJob")
+STATEFUL_SET = ("apps", "StatefulSet")
+WORKLOADS = (("apps", "Deployment"), STATEFUL_SET, ("apps", "DaemonSet"))
+CLASSES = {
+    "priorityClassName": ("scheduling.k8s.io", "PriorityClass"),
+    "runtimeClassName": ("node.k8s.io", "RuntimeClass"),
+    "storageClassName": ("storage.k8s.io", "StorageClass"),
+    "volumeAttributesClassName": ("storage.k8s.io", "VolumeAttributesClass"),
+    "ingressClassName": ("networking.k8s.io", "IngressClass"),
+    "deviceClassName": ("resource.k8s.io", "DeviceClass"),
+}
+"""The built-in classes, by the field that refers to them."""
 REVISIONS = (("apps", "ReplicaSet"), ("apps", "ControllerRevision"))
 """The kinds in which workloads keep their rollout history."""
 
@@ -46,6 +57,7 @@ _GENERATED_NAMES = {
 _OTHER_BUILTIN, _CUSTOM = ("", "other built-in kinds"), ("", "custom resources")
 _ORDER = (
     CRD,
+    *CLASSES.values(),
     NAMESPACE,
     ACCOUNT,  # the token controller deletes a token Secret whose ServiceAccount is missing
     VOLUME,
@@ -56,9 +68,9 @@ _ORDER = (
     POD,
     *REVISIONS,
     ("", "ReplicationController"),
-    *(("apps", kind) for kind in ("Deployment", "StatefulSet", "DaemonSet")),
+    *WORKLOADS,
     JOB,
-    ("batch", "CronJob"),
+    CRONJOB,
     _CUSTOM,  # an operator must find its Secrets and claims, or it generates new ones
     ("apiregistration.k8s.io", "APIService"),
     *(("admissionregistration.k8s.io", f"{kind}WebhookConfiguration") for kind in ("Mutating", "Validating")),
@@ -106,6 +118,20 @@ def is_finished(item: Object) -> bool:
         conditions = status.get("conditions", ())
         return any(one["type"] in ("Complete", "Failed") and one["status"] == "True" for one in conditions)
     return is_kind(item, POD) and status.get("phase") in ("Succeeded", "Failed")
+
+
+def partition(item: Object) -> int:
+    """Return how many pods of a StatefulSet a rollout leaves as they are; 0 for other objects."""
+    strategy = item["spec"]["updateStrategy"] if is_kind(item, STATEFUL_SET) else {}
+    return int(strategy.get("rollingUpdate", {}).get("partition", 0))
+
+
+def outdated_pods(workload: Object) -> int:
+    """Return how many pods of a workload have an earlier template than its newest."""
+    status = workload["status"]
+    if workload["kind"] == "DaemonSet":
+        return int(status["currentNumberScheduled"] - status.get("updatedNumberScheduled", 0))
+    return int(status.get("replicas", 0) - status.get("updatedReplicas", 0))
 
 
 def is_terminating(item: Object) -> bool:

@@ -10,8 +10,11 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.probes.api import Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
+from kbootstrap.workflows.backups.objects.consequences import describe_grant, find_loss, find_warnings
+from kbootstrap.workflows.backups.objects.dependencies import find_dependencies, is_opt_in
 from kbootstrap.workflows.backups.objects.kinds import ACCOUNT, CLAIM, CRD, JOB, NAMESPACE, POD, SECRET, SERVICE, VOLUME
 from kbootstrap.workflows.backups.objects.manifests import comparable, to_manifest
+from kbootstrap.workflows.backups.objects.rollouts import first_manifest, has_first_manifest
 from kbootstrap.workflows.backups.objects.scope import with_dependents
 
 UNFINISHED = "kbootstrap-restoring"
@@ -40,6 +43,10 @@ class ObjectStep:
     manifest: Object = field(default_factory=dict, repr=False)
     after: tuple[Key, ...] = ()
     """The claims and Secrets that this object's controller would replace with empty or new ones if it came first."""
+    loss: str = ""
+    """The data that Kubernetes deletes because of this step, which is applied only if the user confirms that."""
+    on_request: bool = False
+    """Whether the object is missing, and is restored only if the user names it."""
 
 
 def plan_objects(
@@ -51,6 +58,7 @@ def plan_objects(
     seconds: float,
     *,
     overwrite: bool,
+    suspend_cronjobs: bool = False,
 ) -> list[ObjectStep]:
     """Plan the restore of the `selected` objects with their dependents and prerequisites, in the order of creation.
 
@@ -58,11 +66,15 @@ def plan_objects(
     """
     wanted = with_dependents(selected, backup)
     owners = {owner for key in wanted for owner, _ in owner_keys(backup.objects[key], backup)}
-    needed = {key.group_kind for key in wanted | owners} | {NAMESPACE, CRD, VOLUME, POD, ACCOUNT, SECRET}
+    dependencies = find_dependencies(wanted, backup).keys()
+    needed = {key.group_kind for key in wanted | owners | dependencies}
+    needed |= {NAMESPACE, CRD, VOLUME, CLAIM, POD, ACCOUNT, SECRET, kinds.STATEFUL_SET}
+    namespaces = {key.namespace for key in wanted | dependencies} - {""}
+    named = {key for key in selected if Key(*NAMESPACE, "", key.namespace) not in selected}
     deadline, announced = time.monotonic() + seconds, False
     while True:
-        live = api.read({key.namespace for key in wanted} - {""}, backup.resources.keys() - needed, backup)
-        planner = _Planner(backup, live, wanted, overwrite)
+        live = api.read(namespaces, backup.resources.keys() - needed, backup)
+        planner = _Planner(backup, live, wanted, named, overwrite, suspend_cronjobs)
         if not (deletions := list(planner.pending_deletions())):
             return planner.plan(plan_volumes)
         if time.monotonic() >= deadline:
@@ -98,7 +110,10 @@ class _Planner:
     backup: Listing
     live: Listing
     wanted: set[Key]
+    named: set[Key]
+    """The objects that the user has named, rather than their namespace or owner."""
     overwrite: bool
+    suspend_cronjobs: bool
 
     def pending_deletions(self) -> Iterator[Problem]:
         """Yield a problem for each object whose deletion must end before it can be restored."""
@@ -131,6 +146,9 @@ class _Planner:
                 steps[key] = self._missing(key, steps)
             elif key in restored or is_unfinished(self.live.objects[key]):
                 steps[key] = self._existing(key)
+        steps = {key: self._with_consequences(step) for key, step in steps.items()}
+        for key, users in find_dependencies(restored, self.backup).items():
+            steps.setdefault(key, self._dependency(key, users, steps))
         data = {
             key: dict(owner_keys(self.backup.objects[key], self.backup))
             for key, step in steps.items()
@@ -138,6 +156,36 @@ class _Planner:
         }
         ordered = sorted(steps, key=lambda key: (kinds.creation_rank(key), -self._depth(key), key))
         return [self._with_owners(steps[key], steps, data) for key in ordered]
+
+    def _dependency(self, key: Key, users: Sequence[Key], steps: Mapping[Key, ObjectStep]) -> ObjectStep:
+        """Plan an object that is not selected, but needed by `users`. It may have been deleted on purpose."""
+        stored, live = self.backup.objects[key], self.live.objects.get(key)
+        release = kinds.helm_release(self.backup.objects[users[0]])
+        reason = f"part of the Helm release {release}" if release else f"needed by {users[0]}"
+        if live and is_unfinished(live):
+            return ObjectStep(key, "finish", _INTERRUPTED)
+        if live and comparable(live) != comparable(stored):
+            return ObjectStep(key, "skip", f"{reason}; exists and differs", True)
+        if live:
+            return ObjectStep(key, "skip", "needed, and exists")
+        if is_opt_in(stored) and any(user in steps and steps[user].action != "skip" for user in users):
+            return ObjectStep(key, "create", reason, manifest=to_manifest(stored))
+        state = "cannot be read" if key.group_kind in self.live.unreadable else "MISSING"
+        return ObjectStep(key, "skip", _join(f"{state}, and {reason}", describe_grant(stored)), True, on_request=True)
+
+    def _with_consequences(self, step: ObjectStep) -> ObjectStep:
+        if step.action not in ("create", "overwrite"):
+            return step
+        manifest, notes = step.manifest, []
+        if self.suspend_cronjobs and step.key.group_kind == kinds.CRONJOB and not manifest["spec"]["suspend"]:
+            manifest["spec"]["suspend"] = True
+            notes.append("suspended until you set spec.suspend to false")
+        notes += find_warnings(manifest, self.backup, self.live)
+        loss = find_loss(manifest, self.live)
+        if step.action == "create":
+            manifest = first_manifest(self.backup.objects[step.key], self.backup, self.live) or manifest
+        warning = step.warning or bool(notes)
+        return replace(step, manifest=manifest, note=_join(step.note, *notes), warning=warning, loss=loss)
 
     def _why_left_out(self, key: Key) -> str:
         """Return why an object is not restored even if it is missing; empty if it is restored."""
@@ -162,13 +210,20 @@ class _Planner:
         )
 
     def _prerequisites(self, keys: set[Key]) -> set[Key]:
-        """Return the objects' namespaces and CRDs, and the volumes of claims that are missing."""
+        """Return the objects' namespaces and CRDs, and the volumes of claims that lack them."""
         found = set()
         for key in keys:
             found |= {Key(*NAMESPACE, "", key.namespace), Key(*CRD, "", self.backup.resources[key.group_kind].name)}
-            if key.group_kind == CLAIM and key not in self.live.objects:
+            if key.group_kind == CLAIM and self._lacks_volume(key):
                 found.add(_volume_of(self.backup.objects[key]))
         return found & self.backup.objects.keys()
+
+    def _lacks_volume(self, claim: Key) -> bool:
+        """Whether a claim is missing, or still waits for the volume that an earlier run could not restore."""
+        live, volume = self.live.objects.get(claim), _volume_of(self.backup.objects[claim])
+        if live is None or (volume in self.live.objects and is_unfinished(self.live.objects[volume])):
+            return True
+        return live["status"].get("phase") == "Pending" and _volume_of(live) == volume
 
     def _volume(self, key: Key, with_data: Object | None) -> ObjectStep:
         """Plan a PersistentVolume. The step has a warning if its claim cannot use it."""
@@ -205,8 +260,6 @@ class _Planner:
                 note, warning = f"gets a new, empty volume ({volume.key}: {volume.note})", True
         elif key.group_kind == JOB and kinds.is_finished(stored):
             spec["suspend"], note = True, "as finished; it does not run again"
-        elif key.group_kind == JOB and not spec.get("suspend"):
-            note, warning = "had not finished, and runs again from the start", True
         elif key.group_kind == SERVICE and spec.get("clusterIP", "None") != "None":
             ports = [str(port["nodePort"]) for port in spec.get("ports", ()) if "nodePort" in port]
             note = f"with {spec['clusterIP']}{' and node port ' if ports else ''}{', '.join(ports)}, if free"
@@ -216,6 +269,11 @@ class _Planner:
             step.manifest["metadata"]["annotations"].pop("kubernetes.io/service-account.uid", None)
             step.manifest.get("data", {}).pop("token", None)
             note, warning = "gets a new token: the old one is for the deleted ServiceAccount", True
+        elif kinds.is_token(stored) or (key.group_kind == SECRET and stored["type"] == "bootstrap.kubernetes.io/token"):
+            # Leaving out the token does not help: for the same account and Secret name, the same one is issued.
+            note, warning = "its deletion revoked the token; restoring it makes the token valid again", True
+            if key not in self.named:
+                return ObjectStep(key, "skip", note, True, on_request=True)
         return replace(step, note=note, warning=warning)
 
     def _why_obsolete(self, stored: Object) -> str:
@@ -243,6 +301,9 @@ class _Planner:
         is_fixed = key.group_kind in (CLAIM, POD, JOB) or kinds.is_token(live) or kinds.is_revision(stored)
         is_fixed = is_fixed or bool(kinds.helm_release(live))
         is_placeholder = is_default_account(live) and live["metadata"]["uid"] != stored["metadata"]["uid"]
+        is_fixed = is_fixed or (
+            key.group_kind == kinds.STATEFUL_SET and is_unfinished(live) and has_first_manifest(live)
+        )
         if differs and not is_fixed and (self.overwrite or is_placeholder):
             return ObjectStep(key, "overwrite", manifest=manifest)
         if is_unfinished(live):
@@ -260,7 +321,7 @@ class _Planner:
         if step.action != "create":
             return step
         stored = self.backup.objects[step.key]
-        templates = stored["spec"].get("volumeClaimTemplates", ()) if step.key[:2] == ("apps", "StatefulSet") else ()
+        templates = stored["spec"].get("volumeClaimTemplates", ()) if step.key[:2] == kinds.STATEFUL_SET else ()
         prefixes = tuple(f"{template['metadata']['name']}-{step.key.name}-" for template in templates)
         after = tuple(
             key
@@ -273,7 +334,7 @@ class _Planner:
             for owner, _ in owner_keys(stored, self.backup)
             if owner not in self.live.objects and (owner not in steps or steps[owner].action == "skip")
         ]
-        return replace(step, after=after, note="; ".join(filter(None, (step.note, *notes))))
+        return replace(step, after=after, note=_join(step.note, *notes))
 
     def _depth(self, key: Key) -> int:
         """Return the length of an object's chain of first owners."""
@@ -293,6 +354,10 @@ class _Planner:
         key = Key(*ACCOUNT, token["metadata"]["namespace"], annotations["kubernetes.io/service-account.name"])
         account = self.live.objects.get(key)
         return bool(account and account["metadata"]["uid"] == annotations.get("kubernetes.io/service-account.uid"))
+
+
+def _join(*notes: str) -> str:
+    return "; ".join(filter(None, notes))
 
 
 def _volume_of(claim: Object) -> Key:

@@ -1,25 +1,32 @@
 """`restore --namespace` and `--object`: recreate objects of a backup in the running cluster."""
 
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 
-from kbootstrap.errors import Advice, Problem, Unhealthy
+from kbootstrap.engine.plan import Plan
+from kbootstrap.errors import Advice, KbootstrapError, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.api import Object
+from kbootstrap.steps.step import quote
+from kbootstrap.workflows.backups.archives.deletions import find_deletion
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
 from kbootstrap.workflows.backups.archives.opening import open_backup
 from kbootstrap.workflows.backups.archives.pinning import pinned
 from kbootstrap.workflows.backups.archives.targets import target_sources
-from kbootstrap.workflows.backups.objects.api import Listing, ObjectApi, cluster_api
+from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi, cluster_api
 from kbootstrap.workflows.backups.objects.apply import PHASE, RETRY_SECONDS, apply_steps
 from kbootstrap.workflows.backups.objects.backup import describe_unreadable, read_backup
+from kbootstrap.workflows.backups.objects.kinds import VOLUME
 from kbootstrap.workflows.backups.objects.plan import DELETION_SECONDS, ObjectStep, plan_objects
-from kbootstrap.workflows.backups.objects.scope import Scope, select_for_restore
+from kbootstrap.workflows.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
+from kbootstrap.workflows.backups.objects.scope import Scope, object_arguments, select_for_restore
 from kbootstrap.workflows.backups.volumes.restore import VolumeRestore, plan_volume_restores, volume_stage
 from kbootstrap.workflows.hosts.phases import HERE, reported_phase
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal, action
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
 
@@ -32,10 +39,18 @@ class ObjectRestore:
     scope: Scope
     overwrite: bool = False
     node: str | None = None
+    suspend_cronjobs: bool = False
+    wait: bool = True
+    """Whether to wait for the workloads before their state is reported."""
     moment: str = field(init=False, default="")
     """A description of the backup. `propose` sets this and what follows."""
     steps: Sequence[ObjectStep] = field(init=False, default=())
     volumes: Sequence[VolumeRestore] = field(init=False, default=())
+    on_request: str = field(init=False, default="")
+    """The options that select the missing objects that are restored only if they are named."""
+    workloads: Sequence[Workload] = field(init=False, default=())
+    """The state of the selected workloads after the run."""
+    _volume_error: KbootstrapError | None = field(init=False, default=None)
 
     @property
     def request(self) -> Request:
@@ -51,6 +66,10 @@ class ObjectRestore:
     def changes(self) -> int:
         return sum(step.action != "skip" for step in self.steps)
 
+    @property
+    def losses(self) -> tuple[str, ...]:
+        return tuple(step.loss for step in self.steps if step.loss and step.action != "skip")
+
     def needs(self, cluster: Cluster) -> Needs:
         names = [host.name for host in cluster.hosts]
         return Needs(optional=names, including=names)
@@ -65,9 +84,10 @@ class ObjectRestore:
             open_backup(cluster, replace(selection, targets=targets), emit) as backup,
         ):
             listing = read_backup(cluster, backup, self.scope, emit)
-        for problem in describe_unreadable(listing, "the backup"):
-            emit(Note(problem, level="warning"))
-        selected = select_for_restore(self.scope, listing, backup.changes.deleted_namespaces if backup.changes else {})
+            for problem in describe_unreadable(listing, "the backup"):
+                emit(Note(problem, level="warning"))
+            deletions = partial(find_deletion, cluster, replace(selection, targets=targets), backup.revision, emit)
+            selected = select_for_restore(self.scope, listing, deletions)
         target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
         run.request = replace(run.request, title=f"{run.request.title} {target}", target=target)
 
@@ -77,22 +97,85 @@ class ObjectRestore:
 
         with reported_phase(emit, "plan"):
             seconds = cluster.settings.timeouts.scaled(DELETION_SECONDS)
-            self.steps = plan_objects(listing, selected, api, plan_volumes, emit, seconds, overwrite=self.overwrite)
+            self.steps = plan_objects(
+                listing,
+                selected,
+                api,
+                plan_volumes,
+                emit,
+                seconds,
+                overwrite=self.overwrite,
+                suspend_cronjobs=self.suspend_cronjobs,
+            )
         self.moment = backup.describe()
-        objects = action(run, PHASE, "restore the objects", lambda: self._apply(run, listing, api), reported=False)
-        if not self.changes:  # it still reports the kinds that could not be read
-            return Proposal([replace(objects, plan=replace(objects.plan, tasks=()))])
-        volumes = [volume_stage(run, self.volumes, self.selection)] if self.volumes else []
-        return Proposal([*volumes, objects], Prompt.CLUSTER_NAME)
+        self.on_request = object_arguments([step.key for step in self.steps if step.on_request], listing)
+        objects = Stage(self._plan(run), partial(self._apply, run, listing, api))
+        stages = [self._volume_stage(run), objects] if self.volumes else [objects]
+        prompt = Prompt.CLUSTER_NAME if self.changes else Prompt.NONE
+        return Proposal(stages, prompt, around=partial(self._awaiting_workloads, run, api))
 
-    def _apply(self, run: Run, backup: Listing, api: ObjectApi) -> None:
+    def withhold_losses(self) -> None:
+        """Skip the objects that would cause a loss of data."""
+        self.steps = [replace(step, action="skip") if step.loss else step for step in self.steps]
+
+    def _plan(self, run: Run) -> Plan:
+        """Return a plan with one change for all objects, which falls back to those that lose no data."""
+        plan = action(run, PHASE, "restore the objects", lambda: None).plan
+        [task] = plan.tasks
+        [lossless] = task.changes
+        change = replace(lossless, losses=self.losses, fallback=lossless)
+        return replace(plan, tasks=(replace(task, changes=(change,)),) if self.changes else ())
+
+    def _volume_stage(self, run: Run) -> Stage:
+        """Return the stage that restores the volumes' data. Its failure is raised after the objects are restored."""
+        stage = volume_stage(run, self.volumes, self.selection)
+
+        def apply(plan: Plan) -> None:
+            try:
+                stage.apply(plan)
+            except KbootstrapError as error:
+                self._volume_error = error
+
+        return replace(stage, apply=apply)
+
+    def _volumes_without_data(self, run: Run) -> dict[Key, str]:
+        """Return the PersistentVolumes that must not be created, because pods would start on an empty directory."""
+        held = {}
+        for one in self.volumes:
+            with suppress(KbootstrapError):
+                if run.connections[one.host].run(f"test -e {quote(one.volume.path)}").ok:
+                    continue
+            claim = f"{one.volume.namespace}/{one.volume.claim}"
+            held[Key(*VOLUME, "", one.volume.name)] = f"not created without its data; the claim {claim} stays Pending"
+        return held
+
+    @contextmanager
+    def _awaiting_workloads(self, run: Run, api: ObjectApi) -> Iterator[None]:
+        """Wait for the workloads once the operation's record is closed: resuming would not make them ready."""
+        yield
+        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if self.wait and self.changes else 0
+        try:
+            with reported_phase(run.emit, "workloads"):
+                self.workloads = await_workloads(api, {step.key for step in self.steps}, seconds)
+        except KbootstrapError as error:
+            run.emit(Note(f"the state of the workloads is unknown: {error.message}", level="warning"))
+
+    def _apply(self, run: Run, backup: Listing, api: ObjectApi, confirmed: Plan) -> None:
         """Restore the objects. Raises Unhealthy with every object that was not restored."""
         emit, began, seconds = run.emit, time.monotonic(), run.cluster.settings.timeouts.scaled(RETRY_SECONDS)
         emit(PhaseStarted(PHASE, HERE))
-        failures = apply_steps(self.steps, backup, api, emit, seconds)
+        if confirmed.skipped_losses:
+            self.withhold_losses()
+        held = self._volumes_without_data(run) if self._volume_error else {}
+        failures = held | apply_steps([step for step in self.steps if step.key not in held], backup, api, emit, seconds)
         problems = [*(f"{key}: {reason}" for key, reason in failures.items()), *_unreadable_kinds(backup, self.scope)]
         message = "some objects were not restored" if problems else None
         emit(PhaseFinished(PHASE, HERE, time.monotonic() - began, self.changes - len(failures), message))
+        if self._volume_error:
+            for problem in problems:
+                emit(Note(problem, level="warning"))
+            emit(Note(f"{self.changes - len(failures)} of {self.changes} objects were restored", level="warning"))
+            raise self._volume_error
         if message:
             error = Unhealthy(message, [*map(Problem, problems)])
             give_up = Advice("{} leaves it at that", "resume --abandon")

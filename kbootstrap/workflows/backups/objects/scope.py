@@ -1,19 +1,21 @@
 """The namespaces and objects that the user named, and their objects in a backup or in the cluster."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+import shlex
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from difflib import get_close_matches
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.probes.api import Object
+from kbootstrap.workflows.backups.archives.deletions import Deletion
 from kbootstrap.workflows.backups.archives.moments import describe_time
 from kbootstrap.workflows.backups.objects.api import Key, Kind, Listing, Resource
 from kbootstrap.workflows.backups.objects.kinds import CRD, NAMESPACE, TRANSIENT, is_terminating, owner_references
 
-Deletions = Mapping[str, tuple[datetime, int]]
-"""The time and the etcd revision at which the deletion of each namespace began."""
+Deletions = Callable[[str], Deletion | None]
+"""Searches the recorded changes for the deletion of a namespace."""
 
 _EARLIER = "if it was deleted before, choose an earlier moment with --to, or a backup from `kbootstrap backup list`"
 
@@ -38,7 +40,8 @@ class Scope:
 def select(scope: Scope, listing: Listing) -> set[Key]:
     """Return the objects of the scope's namespaces or, if it names objects, those. Raises InvalidInput."""
     if scope.objects:
-        return {_find_object(text, listing.objects, listing.resources) for text in scope.objects}
+        keys = [key for key in listing.objects if not scope.namespaces or key.namespace in ("", *scope.namespaces)]
+        return {_find_object(text, keys, listing.resources) for text in scope.objects}
     return {key for key in listing.objects if not scope.namespaces or _namespace_of(key) in scope.namespaces}
 
 
@@ -73,27 +76,46 @@ def require_namespaces(names: Iterable[str], objects: Mapping[Key, Object], dele
         namespace = objects.get(Key(*NAMESPACE, "", name))
         if namespace and not is_terminating(namespace):
             continue
-        if name in deletions:
-            at, revision = deletions[name]
-            moment = str(revision - 1)
+        if deletion := deletions(name):
+            at, hint = deletion.namespace.at, _advise_moment(deletion)
         elif namespace:
             at = datetime.fromisoformat(namespace["metadata"]["deletionTimestamp"])
             moment = describe_time(at - timedelta(seconds=1))
+            hint = f"for its last state, pass --to {moment}, or an earlier backup from `kbootstrap backup list`"
         else:
             known = [key.name for key in objects if key.group_kind == NAMESPACE]
             raise InvalidInput(f"there is no namespace {name} at the selected moment", hint=_suggest(name, known))
-        raise InvalidInput(
-            f"the namespace {name} was deleted at {describe_time(at)}, before the selected moment",
-            hint=f"for its last state, pass --to {moment}"
-            + ("" if name in deletions else ", or an earlier backup from `kbootstrap backup list`"),
+        message = f"the namespace {name} was deleted at {describe_time(at)}, before the selected moment"
+        raise InvalidInput(message, hint=hint)
+
+
+def _advise_moment(deletion: Deletion) -> str:
+    last, application = deletion.namespace.revision - 1, deletion.application
+    if application is None:
+        return (
+            "it had no workloads by then, but an earlier backup from `kbootstrap backup list` may have them;"
+            f" for its last state, name no backup and pass --to {last}"
         )
+    if application == deletion.namespace:
+        return f"for its last state, name no backup and pass --to {last}"
+    return (
+        f"its application was removed first, at {describe_time(application.at)}, so its last state (revision {last})"
+        f" is incomplete; for the state before that, name no backup and pass --to {application.revision - 1}"
+    )
+
+
+def object_arguments(keys: Sequence[Key], listing: Listing) -> str:
+    """Return the options that select these objects."""
+    namespaces = (f"-n {name}" for name in sorted({key.namespace for key in keys} - {""}))
+    names = (f"{listing.resources[key.group_kind].name}/{key.name}" for key in keys)
+    return " ".join((*namespaces, *(f"--object {shlex.quote(name)}" for name in names)))
 
 
 def _namespace_of(key: Key) -> str:
     return key.name if key.group_kind == NAMESPACE else key.namespace
 
 
-def _find_object(text: str, objects: Mapping[Key, Object], resources: Mapping[Kind, Resource]) -> Key:
+def _find_object(text: str, objects: Iterable[Key], resources: Mapping[Kind, Resource]) -> Key:
     word, _, name = text.partition("/")
     kinds = [kind for kind, resource in resources.items() if word.lower() in _spellings(resource)]
     if not kinds:
@@ -111,10 +133,7 @@ def _find_object(text: str, objects: Mapping[Key, Object], resources: Mapping[Ki
     if len({key.group for key in matches}) > 1:  # as in kubectl, the core group has precedence
         matches = [key for key in matches if not key.group] or matches
     if len(matches) > 1:
-        choices = (
-            f"{'-n ' + key.namespace if key.namespace else ''} --object {resources[key.group_kind].name}/{name}".strip()
-            for key in matches
-        )
+        choices = (object_arguments([key], Listing(resources)) for key in matches)
         raise InvalidInput(f"--object {text} matches {len(matches)} objects", hint=f"pass {', or '.join(choices)}")
     return matches[0]
 
