@@ -15,6 +15,7 @@ from kbootstrap.cli.commands.screen import DIFF_STYLES, LOSES_DATA, Screen, show
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
+from kbootstrap.errors import KbootstrapError
 from kbootstrap.grouping import grouped
 from kbootstrap.table import Column, Table
 
@@ -121,14 +122,18 @@ def restore_objects(
     cluster: "Cluster", restore: "ObjectRestore", screen: Screen, *, yes: bool, allow_data_loss: bool = False
 ) -> int:
     """Run a restore of objects or its dry run, print the result, and return the exit code."""
-    plan = screen.operate(
-        "restore of objects",
-        cluster,
-        restore,
-        yes=yes,
-        show=lambda *_: show_object_plan(restore, screen),
-        allow_data_loss=allow_data_loss,
-    ).plan
+    try:
+        plan = screen.operate(
+            "restore of objects",
+            cluster,
+            restore,
+            yes=yes,
+            show=lambda *_: show_object_plan(restore, screen),
+            allow_data_loss=allow_data_loss,
+        ).plan
+    except KbootstrapError:  # damaged files are reported last
+        show_workloads(restore.workloads, screen)
+        raise
     value = object_plan_value(restore) | {"losses": plan.losses, "withheld": plan.skipped_losses}
     if screen.dry_run:
         typer.echo(json.dumps(value) if screen.json_ else "Dry run: nothing was changed.")
@@ -183,9 +188,7 @@ def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
     for volume in restore.volumes:
         console.print(volume.describe(), style=None if volume.exists or volume.backup else "yellow", markup=False)
     if restore.on_request:
-        console.print(
-            "Not restored unless named. Afterward, repeat the command with those of these options that you want:"
-        )
+        console.print("Restored only if named. For those that you want, also run this command with their options:")
         typer.echo(f"  {restore.on_request}", err=screen.json_)
     deletions = "" if restore.losses else " Nothing is deleted."
     console.print(f"[bold]{pluralize(restore.changes, 'object')} to restore.[/]{deletions}")

@@ -79,6 +79,17 @@ def test_an_upgrade_shows_what_changes_and_no_secrets() -> None:
     assert "hunter" not in repr(change)
 
 
+@pytest.mark.parametrize(
+    ("spec", "lost"),
+    [({"replicas": 3}, []), ({}, ["db-1"]), ({"replicas": 2, "ordinals": {"start": 1}}, ["db-0"])],
+)
+def test_an_upgrade_that_removes_pods_loses_their_claims(spec: dict[str, object], lost: list[str]) -> None:
+    policy = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
+    before = by_key(made("StatefulSet", "db", apiVersion="apps/v1", spec={**policy, "replicas": 2}))
+    after = by_key(made("StatefulSet", "db", apiVersion="apps/v1", spec={**policy, **spec}))
+    assert [loss.split()[-1] for loss in due(Release(PACKED, installed(), before, after)).losses] == lost
+
+
 def test_the_next_revision_has_its_own_label() -> None:
     change = due(Release(PACKED, installed(), {}, {}))
     assert f"--labels={CHART_LABEL}=web,{CONTENT_LABEL}={PACKED.label(4)} " in change.script
