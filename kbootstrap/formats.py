@@ -36,7 +36,7 @@ JSON_FIELDS = {
     "events.Progress": "subject done total unit host",
     "facts.installed.backups.LastRun": "at ok id error failed_targets",
     "facts.installed.changes.Recorder": "uptime lag errors waiting gap_age gap",
-    "facts.installed.backups.BackupCheck": "ok at error",
+    "facts.installed.backups.BackupCheck": "ok at error compared",
     "facts.installed.renewal.Renewal": "at who error",
     "facts.installed.certificates.Expiry": "path subject not_after not_before",
     "facts.installed.drills.DrillMarker": "run drill who since undone=reverted_at",
@@ -86,10 +86,10 @@ JSON_FIELDS = {
     "workflows.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
     "workflows.backups.operations.CopyCheck": "place=location id ok reason",
     "workflows.status.backups.StoredBackup": (
-        "id host made=created revision keys bytes good=valid damaged verified rehearsed"
+        "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients"
     ),
     "workflows.status.backups.Overview": (
-        "seen_at backups runs next revision pause=interval windows recorders volumes"
+        "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters"
     ),
     "workflows.status.backup_windows.Window": "since until first_revision last_revision locations",
     "workflows.certificates.check.Certificates": "listed unread",

@@ -8,20 +8,21 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.backup_changes import describe_period, describe_recorders
+from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
-from kbootstrap.cli.terminal.formatting import format_duration
+from kbootstrap.cli.terminal.formatting import format_duration, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
+from kbootstrap.grouping import grouped
 from kbootstrap.table import Cell, Column, Table
 from kbootstrap.workflows.operation.request import Kind, Request
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from kbootstrap.workflows.backups.operations import CopyCheck
     from kbootstrap.workflows.status.backups import Overview, StoredBackup
@@ -115,21 +116,30 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
     for kept in found.backups:
         for place, reason in kept.damaged.items():
             console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: the copy on {escape(place)}: {escape(reason)}")
-        if kept.rehearsed is not None and not kept.rehearsed.ok:
-            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: rehearsal failed: {escape(kept.rehearsed.error)}")
+        if kept.doubt:
+            console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: {escape(kept.doubt)}")
     for host, last in found.runs.items():
         if not last.ok:
             console.print(
                 f"[red]✗[/] [bold]{escape(host)}[/]: the last run ({escape(last.at)}) failed: {escape(last.error)}"
             )
-    for window in found.windows:
-        revisions = f"revisions {window.first_revision} to {window.last_revision}"
-        period, locations = describe_period(window.since, window.until), escape(", ".join(window.locations))
-        console.print(f"Any moment from {period} ({revisions}) can be restored from {locations}.")
-    for line in describe_recorders(found):
+    for line in (*describe_windows(found, wide=wide), *_describe_origins(found), *describe_recorders(found)):
         console.print(line)
     _show_volumes(found, console, wide=wide)
     console.print(_recovery_point(found))
+
+
+def _describe_origins(found: "Overview") -> "Iterator[str]":
+    """Yield rich markup about backups that need a former private key, or that belong to another cluster."""
+    by_recipients = grouped((one for one in found.backups if one.recipients), lambda one: frozenset(one.recipients))
+    for recipients, (newest, *_) in by_recipients.items():
+        if recipients.isdisjoint(next(iter(by_recipients))):
+            yield escape(f"Backups up to {newest.id} need the private key of {' or '.join(sorted(recipients))}.")
+    if others := found.other_clusters:
+        yield escape(
+            f"Not listed or pruned: {pluralize(len(others), 'backup')} of another cluster with this name."
+            f" The newest is {others[0].id}."
+        )
 
 
 def _show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
@@ -155,7 +165,7 @@ def _backup_row(kept: "StoredBackup", found: "Overview") -> tuple[Cell, ...]:
         str(kept.revision),
         f"again {kept.verified}" if kept.verified else "when written" if kept.valid else ("no", "red"),
         rehearsed.at if rehearsed else "-",
-        ("unproven", "yellow") if rehearsed is None else ("proven", "green") if rehearsed.ok else ("failed", "red"),
+        ("failed", "red") if kept.doubt else ("proven", "green") if kept.proven else ("unproven", "yellow"),
         ", ".join([*kept.valid, *(f"{place} (damaged)" for place in kept.damaged)]) or "-",
     )
 

@@ -12,11 +12,22 @@ if TYPE_CHECKING:
     from kbootstrap.workflows.status.backups import Overview
 
 GAP_SHOWN_SECONDS = 24 * 3600
+WINDOWS_SHOWN = 12
 
 
 def describe_period(since: datetime, until: datetime) -> str:
     """Format a period in this machine's time zone, so that `--to` accepts both ends."""
     return " to ".join(time.astimezone().isoformat(timespec="seconds") for time in (since, until))
+
+
+def describe_windows(found: "Overview", *, wide: bool) -> Iterator[str]:
+    """Yield rich markup for the newest restorable periods, or with `wide` for all."""
+    for window in found.windows if wide else found.windows[:WINDOWS_SHOWN]:
+        revisions = f"revisions {window.first_revision} to {window.last_revision}"
+        period, locations = describe_period(window.since, window.until), escape(", ".join(window.locations))
+        yield f"Any moment from {period} ({revisions}) can be restored from {locations}."
+    if not wide and len(found.windows) > WINDOWS_SHOWN:
+        yield f"--wide shows all {len(found.windows)} periods."
 
 
 def describe_recorders(found: "Overview") -> Iterator[str]:

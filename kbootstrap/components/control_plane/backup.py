@@ -21,11 +21,12 @@ from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.membership import IDENTITY
+from kbootstrap.facts.installed.moments import moments_program
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.kubeadm import FUNCTIONS
 from kbootstrap.model.sections.addons import settings_of
-from kbootstrap.model.sections.backup import Backup, Target
+from kbootstrap.model.sections.backup import Backup, Keep, Target
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
@@ -33,6 +34,7 @@ from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File
+from kbootstrap.steps.sealed import SealedArchive
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit, Unit
 
@@ -45,6 +47,9 @@ RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_DIR / "backup"
 RECIPIENTS = CONFIG / "recipients"
 KEY_DIGESTS = CONFIG / "keys.sha256"
+SEALED_KEYS = CONFIG / "keys.tar.age"
+"""On a dedicated etcd host: the cluster's keys, encrypted for the recipients, so that its backups are complete."""
+SEALED_DIGEST = CONFIG / "keys.tar.sha256"
 RCLONE = CONFIG / "rclone.conf"
 DIRECTORY = STATE_DIR / "backups"
 TARGET_CACHE = DIRECTORY / ".targets"
@@ -59,6 +64,8 @@ BUSY_EXIT_CODE = 75
 
 STAGGER_SECONDS = 30
 """Delay between the scheduled backups of successive hosts, so that not all members' disks are busy at once."""
+WAIT_SECONDS = 900
+"""How long a backup waits for another one."""
 RUN_SECONDS = 3 * 3600
 """Timeout of one backup: upload 8 GiB (etcd's maximum) to a target at 2 MB/s, and read it back."""
 
@@ -98,6 +105,8 @@ class BackupScript:
     servers: Mapping[str, str]
     """The servers of SFTP targets, as `PORT HOST`."""
     changes_hours: int
+    changes_bytes: int = Keep().changes_gib * 2**30
+    append_only: tuple[str, ...] = ()
     images: str = ""
     """The image registry's directory, if its images are backed up too."""
     foreign: str = ""
@@ -118,6 +127,7 @@ class BackupScript:
     rclone: PurePosixPath = RCLONE
     retention: PurePosixPath = RETENTION
     key_digests: PurePosixPath = KEY_DIGESTS
+    sealed_digest: PurePosixPath = SEALED_DIGEST
     encryption: PurePosixPath = paths.ENCRYPTION_CONFIG
     running_encryption: PurePosixPath = paths.RUNNING_ENCRYPTION_CONFIG
     spare: int = 128 * 2**20
@@ -129,6 +139,10 @@ class BackupScript:
     changes: str = CHANGES
     round_seconds: int = ROUND_SECONDS
     record_spare: int = 512 * 2**20
+    replay_bytes: int = 256 * 2**20
+    replay_ratio: int = 6
+    standby_seconds: int = ROUND_SECONDS + 10
+    wait_seconds: int = WAIT_SECONDS
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,7 +185,7 @@ def uninstall() -> list[Step]:
     return [
         *_remove_recorder(),
         *_retire(TIMER, SERVICE, FAILURE_SERVICE),
-        *map(Absent, (RCLONE, RECIPIENTS, FORMER_INVENTORY, KEY_DIGESTS, RETENTION)),
+        *map(Absent, (RCLONE, RECIPIENTS, FORMER_INVENTORY, KEY_DIGESTS, SEALED_KEYS, SEALED_DIGEST, RETENTION)),
         _remove_script(),
     ]
 
@@ -193,8 +207,9 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
         Directory(DIRECTORY, 0o700),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
         _key_digests(ctx),
+        *_sealed_keys(ctx, wanted),
         *(target_files(ctx, wanted, RCLONE, KNOWN_HOSTS) if wanted.targets else [Absent(RCLONE)]),
-        File(RETENTION, render_file("backup/retention.awk.j2")),
+        File(RETENTION, moments_program()),
         File(SCRIPT, render("backup/etcd-backup.sh.j2", script_variables(ctx, wanted)), 0o755),
         Absent(FORMER_INVENTORY),
     ]
@@ -209,6 +224,13 @@ def _key_digests(ctx: HostContext) -> Step:
     return File(KEY_DIGESTS, lines.encode(), 0o600, secret=True)  # masked: each plan for a new cluster has other keys
 
 
+def _sealed_keys(ctx: HostContext, wanted: Backup) -> list[Step]:
+    if ctx.host.is_control_plane or ctx.cluster.settings.managed_by:
+        return [Absent(SEALED_KEYS), Absent(SEALED_DIGEST)]
+    members = {str(file.path).lstrip("/"): file.content for file in pki_files(ctx.pki)}
+    return [SealedArchive(SEALED_KEYS, SEALED_DIGEST, members, wanted.recipients)]
+
+
 def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
     """Return the template variables of the host's etcd backup script."""
     cluster, keep = ctx.cluster, wanted.keep
@@ -217,9 +239,13 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
-        keep=tuple(f"{period}={count}" for period, count in keep if "_" not in period),
+        keep=tuple(f"{period}={count}" for period, count in keep.periods.items()),
+        changes_bytes=keep.changes_gib * 2**30,
+        append_only=tuple(name for name, target in wanted.targets.items() if target.append_only),
         changes_hours=keep.changes_hours,
-        keys=tuple(str(path.relative_to("/")) for path in (*KEY_FILES, *([MARKER.path] if ctx.reserves else []))),
+        keys=tuple(
+            str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *([MARKER.path] if ctx.reserves else []))
+        ),
         metrics=shlex.quote(str(wanted.metrics)),
         upload=wanted.upload,
         bandwidth=wanted.bandwidth,

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -11,6 +11,7 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.grouping import grouped
 
 LOCAL = "local"
 """The location name of the host itself; all other locations are targets."""
@@ -29,6 +30,8 @@ class BackupCheck:
     ok: bool
     at: str
     error: str = ""
+    compared: bool = True
+    """False for a rehearsal that could not compare the data with the cluster's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,6 +50,13 @@ class BackupCopy:
     verified: BackupCheck | None = None
     rehearsed: BackupCheck | None = None
     cluster_id: str = ""
+    cluster_uid: str = ""
+    basis: str = ""
+    base: bool = False
+    """Whether it was taken for changes to be replayed on."""
+    problem: str = ""
+    """Why its keys may not read its data."""
+    recipients: tuple[str, ...] = ()
 
     @property
     def usable(self) -> bool:
@@ -54,9 +64,17 @@ class BackupCopy:
         return self.complete and (self.verified is None or self.verified.ok)
 
     @property
-    def proven(self) -> bool:
-        """Whether the copy was restored successfully in a rehearsal."""
-        return self.rehearsed is not None and self.rehearsed.ok
+    def doubt(self) -> str:
+        """Why an intact copy may still not restore; empty if there is no such reason."""
+        if self.rehearsed is None or self.rehearsed.ok:
+            return self.problem
+        return f"rehearsal failed: {self.rehearsed.error}"
+
+
+def owns(own_uid: str, backup_uid: str) -> bool:
+    """Whether a backup is a cluster's own. Only a cluster that is older than IDs has backups without one."""
+    is_derived = own_uid[14:15] in ("", "5")  # the UUID's version
+    return backup_uid == own_uid if backup_uid else is_derived
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,8 +132,8 @@ for dir in {self.listings}/*/; do
 done"""
 
     def value(self, output: bytes) -> BackupListing:
-        locations: dict[str, _Location] = {}
-        last, next_run, location = None, "", _Location()
+        locations: dict[str, Location] = {}
+        last, next_run, location = None, "", Location()
         due: list[datetime] = []
         for line in output.decode(errors="replace").splitlines():
             word, _, rest = line.partition(" ")
@@ -127,7 +145,7 @@ done"""
             elif word == "last":
                 last = _parse_last_run(rest)
             elif word == "place":
-                location = locations.setdefault(rest, _Location())
+                location = locations.setdefault(rest, Location())
             elif word == "size":
                 size, _, name = rest.partition(" ")
                 location.sizes[name] = int(size) if size.isdecimal() else 0
@@ -139,18 +157,24 @@ done"""
 
 
 @dataclass(slots=True)
-class _Location:
-    """The files at one backup location, collected during parsing."""
+class Location:
+    """The files at one backup location: their sizes, and the contents of the JSON files."""
 
     sizes: dict[str, int] = field(default_factory=dict)
     records: dict[str, str] = field(default_factory=dict)
 
     def copies(self) -> tuple[BackupCopy, ...]:
         """Return the backup copies at this location, newest first."""
-        found = [self._copy(match["id"]) for name in self.records if (match := _INDEX.fullmatch(name))]
+        checks = grouped(sorted(self.records, reverse=True), lambda name: tuple(name.split(".")[:2]))
+        found = [self._copy(match["id"], checks) for name in self.records if (match := _INDEX.fullmatch(name))]
         return tuple(sorted((copy for copy in found if copy), key=lambda copy: (copy.created, copy.id), reverse=True))
 
-    def _copy(self, backup: str) -> BackupCopy | None:
+    def _latest(self, names: Sequence[str]) -> BackupCheck | None:
+        """Return the newest of these records. An append-only target has a file for each check."""
+        checks = filter(None, (_parse_record(self.records[name]) for name in names))
+        return max(checks, key=lambda check: check.at, default=None)
+
+    def _copy(self, backup: str, checks: Mapping[tuple[str, ...], Sequence[str]]) -> BackupCopy | None:
         data = _parse_object(self.records[f"{backup}.json"])
         size = self.sizes.get(f"{backup}.tar.age", 0)
         try:
@@ -163,9 +187,14 @@ class _Location:
                 db_bytes=int(data["db_bytes"]),
                 bytes=size,
                 complete=size > 0 and size == data["file"]["bytes"],
-                verified=_parse_record(self.records.get(f"{backup}.verified.json", "")),
-                rehearsed=_parse_record(self.records.get(f"{backup}.rehearsed.json", "")),
+                verified=self._latest(checks.get((backup, "verified"), ())),
+                rehearsed=self._latest(checks.get((backup, "rehearsed"), ())),
                 cluster_id=str(data.get("cluster_id", "")),
+                cluster_uid=str(data.get("cluster_uid", "")),
+                basis=str(data.get("basis", "")),
+                base=data.get("base") is True,
+                problem=str(data.get("problem", "")),
+                recipients=tuple(map(str, data.get("recipients", ()))),
             )
         except (LookupError, ValueError, TypeError):
             return None  # not written by the backup script, so it cannot be trusted
@@ -181,7 +210,8 @@ def _parse_object(text: str) -> dict[str, Any]:
 
 def _parse_record(text: str) -> BackupCheck | None:
     data = _parse_object(text)
-    return BackupCheck(data.get("ok") is True, str(data.get("at", "")), str(data.get("error") or "")) if data else None
+    error, compared = str(data.get("error") or ""), data.get("hash_compared") is not False
+    return BackupCheck(data.get("ok") is True, str(data.get("at", "")), error, compared) if data else None
 
 
 def _parse_last_run(text: str) -> LastRun | None:

@@ -10,6 +10,8 @@ from kbootstrap.facts.fact import CommandFact
 
 CHANGES = "changes"
 """The directory of the segments, beside the snapshots on a host or at a target."""
+DAMAGED = ".damaged"
+"""The suffix of the file that marks a corrupt segment."""
 ROUND_SECONDS = 15
 """The time that one segment covers."""
 MAX_LAG_SECONDS = 60
@@ -17,7 +19,10 @@ MAX_LAG_SECONDS = 60
 MAX_WAITING_SECONDS = 900
 """How long a recorder may wait for a snapshot: the hosts' turns, and minutes for the largest database."""
 
-_SEGMENT = re.compile(r"(\d{13})-(\d{13})-(\d+)-(\d+)-([0-9a-f]{16})-([0-9a-f]+)-([a-z0-9.-]+)\.gz\.age", re.ASCII)
+_SEGMENT = re.compile(
+    r"(\d{13})-(\d{13})-(\d+)-(\d+)-([0-9a-f]{16})-([0-9a-f]+)-([a-z0-9.-]+)(?:_[0-9a-f]*_[0-9a-f]+)?\.gz\.age",
+    re.ASCII,
+)
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -37,13 +42,10 @@ class Segment:
     cluster_id: str
     host: str
 
-    def extends(self, cluster_id: str, revision: int, made: datetime) -> bool:
-        """Whether this chain can be replayed on a snapshot, which any member may have taken at the second `made`.
-
-        Revisions alone would not do: a recreated cluster has the same cluster ID, and counts them again.
-        """
-        is_within = self.after <= revision <= self.last and self.since.replace(microsecond=0) <= made <= self.until
-        return is_within and cluster_id == self.cluster_id
+    @property
+    def path(self) -> str:
+        """The path in a target's directory of changes. Those of earlier releases have no subdirectory."""
+        return f"{self.name[14:21]}/{self.name}" if "_" in self.name else self.name
 
 
 def parse_segment(name: str) -> Segment | None:
@@ -87,6 +89,8 @@ class RecordedChanges:
 
     recorder: Recorder | None = None
     chains: Mapping[str, list[Segment]] = field(default_factory=dict)
+    owner: str | None = None
+    """The cluster ID in the host's backups; None if its script is too old to tell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,11 +108,13 @@ class HostChanges(CommandFact[RecordedChanges]):
         saved: dict[str, int] = {}
         errors: dict[str, str] = {}
         chains: dict[str, list[Segment]] = {}
-        gap = ""
+        gap, owner = "", None
         for line in output.decode(errors="replace").splitlines():
             match line.split(" "):
                 case ["chain", location, name] if chain := parse_segment(name):
                     chains.setdefault(location, []).append(chain)
+                case ["owner", *words]:
+                    owner = "".join(words)
                 case ["saved", location, time, *error] if time.isdecimal():
                     saved[location] = int(time)
                     errors |= {location: " ".join(error)} if any(error) else {}
@@ -116,9 +122,9 @@ class HostChanges(CommandFact[RecordedChanges]):
                     times[word] = int(time)
                     gap = " ".join(cause) or gap
         if not times.keys() >= {"now", "started"}:
-            return RecordedChanges(None, chains)
+            return RecordedChanges(None, chains, owner)
         ages = {word: times["now"] - time for word, time in times.items()}
         lag = {location: times["now"] - time for location, time in saved.items()}
         return RecordedChanges(
-            Recorder(ages["started"], lag, errors, ages.get("waiting"), ages.get("gap"), gap), chains
+            Recorder(ages["started"], lag, errors, ages.get("waiting"), ages.get("gap"), gap), chains, owner
         )

@@ -166,6 +166,11 @@ class Keep(Section):
         14, description="days for which `backup prune` keeps everything at an `append_only` target"
     )
 
+    @property
+    def periods(self) -> dict[str, int]:
+        """The number of backups to keep, by kind of period."""
+        return {name: getattr(self, name) for name in ("last", "hourly", "daily", "weekly", "monthly")}
+
 
 class Backup(Section):
     """Backups of etcd and the cluster's keys, taken by every etcd host. Disabled without recipients."""
@@ -218,7 +223,7 @@ class Backup(Section):
             raise InvalidValue("a backup recipient (age public key) is listed twice")
         if self.continuous and self.upload == "one":
             raise InvalidValue(
-                "continuous backups need every host to upload: each closes the gaps in its changes with a snapshot",
+                "continuous backups need every host to upload: each must be able to take over",
                 "remove `upload: one`",
             )
         return self

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from functools import partial
 from typing import TypeVar
 
@@ -14,10 +15,12 @@ from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.backups.archives.pruning import prune_target
+from kbootstrap.workflows.backups.archives.targets import target_sources
 from kbootstrap.workflows.backups.hosts import backup_needs, etcd_hosts, reachable_members
 from kbootstrap.workflows.backups.volumes.runs import back_up_volumes
 from kbootstrap.workflows.hosts import backup_program
-from kbootstrap.workflows.hosts.backup_program import BACKUPS
+from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
 from kbootstrap.workflows.operation.proposal import Proposal, action
@@ -150,10 +153,24 @@ class PruneBackups:
 
         def prune() -> None:
             self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
+            self.dropped += _prune_append_only(run, next(iter(members.values())))
 
         if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
             prune()
         return Proposal([action(run, "prune", "delete expired backups", prune, reported=False)])
+
+
+def _prune_append_only(run: Run, member: Connection) -> list[tuple[str, str]]:
+    settings, dropped = run.cluster.settings.backup, []
+    for name, wanted in settings.targets.items():
+        if wanted.append_only and not wanted.prune_account:
+            run.emit(Note(f"the target {name} is append-only and has no `prune_account`, so it is not pruned"))
+    with target_sources(run.cluster, run.emit, pruning=True) as targets:
+        for target in targets:
+            owner = read_facts(member, (CHANGES,))[CHANGES].owner or ""
+            expired = prune_target(target, owner, settings.keep, datetime.now(UTC), dry_run=run.dry_run)
+            dropped += [(target.name, name) for name in expired]
+    return dropped
 
 
 def _prune(connection: Connection, place: str, *, dry_run: bool) -> list[tuple[str, str]]:

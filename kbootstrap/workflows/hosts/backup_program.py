@@ -38,7 +38,7 @@ _ERROR_PREFIX = "etcd-backup: "
 def take_backup(connection: Connection, emit: Sink) -> str:
     """Take a backup on a host, copy it to the backup targets, prune old backups, and return the new backup's ID.
 
-    Raises CommandFailed, or Locked if another backup is running.
+    Raises CommandFailed, or Locked if another backup does not finish in time.
     """
     with ExitStack() as current_phase:
 
@@ -67,7 +67,7 @@ def verify(connection: Connection, location: str, backup: str | None) -> Result:
 
 def prune(connection: Connection, location: str, *, dry_run: bool) -> list[str]:
     """Delete a location's expired backups, unless `dry_run`. Return `LOCATION ID` for each. Raises CommandFailed."""
-    result = _run_script(connection, ("prune", location, *(("plan",) if dry_run else ())), LIST_SECONDS)
+    result = _run_script(connection, ("prune", location, *(("plan",) if dry_run else ())), RUN_SECONDS)
     return _require_success(result, f"the backups at {location} could not be pruned").text.splitlines()
 
 

@@ -1,26 +1,17 @@
 """The backups before and after a rotation."""
 
-from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
-
 from kbootstrap.components.control_plane.snapshot import DIRECTORY, snapshot_script
-from kbootstrap.errors import Locked
 from kbootstrap.events import Sink
 from kbootstrap.workflows.backups.operations import take_backups
 from kbootstrap.workflows.hosts.backup_program import RUN_SECONDS
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.rotation.api import Hosts
 
-BUSY_SECONDS = 900
-"""How long to wait for another backup. Continuous backups start one whenever a key changes."""
-
 
 def back_up(hosts: Hosts, name: str, emit: Sink) -> str:
     """Take a backup, or a local snapshot with this name if the inventory has no backups. Return where it is."""
     if hosts.cluster.settings.backup.on:
-        retrying = Retrying(
-            retry=retry_if_exception_type(Locked), stop=stop_after_delay(BUSY_SECONDS), wait=wait_fixed(5), reraise=True
-        )
-        return f"backup {', '.join(retrying(take_backups, hosts.cluster, (), emit).values())}"
+        return f"backup {', '.join(take_backups(hosts.cluster, (), emit).values())}"
     for member in hosts.cluster.etcd_members:
         with reported_phase(emit, "backup", member.name):
             script = f"set -eu\n{snapshot_script(name)}"

@@ -1,11 +1,12 @@
-"""The periods in which continuous backups can restore any moment. Pure functions."""
+"""The periods in which continuous backups can restore any moment."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
 from kbootstrap.facts.installed.backups import BackupCopy
-from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
+from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment, from_milliseconds
+from kbootstrap.facts.installed.moments import query_moments
 
 _SAME = timedelta(seconds=3 * ROUND_SECONDS)
 """Locations whose periods end within this time of each other are listed together."""
@@ -28,7 +29,7 @@ def restorable_windows(
     """Return the restorable periods, newest first. Both arguments are by location: a host or a target."""
     found: list[Window] = []
     for location, here in chains.items():
-        for window in _merge(_window(location, chain, snapshots.get(location, ())) for chain in here):
+        for window in _merge(_windows(location, here, snapshots.get(location, ()))):
             twin = next((other for other in found if _is_alike(other, window)), None)
             if twin is None:
                 found.append(window)
@@ -37,20 +38,17 @@ def restorable_windows(
     return tuple(sorted(found, key=lambda window: window.until, reverse=True))
 
 
-def _window(location: str, chain: Segment, snapshots: Collection[BackupCopy]) -> Window | None:
-    """The part of a chain of changes from its oldest usable snapshot on; None if it has no snapshot."""
-    bases = [one for one in snapshots if one.usable and chain.extends(one.cluster_id, one.revision, one.created)]
-    if not bases:
-        return None
-    base = min(bases, key=lambda one: one.created)
-    since = min(base.created + timedelta(seconds=1), chain.until)  # a snapshot's time is rounded down
-    return Window(since, chain.until, base.revision, chain.last, (location,))
+def _windows(location: str, chains: Iterable[Segment], snapshots: Collection[BackupCopy]) -> Iterator[Window]:
+    """Yield the part of each chain of changes from its oldest valid snapshot on."""
+    for words in query_moments("windows", snapshots, (chain.name for chain in chains), "chain"):
+        since, until, first, last = map(int, words)
+        yield Window(from_milliseconds(since), from_milliseconds(until), first, last, (location,))
 
 
-def _merge(windows: Iterable[Window | None]) -> list[Window]:
+def _merge(windows: Iterable[Window]) -> list[Window]:
     """Join the overlapping periods of one location, which different hosts recorded."""
     merged: list[Window] = []
-    for window in sorted(filter(None, windows), key=lambda window: window.since):
+    for window in sorted(windows, key=lambda window: window.since):
         if not merged or window.since > merged[-1].until:
             merged.append(window)
         elif window.until > merged[-1].until:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
-from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun, owns
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.installed.volume_backups import VolumeRun
@@ -31,10 +31,13 @@ class StoredBackup:
     verified: str
     """When a copy was last verified successfully; empty if none has been since it was written."""
     rehearsed: BackupCheck | None
+    doubt: str = ""
+    """Why it is not offered, although its copies may be intact."""
+    recipients: tuple[str, ...] = ()
 
     @property
     def proven(self) -> bool:
-        return self.rehearsed is not None and self.rehearsed.ok
+        return self.rehearsed is not None and self.rehearsed.ok and self.rehearsed.compared
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,11 +57,13 @@ class Overview:
     recorders: Mapping[str, Recorder] = field(default_factory=dict)
     volumes: Mapping[str, VolumeRun] = field(default_factory=dict)
     """The result of each host's last backup of its volumes."""
+    other_clusters: tuple[StoredBackup, ...] = ()
+    """The backups of other clusters with this name, newest first."""
 
     @property
     def recovery_point(self) -> StoredBackup | None:
-        """The newest backup with a valid copy."""
-        return next((stored for stored in self.backups if stored.valid), None)
+        """The newest backup with a valid copy, and no doubt about its contents."""
+        return next((stored for stored in self.backups if stored.valid and not stored.doubt), None)
 
     @property
     def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
@@ -88,11 +93,16 @@ def summarize(
 ) -> Overview:
     """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
     copies: dict[str, dict[str, BackupCopy]] = {}
+    others: dict[str, dict[str, BackupCopy]] = {}
+    owners = {recorded.owner for recorded in changes.values() if recorded.owner is not None}
     for host, view in seen.items():
         for location, found in view.locations.items():
             if location == LOCAL or refreshed in (None, host):
                 for copy in found:
-                    copies.setdefault(copy.id, {})[host if location == LOCAL else location] = copy
+                    is_own = not owners or any(owns(owner, copy.cluster_uid) for owner in owners)
+                    (copies if is_own else others).setdefault(copy.id, {})[host if location == LOCAL else location] = (
+                        copy
+                    )
     chains = {
         host if location == LOCAL else location: found
         for host, recorded in changes.items()
@@ -102,7 +112,8 @@ def summarize(
     snapshots = {location: [one[location] for one in copies.values() if location in one] for location in chains}
     return Overview(
         seen_at=now,
-        backups=tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True)),
+        backups=_newest_first(copies),
+        other_clusters=_newest_first(others),
         runs={host: view.last_run for host, view in seen.items() if view.last_run is not None},
         next={host: view.next_run for host, view in seen.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
@@ -110,6 +121,10 @@ def summarize(
         windows=restorable_windows(chains, snapshots),
         recorders={host: recorded.recorder for host, recorded in changes.items() if recorded.recorder},
     )
+
+
+def _newest_first(copies: Mapping[str, Mapping[str, BackupCopy]]) -> tuple[StoredBackup, ...]:
+    return tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True))
 
 
 def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
@@ -128,6 +143,8 @@ def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
             (copy.verified.at for copy in by_location.values() if copy.verified and copy.verified.ok), default=""
         ),
         rehearsed=max(records, key=lambda record: record.at, default=None),
+        doubt=max(by_location.values(), key=lambda copy: copy.rehearsed.at if copy.rehearsed else "").doubt,
+        recipients=any_copy.recipients,
     )
 
 

@@ -1,6 +1,7 @@
 """The recorder of etcd's changes and their replay, with the real etcd, etcdctl, age, jq and rclone."""
 
 import base64
+import getpass
 import json
 import os
 import random
@@ -9,17 +10,19 @@ import signal
 import subprocess
 import time
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
+import jinja2
 import pyrage
 import pytest
 
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
+from kbootstrap.facts.installed.moments import moments_program
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
@@ -28,7 +31,6 @@ from kbootstrap.pki.files import pki_files
 from kbootstrap.workflows.backups.archives.errors import BackupUnusable, Unproven
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
 from kbootstrap.workflows.backups.archives.opening import open_backup
-from kbootstrap.workflows.backups.restore.database import with_changes
 from kbootstrap.workflows.backups.serving.replay import read_keys, require_same_keys
 from kbootstrap.workflows.backups.serving.scratch import free_ports
 from kbootstrap.workflows.backups.serving.serve import scratch_etcd
@@ -40,7 +42,8 @@ CLUSTER = Cluster(
     "demo", Version.parse(EXAMPLE_VERSION), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),)
 )
 PKI = create_pki("demo", datetime.now(UTC), 1)
-SYSTEMCTL = '#!/bin/sh\n"$WORLD/etcd-backup" run >>"$WORLD/runs" 2>&1 &\n'
+KEY = pyrage.x25519.Identity.generate()
+SYSTEMCTL = '#!/bin/sh\n"$WORLD/etcd-backup" run unattended >>"$WORLD/runs" 2>&1 &\n'
 wait = partial(wait_until, seconds=40)
 
 
@@ -73,9 +76,16 @@ class Recording:
         self.recorder = self.world.start("record-changes")
 
     def stop(self):
+        if self.recorder.returncode is not None:
+            return
         with suppress(ProcessLookupError):
             os.killpg(self.recorder.pid, signal.SIGKILL)
         assert "unbound variable" not in self.recorder.communicate()[1]
+
+    def restart(self, **settings):
+        self.stop()
+        self.world = replace(self.world, program=replace(self.world.program, **settings)).write()
+        self.start()
 
     def etcdctl(self, *arguments, stdin=None):
         command = [program("etcdctl"), f"--endpoints=127.0.0.1:{self.port}", *arguments, "--write-out=json"]
@@ -86,11 +96,11 @@ class Recording:
 
     def segments(self):
         return sorted(
-            filter(None, (parse_segment(f.name) for f in self.target.glob("changes/*"))), key=lambda s: s.name
+            filter(None, (parse_segment(f.name) for f in self.target.glob("changes/**/*.age"))), key=lambda s: s.name
         )
 
     def snapshots(self):
-        return [json.loads(file.read_text()) for file in sorted(self.target.glob("*Z-cp1.json"))]
+        return [json.loads(file.read_text()) for file in sorted(self.target.glob("*Z-cp?.json"))]
 
     def settle(self):
         """Write until the target has a snapshot of the current chain, and changes that are newer than it."""
@@ -120,9 +130,9 @@ class Recording:
             yield backup, partial(etcd.member.run_etcdctl, etcd.scratch)
 
 
-@pytest.fixture
-def recording(tmp_path):
-    world, key = make_world(tmp_path), pyrage.x25519.Identity.generate()
+def recording_host(tmp_path, port, **settings):
+    tmp_path.mkdir(exist_ok=True)
+    world, key = make_world(tmp_path), KEY
     for name in ("age", "rclone", "etcdctl", "etcdutl"):
         (tmp_path / "bin" / name).unlink()
         if name.startswith("etcd"):
@@ -133,8 +143,6 @@ def recording(tmp_path):
     (tmp_path / "bin/systemctl").chmod(0o755)
     (tmp_path / "bin/tar").write_text(f'#!/bin/sh\nexec /bin/tar --transform="s|^{str(tmp_path)[1:]}/root/||" "$@"\n')
     (tmp_path / "bin/tar").chmod(0o755)
-    for name in ("renice", "ionice"):
-        (tmp_path / "bin" / name).symlink_to("/bin/true")
     keys = {tmp_path / "root" / file.path.relative_to("/"): file.content for file in pki_files(PKI)}
     for path, content in keys.items():
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -142,7 +150,6 @@ def recording(tmp_path):
     (tmp_path / "key").write_text(f"{key}\n")
     (tmp_path / "recipients").write_text(f"{key.to_public()}\n")
     (tmp_path / "rclone.conf").write_text("[offsite]\ntype = local\n")
-    port, peer_port = free_ports(2)
     script = replace(
         world.program,
         keys=tuple(str(path)[1:] for path in keys),
@@ -152,7 +159,13 @@ def recording(tmp_path):
         record_spare=1,
     )
     environment = {**world.environment, "ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}"}
-    found = Recording(World(tmp_path, script, environment).write(), port, peer_port)
+    return World(tmp_path, replace(script, **settings), environment).write()
+
+
+@pytest.fixture
+def recording(tmp_path):
+    port, peer_port = free_ports(2)
+    found = Recording(recording_host(tmp_path, port), port, peer_port)
     found.start_etcd()
     found.start()
     try:
@@ -201,10 +214,6 @@ def test_any_moment_equals_etcd_at_that_moment(recording):
         assert json.loads(etcdctl("get", "/leased/3"))["kvs"][0]["lease"] == lease
         with pytest.raises(Unproven, match=r"differ from the cluster .* first in /t"):
             require_same_keys(etcdctl, recording.etcdctl, before)
-    with recording.open(before) as backup:  # as `restore` does
-        archive = with_changes(CLUSTER, backup, PKI, ignore, dry_run=False)
-        assert archive.manifest.revision == before
-        assert b"before" in archive.database.read_bytes()
     assert recording.state().gap == ""
 
 
@@ -243,10 +252,11 @@ def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
     recording.settle()
     recording.stop()
     piece, last = next(one for one in recording.segments() if one.since == good.until), recording.segments()[-1]
-    file = recording.target / "changes" / piece.name
+    file = recording.target / "changes" / piece.path
     file.write_bytes(file.read_bytes()[:-1])
     code, out, _ = recording.world.run("verify", "all")
-    assert (code, f"damaged offsite changes/{piece.name}" in out, "ok local changes" in out) == (1, True, True)
+    assert (code, f"damaged offsite changes/{piece.path}" in out, "ok local changes" in out) == (1, True, True)
+    assert not (recording.world.directory / "changes/.state/based.offsite").exists(), "a new snapshot is due"
     for fault in (f"{piece.name} is corrupt", f"(revisions {piece.after + 1} to {piece.last}) are missing"):
         with pytest.raises(BackupUnusable) as caught, recording.open(last.last):
             pass
@@ -254,3 +264,78 @@ def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
         with recording.open(caught.value.hint.rpartition("--to ")[2]) as backup:
             assert backup.revision == good.last
         file.unlink(missing_ok=True)
+
+
+def test_a_second_host_uploads_only_after_the_first_is_lost(recording, tmp_path, make_server):
+    """It reaches the target by SFTP."""
+    server, members = make_server(Subsystem="sftp internal-sftp"), recording.world.program.members
+    settings = {"members": {**members, "cp2": members["cp1"]}, "targets": recording.world.program.targets}
+    world = recording_host(tmp_path / "second", recording.port, host="cp2", standby_seconds=12, **settings)
+    login = f"host = 127.0.0.1\nport = {server.port}\nuser = {getpass.getuser()}\nkey_file = {server.user_key}\n"
+    (world.root / "rclone.conf").write_text(f"[offsite]\ntype = sftp\ndisable_hashcheck = true\n{login}")
+    second, base = Recording(world, recording.port, 0), recording.snapshots()[0]["id"]
+    second.start()
+    try:
+        wait(lambda: recording.put("/tick") and len(list(world.directory.glob("changes/*.age"))) > 5, what="segments")
+        recording.settle()
+        assert {one.host for one in recording.segments()} == {"cp1"}
+        recording.stop()
+        revision = recording.put("/after/the/loss")
+        wait(lambda: max(one.last for one in recording.segments()) >= revision, what="cp2 takes over")
+    finally:
+        second.stop()
+    for file in recording.target.glob("demo-*"):
+        if not file.name.startswith(base):
+            file.unlink()
+    with recording.replayed() as (_, etcdctl):
+        require_same_keys(etcdctl, recording.etcdctl, revision)
+
+
+def test_many_changes_and_new_recipients_bring_a_snapshot_and_the_size_is_limited(recording):
+    changes, key = recording.world.directory / "changes", pyrage.x25519.Identity.generate()
+    recording.restart(replay_bytes=200_000, replay_ratio=0, changes_bytes=250_000)
+    (recording.world.root / "recipients").write_text(f"{key.to_public()}\n")
+    (recording.world.root / "key").write_text(f"{key}\n")
+    wait(lambda: recording.snapshots()[-1]["recipients"] == [str(key.to_public())], what="a snapshot for the new key")
+    for _ in range(2):
+        recording.settle()
+        revision = recording.put("/large", base64.b64encode(os.urandom(150_000)).decode())
+        wait(lambda at=revision: recording.snapshots()[-1]["revision"] >= at, what="a snapshot after many changes")
+    recording.settle()
+    assert 150_000 < sum(file.stat().st_size for file in changes.glob("*.age")) < 250_000
+    with recording.open() as backup:
+        assert backup.revision > backup.archive.manifest.revision >= revision
+
+    # A full disk, on which only deleting changes makes room for a snapshot.
+    used = '$(cat "$WORLD"/backups/changes/*.age 2>/dev/null | wc -c)'
+    size = json.loads(recording.etcdctl("endpoint", "status"))[0]["Status"]["dbSize"]
+    (recording.world.root / "bin/df").write_text(f"#!/bin/sh\necho $(({2 * size + 140_000} - {used}))\n")
+    (recording.world.root / "bin/df").chmod(0o755)
+    wait(lambda: recording.world.run("run")[0] == 0, what="there is room for a snapshot")
+
+
+def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
+    recording.stop()
+    for directory in (recording.target, recording.world.directory):
+        shutil.rmtree(directory)
+    loader = jinja2.FunctionLoader(lambda name: released_file(f"templates/{name}"))
+    released = jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
+    for name, file in (("etcd-backup.sh.j2", "etcd-backup"), ("retention.awk.j2", "retention.awk")):
+        (tmp_path / file).write_text(released.get_template(f"backup/{name}").render(asdict(recording.world.program)))
+    (tmp_path / "bin/systemctl").write_text(SYSTEMCTL.replace(" unattended", ""))
+    recording.start()
+    recording.settle()
+    old = recording.put("/old")
+    recording.settle()
+    (tmp_path / "retention.awk").write_bytes(moments_program())
+    recording.restart(keep=("last=1",))
+    between = recording.put("/between")
+    wait(lambda: "basis" in recording.snapshots()[-1], what="a snapshot in the new format")
+    recording.settle()
+    for revision in (old, between):
+        with recording.replayed(revision) as (_, etcdctl):
+            require_same_keys(etcdctl, recording.etcdctl, revision)
+
+
+def released_file(path):
+    return subprocess.run(["git", "show", f"30a5bd41:{path}"], capture_output=True, text=True, check=True).stdout

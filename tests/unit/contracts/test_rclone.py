@@ -3,7 +3,9 @@
 import getpass
 import shutil
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -16,6 +18,8 @@ from kbootstrap.model.sections.backup import Backup
 from kbootstrap.workflows.backups.archives.targets import TargetDirectory, target_sources
 from tests.golden.contexts import cluster, ctx, host
 from tests.unit.components.control_plane.backup_world import World, make_world
+from tests.unit.contracts.cached import program
+from tests.unit.contracts.seaweed import SECRET
 from tests.unit.transport.conftest import Server
 
 pytestmark = pytest.mark.skipif(shutil.which("rclone") is None, reason="rclone is not installed")
@@ -51,13 +55,15 @@ def backed_up(directory: Path, target: dict[str, object]) -> World:
     """A host with the real rclone and only this target."""
     world = make_world(directory)
     (directory / "bin/rclone").unlink()
+    with suppress(pytest.skip.Exception):  # the hosts' version, if it is cached
+        (directory / "bin/rclone").symlink_to(program("rclone"))
     section = Backup.model_validate({"recipients": [RECIPIENT], "targets": {"vault": target}})
     wanted = script_variables(
         ctx(cluster((host("cp1", 11, frozenset({"control-plane", "etcd"})),), {}), "cp1"), section
     )
-    own = replace(world.program, targets=wanted.targets, servers=wanted.servers)
+    own = replace(world.program, targets=wanted.targets, servers=wanted.servers, append_only=wanted.append_only)
     known = {name: own.known / name for name in own.servers}
-    (directory / "rclone.conf").write_bytes(rclone_config(section, {Path("/secret"): b"none"}, known))
+    (directory / "rclone.conf").write_bytes(rclone_config(section, defaultdict(SECRET.encode), known))
     return replace(world, program=own).write()
 
 

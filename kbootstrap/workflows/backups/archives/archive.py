@@ -16,6 +16,7 @@ from pathlib import Path, PurePosixPath
 from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
+from kbootstrap.components.control_plane.backup import SEALED_KEYS
 from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.errors import CommandFailed
 from kbootstrap.pki.encryption import parse_encryption
@@ -30,6 +31,7 @@ from kbootstrap.workflows.backups.archives.errors import (
     BackupIncomplete,
     BackupMissing,
     WrongCluster,
+    WrongKey,
 )
 from kbootstrap.workflows.backups.archives.manifest import Listing, Manifest, parse_manifest
 
@@ -48,7 +50,7 @@ class Archive:
     manifest: Manifest
     directory: Path
     keys: Mapping[PurePosixPath, bytes] = field(repr=False)
-    """The cluster's key files, by path on a control-plane host. A dedicated etcd host does not have all of them."""
+    """The cluster's key files, by path on a control-plane host. A dedicated etcd host may not have all of them."""
     reserves: bool = False
     """Whether the cluster's nodes reserve resources for the system by default."""
 
@@ -115,12 +117,21 @@ def open_archive(
     listing = check_archive(directory, backup_id, cluster)
     with private_dir() as unpacked:
         tar = unpacked / "backup.tar"
-        decrypt(directory / listing.file.name, tar, identity)
+        try:
+            decrypt(directory / listing.file.name, tar, identity)
+        except WrongKey as error:
+            if listing.recipients:
+                error.hint = f"use the private key of {' or '.join(listing.recipients)}"
+            raise
         _unpack(tar, unpacked, listing)
         tar.unlink()
         _require_members(unpacked, listing)
         try:
             members = read_members(unpacked / KEYS)
+            if not extra_keys and (sealed := members.get(str(SEALED_KEYS.relative_to("/")))):
+                (unpacked / SEALED_KEYS.name).write_bytes(sealed)
+                decrypt(unpacked / SEALED_KEYS.name, tar, identity)
+                members |= read_members(tar)
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
         keys = _with_export(select_keys(members), extra_keys, listing.manifest.made)

@@ -1,17 +1,19 @@
 """Find and fetch the chain of changes that leads to a moment, and route around its damaged or missing pieces."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from pathlib import Path
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.installed.backups import BackupCopy, Location
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, Segment, parse_segment
-from kbootstrap.workflows.backups.archives.archive import check_archive, read_listing
-from kbootstrap.workflows.backups.archives.chains import Chain, ChainIndex
+from kbootstrap.workflows.backups.archives.ambiguity import concurrent_clusters, several_clusters
+from kbootstrap.workflows.backups.archives.archive import check_archive
+from kbootstrap.workflows.backups.archives.chains import Chain, ChainIndex, Route, describe_gaps
 from kbootstrap.workflows.backups.archives.errors import BackupIncomplete, BackupMissing, BackupUnusable
-from kbootstrap.workflows.backups.archives.manifest import Listing
 from kbootstrap.workflows.backups.archives.moments import Moment, describe_moment, describe_time
 from kbootstrap.workflows.backups.archives.sources import (
     LATEST,
@@ -19,7 +21,6 @@ from kbootstrap.workflows.backups.archives.sources import (
     Source,
     backup_time,
     fetch_backup,
-    list_complete,
 )
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -40,37 +41,54 @@ class ChainSearch:
         self._segments = {segment for segment in map(parse_segment, names) if segment}
         self._fetched: set[Segment] = set()
 
-    def fetch(self, backup_id: str, moment: Moment | None) -> tuple[FetchedBackup, Chain] | None:
+    def fetch(self, backup_id: str, moment: Moment | None, *, ask: bool) -> tuple[FetchedBackup, Chain] | None:
         """Fetch a snapshot (`backup_id`, or any for `latest`) and the segments from it to a moment, or the newest.
 
         Return None if no moment is given and no change is newer than the newest snapshot. Raises BackupUnusable, with
-        the last good moment, if the moment cannot be reached.
+        the last good moment, if the moment cannot be reached; with `ask` also if several clusters have it.
         """
-        end = max((segment.until for segment in self._segments), default=None)
-        if moment is None and end is None:
-            return None
-        listed = [(source, name) for source in self._sources for name in list_complete(source, self._emit)]
-        times = {name: time for _, name in listed if (time := backup_time(self._cluster, name))}
+        listed = [(source, copy) for source in self._sources for copy in self._list_snapshots(source)]
+        times = {copy.id: copy.created for _, copy in listed}
         if backup_id not in (LATEST, *times):
             raise BackupMissing(f"there is no backup {backup_id}", hint="with --to, the backup can be left out")
-        if moment is None and end and any(time + timedelta(seconds=1) > end for time in times.values()):
+        # Files are checked when they are fetched; a copy without doubts counts for all.
+        ordered = sorted((copy for _, copy in listed if backup_id in (LATEST, copy.id)), key=lambda one: not one.doubt)
+        snapshots = {copy.id: replace(copy, complete=True, verified=None) for copy in ordered}
+        if error := several_clusters(snapshots.values(), self._segments, moment):
+            if ask:
+                raise error
+            self._emit(Note(f"{error.message}, and the newest is used:\n{error.output}", level="warning"))
+        end = max((segment.until for segment in self._segments), default=None)
+        if moment is None and (end is None or any(time + timedelta(seconds=1) > end for time in times.values())):
             return None
-        start = min((segment.since.replace(microsecond=0) for segment in self._segments), default=None)
-        wanted = {name for name, time in times.items() if start and time >= start and backup_id in (LATEST, name)}
-        copies = {name: [source for source, found in listed if found == name] for name in wanted}
-        snapshots = {name: listing for name in copies if (listing := self._read_listing(name, copies[name]))}
-        while True:
-            index = ChainIndex(snapshots.values(), self._segments)
-            chain = index.newest_chain() if moment is None else index.chain_to(moment)
-            if chain is None or (moment is None and end and end - chain.segments[-1].until > _MAX_LAG):
-                raise self._unreachable(snapshots, times, moment or end or 0)
-            if backup_id == LATEST and (rivals := index.rivals(chain)):
-                raise _ambiguous([chain.segments[-1], *rivals], snapshots.values())
-            if not self._fetch_segments(chain.segments):
-                continue
-            if backup := self._fetch_snapshot(chain.snapshot.id, copies[chain.snapshot.id]):
-                return backup, chain
-            del snapshots[chain.snapshot.id], times[chain.snapshot.id]
+        for lenient in (False, True):
+            while True:
+                index = ChainIndex(snapshots.values(), self._segments, lenient=lenient)
+                chain = index.newest_chain() if moment is None else index.chain_to(moment)
+                if chain is None or (moment is None and end and end - chain.segments[-1].until > _MAX_LAG):
+                    break
+                if backup_id == LATEST and (rivals := index.rivals(chain)):
+                    raise concurrent_clusters([chain.segments[-1], *rivals], snapshots.values())
+                if not self._fetch_segments(chain.segments):
+                    continue
+                name = chain.snapshot.id
+                if backup := self._fetch_snapshot(name, [source for source, copy in listed if copy.id == name]):
+                    if lenient:
+                        cause = chain.snapshot.doubt or "the keys, the recipients or the version changed after it"
+                        self._emit(Note(f"this moment needs {name}, and may not restore: {cause}", level="warning"))
+                    return backup, Chain(backup.listing, chain.segments)
+                del snapshots[name], times[name]
+        raise self._unreachable(snapshots, times, moment or end or 0)
+
+    def _list_snapshots(self, source: Source) -> list[BackupCopy]:
+        try:
+            copies = Location(records=dict(source.records())).copies()
+        except BackupMissing:
+            raise
+        except KbootstrapError as error:
+            self._report(f"{source.name}: {error.message}")
+            return []
+        return [copy for copy in copies if backup_time(self._cluster, copy.id)]
 
     def _list_segments(self, source: Source) -> Mapping[str, int]:
         try:
@@ -86,23 +104,12 @@ class ChainSearch:
         if len(self._faults) <= _MAX_FAULTS:
             self._emit(Note(fault, level="warning"))
 
-    def _read_listing(self, backup_id: str, sources: Sequence[Source]) -> Listing | None:
-        for source in sources:
-            file = self._directory / f"{backup_id}.json"
-            file.unlink(missing_ok=True)
-            try:
-                source.fetch(file.name, file)
-                return read_listing(self._directory, backup_id)
-            except KbootstrapError as error:
-                self._report(f"{source.name}: {error.message}")
-        return None
-
     def _fetch_snapshot(self, backup_id: str, sources: Sequence[Source]) -> FetchedBackup | None:
         for source in sources:
             try:
                 backup = fetch_backup(source, backup_id, self._directory, self._emit)
                 check_archive(self._directory, backup_id, self._cluster)
-            except BackupUnusable as error:
+            except KbootstrapError as error:
                 self._report(f"{source.name}: {error.message}")
             else:
                 return backup
@@ -126,7 +133,7 @@ class ChainSearch:
         self._segments -= lost
         return not lost
 
-    def _last_good_chain(self, snapshots: Mapping[str, Listing], until: datetime) -> Chain | None:
+    def _last_good_chain(self, snapshots: Mapping[str, BackupCopy], until: datetime) -> Route | None:
         """Return the chain that ends last before a time, among those whose segments are intact."""
         while True:
             chain = ChainIndex(snapshots.values(), self._segments).newest_chain(until)
@@ -134,7 +141,7 @@ class ChainSearch:
                 return chain
 
     def _unreachable(
-        self, snapshots: Mapping[str, Listing], times: Mapping[str, datetime], moment: Moment
+        self, snapshots: Mapping[str, BackupCopy], times: Mapping[str, datetime], moment: Moment
     ) -> BackupUnusable:
         """Return the error for a moment that cannot be restored, with the pieces at fault and the last good moment."""
         if isinstance(moment, int):
@@ -146,7 +153,7 @@ class ChainSearch:
             end = chain.segments[-1].until
             offers.append((end, f"pass --to {end.astimezone().isoformat(timespec='milliseconds')}"))
         good, option = max((offer for offer in offers if until and offer[0] <= until), default=(None, ""))
-        faults = [*self._faults, *(ChainIndex((), self._segments).gaps(good) if good else ())][:_MAX_FAULTS]
+        faults = [*self._faults, *(describe_gaps(self._segments, good) if good else ())][:_MAX_FAULTS]
         searched = ", ".join(source.name for source in self._sources) or "no host was reachable"
         disabled = () if any(self._sizes.values()) else ("no changes were recorded: that needs `backup.continuous`",)
         return (BackupIncomplete if faults else BackupMissing)(
@@ -156,20 +163,3 @@ class ChainSearch:
             if good
             else Advice("{} shows what can be restored", "backup list"),
         )
-
-
-def _ambiguous(segments: Sequence[Segment], snapshots: Collection[Listing]) -> BackupUnusable:
-    """Return the error for several etcd clusters that have recorded changes under one name at the same time."""
-    lines = []
-    for cluster_id, last in {one.cluster_id: one for one in sorted(segments, key=lambda one: one.until)}.items():
-        bases = (one for one in snapshots if one.cluster_id == cluster_id and one.revision <= last.last)
-        base = max(bases, key=lambda one: one.made, default=None)
-        arguments = f"{base.id} --to {last.last}" if base else "it has no snapshot"
-        lines.append(f"etcd cluster {cluster_id} on {last.host}, until {describe_time(last.until)}: {arguments}")
-    return BackupUnusable(
-        "several etcd clusters were running under this name: abandoned hosts, or a restored copy",
-        output="\n".join(lines),
-        hint=Advice(
-            "pass the backup and --to of the right one; {} shows the running cluster's revision", "etcd status"
-        ),
-    )

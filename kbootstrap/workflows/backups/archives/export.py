@@ -1,10 +1,8 @@
 """`backup export-keys`: export the secrets to store outside the cluster, encrypted for the backup recipients.
 
-Backups contain the cluster's keys only if the etcd hosts have them, and dedicated etcd hosts do not. The credentials
-for the targets are only on the control machine. The export has both in one file, to store with the age private key.
+It has the cluster's keys, which the backups of some dedicated etcd hosts lack, and the credentials for the targets.
 """
 
-import io
 import json
 import os
 import tarfile
@@ -13,8 +11,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
-
-import pyrage  # type: ignore[import-untyped]
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
@@ -26,6 +22,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.private import private_dir
+from kbootstrap.steps.sealed import seal
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.age import decrypt
 from kbootstrap.workflows.backups.archives.archive import read_members, select_keys
@@ -60,9 +57,8 @@ def export_keys(cluster: Cluster, directory: Path, emit: Sink) -> Export:
     require_configured(cluster)
     now = datetime.now(UTC)
     members = _collect_members(cluster, now, emit)
-    recipients = [pyrage.x25519.Recipient.from_str(key) for key in cluster.settings.backup.recipients]
     path = directory / f"{cluster.name}-keys-{now:%Y%m%dT%H%M%SZ}.tar.age"
-    _write_private(path, pyrage.encrypt(_tar(members), recipients))
+    _write_private(path, seal(members, cluster.settings.backup.recipients))
     return Export(path, sha256_of(path), tuple(members))
 
 
@@ -104,16 +100,6 @@ def _foreign_keys(connections: Mapping[str, Connection]) -> dict[PurePosixPath, 
     facts = [ClusterKey(path) for path in PKI_PATHS]
     seen = on_all(connections, lambda _name, host: read_facts(host, facts))
     return {fact.path: one[fact] for one in reversed(seen.values()) for fact in facts if one[fact]}
-
-
-def _tar(members: Mapping[str, bytes]) -> bytes:
-    buffer = io.BytesIO()
-    with tarfile.open(fileobj=buffer, mode="w") as archive:
-        for name, content in members.items():
-            entry = tarfile.TarInfo(name)
-            entry.size, entry.mode = len(content), 0o600
-            archive.addfile(entry, io.BytesIO(content))
-    return buffer.getvalue()
 
 
 def _write_private(path: Path, content: bytes) -> None:

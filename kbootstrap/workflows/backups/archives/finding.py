@@ -40,6 +40,8 @@ class BackupSelection:
     targets: Sequence[Source] = ()
     keys: Path | None = None
     to: str | None = None
+    volumes_at: str | None = None
+    """The time of the volumes' backups, if not that of the moment."""
     ask: bool = False
     """Whether to refuse to choose between clusters of the same name, instead of taking the newest."""
 
@@ -62,7 +64,7 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
             name = _name_in_backup(cluster, selection.backup_id, sources)
             places, found = sources if name == cluster.name else _under_name(sources, name), None
             if moment is not None or selection.backup_id == LATEST:
-                found = ChainSearch(name, places, directory, emit).fetch(selection.backup_id, moment)
+                found = ChainSearch(name, places, directory, emit).fetch(selection.backup_id, moment, ask=selection.ask)
             if found is None:
                 source, backup_id = choose_backup(name, selection.backup_id, places, emit)
                 backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))

@@ -65,6 +65,7 @@ class Manifest(_LenientModel):
     etcd: str
     kubernetes: str
     files: Mapping[str, Member]
+    recipients: tuple[str, ...] = ()
 
     def age(self, now: datetime) -> float:
         """Seconds since the backup was taken."""

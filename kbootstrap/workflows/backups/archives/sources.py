@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from fnmatch import fnmatch
 from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import Protocol
@@ -25,6 +26,7 @@ from kbootstrap.workflows.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.workflows.hosts.parallel import on_all
 
 LATEST = "latest"
+RECORDS = "*Z-*.json"
 
 
 class Source(Protocol):
@@ -37,6 +39,10 @@ class Source(Protocol):
 
     def names(self) -> Sequence[str]:
         """List the names of the files at this backup location."""
+        ...
+
+    def records(self) -> Mapping[str, str]:
+        """Read the backups' JSON files, by name."""
         ...
 
     def fetch(self, name: str, target: Path) -> None:
@@ -72,6 +78,14 @@ class DirectoryPath:
         except OSError as error:
             raise BackupMissing(f"the directory {self.path} cannot be read: {error.strerror}") from error
 
+    def records(self) -> Mapping[str, str]:
+        try:
+            return {
+                name: (self.path / name).read_text(errors="replace") for name in self.names() if fnmatch(name, RECORDS)
+            }
+        except OSError as error:
+            raise CommandFailed(f"{error.filename} cannot be read: {error.strerror}") from error
+
     def fetch(self, name: str, target: Path) -> None:
         """Make `target` a symlink to the backup file, if that exists. It is only read, so no copy is needed."""
         if (self.path / name).exists():
@@ -86,11 +100,15 @@ class DirectoryPath:
             raise CommandFailed(f"{self.path / name} cannot be written: {error.strerror}") from error
 
     def segments(self) -> Mapping[str, int]:
-        return {file.name: file.lstat().st_size for file in (self.path / CHANGES).glob("*.age")}
+        return {name: file.lstat().st_size for name, file in self._segment_files().items()}
+
+    def _segment_files(self) -> dict[str, Path]:
+        return {file.name: file for file in (self.path / CHANGES).rglob("*.age")}
 
     def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
-        for name in sizes:
-            DirectoryPath(self.path / CHANGES).fetch(name, directory / name)
+        for name, file in self._segment_files().items():
+            if name in sizes:
+                DirectoryPath(file.parent).fetch(name, directory / name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +124,10 @@ class HostDirectory:
 
     def names(self) -> Sequence[str]:
         return self.connection.run(f"ls -1 {quote(self.path)} 2>/dev/null || true").text.split()
+
+    def records(self) -> Mapping[str, str]:
+        lines = self.connection.run(f"cd {quote(self.path)} && grep -HEs '^[{{]' -- {RECORDS}").text.splitlines()
+        return dict(line.partition(":")[::2] for line in lines)
 
     def fetch(self, name: str, target: Path) -> None:
         download(self.connection, self.path / name, target)

@@ -4,7 +4,8 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -12,11 +13,12 @@ from pathlib import Path
 from kbootstrap.components.control_plane.backup import rclone_config, remote_path
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Note, Sink, ignore
-from kbootstrap.facts.installed.changes import CHANGES
+from kbootstrap.facts.installed.changes import CHANGES, parse_segment
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.backups.archives.host_keys import known_hosts
-from kbootstrap.workflows.planning.artifacts import read_inventory_files, release_of
+from kbootstrap.workflows.backups.archives.sources import RECORDS
+from kbootstrap.workflows.planning.artifacts import LocalFiles, release_of
 from kbootstrap.workflows.planning.local_commands import local_binary
 
 LIST_SECONDS = 60.0
@@ -36,10 +38,11 @@ class TargetDirectory:
     binary: str = "rclone"
     host_keys: Path | None = None
     """The known_hosts file of an SFTP server."""
+    append_only: bool = False
 
     def names(self) -> Sequence[str]:
         """List the file names; empty if the directory does not exist."""
-        result = self._rclone("lsf", "--files-only", self.path, timeout=LIST_SECONDS)
+        result = self._rclone("lsf", "--files-only", self._directory(), timeout=LIST_SECONDS)
         if result.returncode == _NO_SUCH_DIRECTORY:
             if self._lacks_bucket():
                 raise CommandFailed(
@@ -55,33 +58,63 @@ class TargetDirectory:
         """Copy a file to this machine."""
         self._require_success(self._rclone("copyto", f"{self.path}/{name}", str(target)), f"{name} cannot be read")
 
-    def write(self, name: str, content: bytes) -> None:
-        """Write a small file atomically."""
-        temporary = f"{self.path}/.new.{name}"
-        self._require_success(self._rclone("rcat", temporary, stdin=content), f"{name} cannot be written")
-        self._require_success(self._rclone("moveto", temporary, f"{self.path}/{name}"), f"{name} cannot be written")
+    def records(self) -> Mapping[str, str]:
+        """Read the backups' JSON files, by name."""
+        return self._read("", RECORDS)
 
-    def segments(self) -> Mapping[str, int]:
-        """List the files of recorded changes, with their sizes."""
-        listing = ("lsf", "--files-only", "--format=sp", "--separator= ", f"{self.path}/{CHANGES}")
-        result = self._rclone(*listing, timeout=5 * LIST_SECONDS)
+    def write(self, name: str, content: bytes) -> None:
+        """Store a record, `ID.KIND.json`; at an append-only target, under a new name."""
+        if self.append_only:
+            name = f"{name.removesuffix('.json')}.{time.time_ns() // 1000}.json"
+        self._require_success(self._rclone("rcat", f"{self.path}/{name}", stdin=content), f"{name} cannot be written")
+
+    def files(self, directory: str, *, recursive: bool = True) -> dict[str, int]:
+        """List the files in a subdirectory by their paths in it, with their sizes; empty if it does not exist."""
+        options = ("--files-only", "--format=sp", "--separator= ", f"--recursive={recursive}")
+        result = self._rclone("lsf", *options, self._directory(directory), timeout=5 * LIST_SECONDS)
         if result.returncode == _NO_SUCH_DIRECTORY:
             return {}
         lines = (line.partition(" ") for line in self._require_success(result, "cannot be read").splitlines())
         return {name: int(size) for size, _, name in lines if size.isdecimal()}
 
+    def delete(self, paths: Iterable[str]) -> None:
+        """Delete files, by their paths in the cluster's directory."""
+        if names := "\n".join(paths):
+            result = self._rclone("delete", "--files-from=-", self._directory(), stdin=names.encode())
+            self._require_success(result, "cannot be pruned")
+
+    def segments(self) -> Mapping[str, int]:
+        """List the files of recorded changes, with their sizes."""
+        return {path.rpartition("/")[2]: size for path, size in self.files(CHANGES).items()}
+
     def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
         """Copy files of recorded changes to a local directory, skipping missing ones."""
-        copy = ("copy", "--files-from=-", "--no-traverse", "--transfers=8", f"{self.path}/{CHANGES}", str(directory))
-        self._require_success(self._rclone(*copy, stdin="\n".join(sizes).encode()), "its changes cannot be read")
+        # Both places: the target may have been filled with a copy of a host's directory.
+        paths = {path for one in filter(None, map(parse_segment, sizes)) for path in (one.path, one.name)}
+        copy = ("copy", "--files-from=-", "--transfers=8", self._directory(CHANGES), str(directory))
+        self._require_success(self._rclone(*copy, stdin="\n".join(paths).encode()), "its changes cannot be read")
+        for file in (directory / path for path in paths):
+            if file.exists():
+                file.replace(directory / file.name)
 
     def concatenate(self, directory: str, pattern: str) -> str:
-        """Return the contents of the files in a subdirectory whose names match a glob; empty if there are none."""
-        result = self._rclone("cat", f"--include=/{pattern}", f"{self.path}/{directory}", timeout=LIST_SECONDS)
-        if result.returncode == _NO_SUCH_DIRECTORY:
-            self.names()  # raises if the bucket is missing
-            return ""
-        return self._require_success(result, "cannot be read")
+        """Return the contents of the files in a subdirectory whose names match a glob, with a line break between."""
+        return "\n".join(self._read(directory, pattern).values())
+
+    def _read(self, directory: str, pattern: str) -> dict[str, str]:
+        with private_dir() as here:
+            result = self._rclone(
+                "copy", f"--include=/{pattern}", "--transfers=16", self._directory(directory), str(here)
+            )
+            if result.returncode == _NO_SUCH_DIRECTORY:
+                self.names()  # raises if the bucket is missing
+                return {}
+            self._require_success(result, "cannot be read")
+            return {file.name: file.read_text(errors="replace") for file in sorted(here.glob(pattern))}
+
+    def _directory(self, name: str = "") -> str:
+        """Return a path with a final slash. Without it, rclone takes SeaweedFS's versioned directories for files."""
+        return f"{self.path}/{name}".rstrip("/") + "/"
 
     def _lacks_bucket(self) -> bool:
         features = self._rclone("backend", "features", f"{self.name}:", timeout=LIST_SECONDS)
@@ -98,6 +131,7 @@ class TargetDirectory:
             command.append(f"--sftp-known-hosts-file={self.host_keys}")
         # Without the variables that could select other accounts than those in the inventory.
         env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
+        env["RCLONE_INPLACE"] = str(self.append_only)  # not a flag, which rclone before 1.63 would refuse
         try:
             return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False, env=env)
         except subprocess.TimeoutExpired:
@@ -120,12 +154,20 @@ class TargetDirectory:
 
 
 @contextmanager
-def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[TargetDirectory, ...]]:
-    """Yield the inventory's backup targets, except directories on hosts. Empty if rclone is unavailable."""
+def target_sources(
+    cluster: Cluster, emit: Sink = ignore, *, pruning: bool = False
+) -> Iterator[tuple[TargetDirectory, ...]]:
+    """Yield the inventory's backup targets, except directories on hosts. Empty if rclone is unavailable.
+
+    With `pruning`, only those with a prune account, which is then used. Raises InvalidInput if its files are missing.
+    """
     settings = cluster.settings.backup
     remote = {name: target for name, target in settings.targets.items() if target.type != "local"}
+    needed = ("known_hosts",) if pruning else ("secrets", "known_hosts")
+    if pruning:
+        remote = {name: one.with_account(one.prune_account) for name, one in remote.items() if one.prune_account}
     for name in [*remote]:
-        if any(cluster.unusable_in("backup", "targets", name, key) for key in ("secrets", "known_hosts")):
+        if any(cluster.unusable_in("backup", "targets", name, key) for key in needed):
             emit(Note(f"the target {name} is not queried from here, because its files cannot be used", level="warning"))
             del remote[name]
     settings = settings.model_copy(update={"targets": remote})
@@ -140,8 +182,11 @@ def target_sources(cluster: Cluster, emit: Sink = ignore) -> Iterator[tuple[Targ
         config = directory / "rclone.conf"
         config.touch(mode=0o600)
         keys = {name: known_hosts(cluster.name, name, one, emit) for name, one in remote.items() if one.has_host_key}
-        config.write_bytes(rclone_config(settings, read_inventory_files(cluster), {}) if remote else b"")
+        files = LocalFiles(cluster, [source.file for one in remote.values() for source in one.secrets.values()])
+        config.write_bytes(rclone_config(settings, files, {}) if remote else b"")
         yield tuple(
-            TargetDirectory(name, remote_path(name, target, cluster.name), config, rclone, keys.get(name))
+            TargetDirectory(
+                name, remote_path(name, target, cluster.name), config, rclone, keys.get(name), target.append_only
+            )
             for name, target in remote.items()
         )

@@ -10,9 +10,9 @@ from pathlib import Path, PurePosixPath
 from typing import Any
 
 from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE, BackupScript
+from kbootstrap.facts.installed.moments import moments_program
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.render.renderer import render
-from kbootstrap.resources import directory
 
 ETCDCTL = """#!/bin/bash
 # Members are directories; their hashes and faults are files in them.
@@ -77,7 +77,6 @@ shopt -s nullglob dotglob
 case $command in
   backend) echo '{"Features": {"BucketBased": false}}' ;;
   copyto) mkdir -p "${2%/*}" && cp "$1" "$2" && { [[ ! -e $WORLD/flips ]] || echo x >>"$2"; } ;;
-  moveto) mv "$1" "$2" ;;
   cat) [[ ! -e $WORLD/resets ]] || { echo 'connection reset by peer' >&2; exit 1; }; cat "$1" ;;
   sync)
     [[ -d $1 ]] || exit 3
@@ -86,12 +85,7 @@ case $command in
   lsf)
     [[ -d $1 ]] || exit 3
     for file in "$1"/${__include#/}; do echo "$(stat -c %s "$file") ${file##*/}"; done ;;
-  delete)
-    if [[ -n ${__files_from:-} ]]; then
-      while read -r file; do rm -f "$1/$file"; done <"$__files_from"
-    else
-      for file in "$1"/${__include#/}; do rm -f "$file"; done
-    fi ;;
+  delete) while read -r file; do rm -f "$1/$file"; done <"$__files_from" ;;
 esac
 """
 
@@ -183,7 +177,8 @@ def make_world(tmp_path: Path) -> World:
     for name, text in {"etcdctl": ETCDCTL, "etcdutl": ETCDUTL, "age": AGE, "rclone": RCLONE}.items():
         (bin_ / name).write_text(text)
         (bin_ / name).chmod(0o755)
-    (bin_ / "logger").symlink_to("/bin/true")
+    for name in ("logger", "renice", "ionice"):
+        (bin_ / name).symlink_to("/bin/true")
     for member in ("cp1", "cp2", "cp3"):
         (tmp_path / member).mkdir()
         (tmp_path / member / "hash").write_text("3628877040")
@@ -192,7 +187,7 @@ def make_world(tmp_path: Path) -> World:
     for name in ("inventory.yml", "recipients", "rclone.conf"):
         (tmp_path / name).write_text(f"{name}\n")
     (tmp_path / "metrics").mkdir()
-    (tmp_path / "retention.awk").write_bytes((directory("templates") / "backup/retention.awk.j2").read_bytes())
+    (tmp_path / "retention.awk").write_bytes(moments_program())
     at = PurePosixPath(tmp_path)
     program = BackupScript(
         cluster="demo",
@@ -225,5 +220,6 @@ def make_world(tmp_path: Path) -> World:
         encryption=at / "encryption.yaml",
         running_encryption=at / "running.yaml",
         spare=1,
+        wait_seconds=20,
     )
     return World(tmp_path, program, {"PATH": f"{bin_}:{os.environ['PATH']}"}).write()

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import time
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
@@ -88,7 +89,7 @@ def test_an_upload_is_verified_by_reading_it_back(world: World) -> None:
     code, _, errors = world.run("run")
     assert code == 1
     assert "differs from the original" in errors
-    assert not list(world.remote("offsite").glob("demo-*"))
+    assert not list(world.remote("offsite").glob("*.json"))
 
 
 @pytest.mark.parametrize(
@@ -163,7 +164,16 @@ def test_a_member_with_another_compaction_is_not_compared(world: World) -> None:
     assert "corrupt" not in errors
 
 
-def test_a_concurrent_run_is_refused(world: World) -> None:
+def test_a_run_waits_for_another(world: World) -> None:
+    first = world.start("run")
+    _until((world.directory / ".running").exists)
+    code, out, _ = world.run("run")
+    first.communicate(timeout=30)
+    assert (code, out.splitlines()[0], len(world.backups())) == (0, "begin wait", 2)
+
+
+def test_the_wait_has_a_deadline(world: World) -> None:
+    replace(world, program=replace(world.program, wait_seconds=1)).write()
     slow = world.fault("slow")
     first = world.start("run")
     _until((world.directory / ".running").exists)
@@ -207,7 +217,7 @@ def test_leftovers_of_killed_runs_are_deleted(world: World) -> None:
     before = world.made()
     left = before.replace("demo-2", "demo-1")
     (world.directory / f"{left}.tar.age").write_text("half")
-    (world.remote("offsite") / f".new.{left}.tar.age").write_text("half")
+    (world.remote("offsite") / f"{left}.tar.age.1f3c.partial").write_text("half")
     (world.remote("offsite") / f"{left}.tar.age").write_text("without its json, and old")
     (world.remote("offsite") / f".new.{left.replace('-cp1', '-cp2')}.tar.age").write_text("another host's")
     backup = world.made()
@@ -365,6 +375,8 @@ def test_a_backup_with_unusable_keys_is_kept_and_fails(world: World, file: str, 
     assert code == 1
     assert problem in errors
     assert world.backups()[:-1] == [good]
+    made = json.loads((world.directory / f"{good}.json").read_text())["made"]
+    assert world.metrics()["last_good_timestamp_seconds"] == datetime.fromisoformat(made).timestamp()
 
 
 def test_a_retired_key_in_old_revisions_does_not_matter(world: World) -> None:

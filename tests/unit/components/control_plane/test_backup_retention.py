@@ -1,6 +1,5 @@
 """Backup retention: the awk script is compared with a small model, and its invariants are checked."""
 
-import subprocess
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -9,10 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kbootstrap.resources import directory
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy
+from kbootstrap.facts.installed.moments import query_moments
 
-PROGRAM = directory("templates") / "backup/retention.awk.j2"
-"""The template has no variables, so it is the script itself."""
 PERIODS = ("last", "hourly", "daily", "weekly", "monthly")
 START = datetime(2024, 2, 20, tzinfo=UTC)  # a leap day and a turn of years follow
 
@@ -25,25 +23,16 @@ class Copy:
     good: bool = True
     rehearsed: bool = False
 
-    def line(self) -> str:
-        return f"{self.name} {self.made:%Y-%m-%dT%H:%M:%SZ} {self.revision} {self.good:d} {self.rehearsed:d}\n"
+    def stored(self) -> BackupCopy:
+        check = BackupCheck(True, "") if self.rehearsed else None
+        return BackupCopy(self.name, "cp1", self.made, self.revision, 1, 1, 1, self.good, rehearsed=check)
 
 
 def decide(copies: Sequence[Copy], keep: Mapping[str, int]) -> dict[str, set[str]]:
     """The reasons for keeping each backup; an empty set for one that is deleted."""
-    options = [word for period in PERIODS for word in ("-v", f"{period}={keep.get(period, 0)}")]
     newest_first = sorted(copies, key=lambda copy: copy.made, reverse=True)
-    output = subprocess.run(
-        ["awk", *options, "-f", PROGRAM],
-        input="".join(copy.line() for copy in newest_first),
-        capture_output=True,
-        text=True,
-        check=True,
-        timeout=10,
-    ).stdout
     found = {}
-    for line in output.splitlines():
-        word, name, *reasons = line.split()
+    for word, name, *reasons in query_moments("retention", map(Copy.stored, copies), (), **keep):
         assert word == ("keep" if reasons else "drop")
         found[name] = set(",".join(reasons).split(",")) - {""}
     assert list(found) == [copy.name for copy in newest_first]

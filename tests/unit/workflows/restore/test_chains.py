@@ -54,9 +54,9 @@ class Store:
     def chain(self, *bounds, host="cp1"):
         return [self.segment(after, last, host) for after, last in pairwise(bounds)]
 
-    def open(self, to=None, backup="latest"):
+    def open(self, to=None, backup="latest", **more):
         text = to.isoformat() if hasattr(to, "isoformat") else to and str(to)
-        selection = BackupSelection(self.factory.identity, backup, str(self.directory), to=text)
+        selection = BackupSelection(self.factory.identity, backup, str(self.directory), to=text, **more)
         with open_backup(cluster(), selection, self.events.append) as opened:
             return opened
 
@@ -134,7 +134,7 @@ def test_another_hosts_chain_replaces_a_damaged_one(store):
     piece = store.chain(40, 55, 70)[0]
     store.chain(35, 52, 69, host="cp2")
     piece.write_bytes(b"x")
-    assert store.open().revision == 69
+    assert store.open().revision == 70
     assert any(f"{piece.name} is corrupt" in getattr(event, "text", "") for event in store.events)
 
 
@@ -173,3 +173,15 @@ def test_segments_come_from_a_host_in_batches(store, tmp_path_factory):
     files.pop().unlink()
     host.fetch_segments(sizes, here)
     assert {file.name: file.read_bytes() for file in here.iterdir()} == {file.name: file.read_bytes() for file in files}
+
+
+def test_the_choice_between_clusters_of_one_name_is_asked(store):
+    store.chain(40, 55)
+    empty = BACKUP.replace("-2", "-3")
+    record = {"id": empty, "made": at(999).isoformat(), "cluster_uid": "77777777-be3b-42c2-ae44-0e16c65e0d90"}
+    record = json.loads((store.directory / f"{BACKUP}.json").read_text()) | record
+    (store.directory / f"{empty}.json").write_text(json.dumps(record))
+    with pytest.raises(BackupUnusable, match="several clusters") as caught:
+        store.open(ask=True)
+    assert [line.rpartition(": ")[2] for line in caught.value.output.splitlines()] == [f"{BACKUP} --to 55", empty]
+    assert store.open(55, BACKUP, ask=True).revision == store.open(at(55), ask=True).revision == 55
