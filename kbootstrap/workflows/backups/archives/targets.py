@@ -55,8 +55,17 @@ class TargetDirectory:
         ]
 
     def fetch(self, name: str, target: Path) -> None:
-        """Copy a file to this machine."""
-        self._require_success(self._rclone("copyto", f"{self.path}/{name}", str(target)), f"{name} cannot be read")
+        """Copy a file to this machine, if it exists."""
+        self._download("", {name: target}, f"{name} cannot be read")
+
+    def _download(self, directory: str, files: Mapping[str, Path], failure: str) -> None:
+        """Copy files that a listing finds. With `version_at`, rclone finds none at SeaweedFS by its name alone."""
+        with private_dir() as here:
+            copy = ("copy", "--files-from=-", "--transfers=8", self._directory(directory), str(here))
+            self._require_success(self._rclone(*copy, stdin="\n".join(files).encode()), failure)
+            for path, destination in files.items():
+                if (here / path).exists():
+                    shutil.move(here / path, destination)
 
     def records(self) -> Mapping[str, str]:
         """Read the backups' JSON files, by name."""
@@ -90,12 +99,9 @@ class TargetDirectory:
     def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
         """Copy files of recorded changes to a local directory, skipping missing ones."""
         # Both places: the target may have been filled with a copy of a host's directory.
-        paths = {path for one in filter(None, map(parse_segment, sizes)) for path in (one.path, one.name)}
-        copy = ("copy", "--files-from=-", "--transfers=8", self._directory(CHANGES), str(directory))
-        self._require_success(self._rclone(*copy, stdin="\n".join(paths).encode()), "its changes cannot be read")
-        for file in (directory / path for path in paths):
-            if file.exists():
-                file.replace(directory / file.name)
+        segments = filter(None, map(parse_segment, sizes))
+        files = {path: directory / one.name for one in segments for path in (one.path, one.name)}
+        self._download(CHANGES, files, "its changes cannot be read")
 
     def concatenate(self, directory: str, pattern: str) -> str:
         """Return the contents of the files in a subdirectory whose names match a glob, with a line break between."""
