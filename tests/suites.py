@@ -13,9 +13,9 @@ from tests.e2e.versions import NEWER, PATH
 TESTS = Path(__file__).parent
 
 MAX_MINUTES = 30
-"""For every suite but `arm64`, whose emulated CPU sets its pace, and `meetings`, which can be run in pieces."""
+"""For every suite but `arm64`, whose emulated CPU sets its pace, `meetings` and `history`."""
 
-BACKUPS = ("age", "rclone")
+BACKUPS = ("age", "rclone", "restic")
 REGISTRY = ("registry", "syncthing", "crane")
 VOLUMES = ("local-path-provisioner", "busybox")
 ADDON_IMAGES = ("metrics-server", "traefik", *VOLUMES)
@@ -289,6 +289,14 @@ SUITES = {
         "Restores of namespaces, volumes and the inventory",
         22,
         "objects control_machine volumes",
+        artifacts=(*JOURNEY, *BACKUPS),
+        packages=("postgresql",),
+    ),
+    "history": Suite(
+        "Backups through NOSPACE, a rotation, an upgrade and a recovery restore onto bare hosts",
+        35,
+        "backup_history",
+        versions=(NEWER,),
         artifacts=(*VOLUMES, *BACKUPS),
     ),
     "total-loss": Suite(
@@ -401,6 +409,8 @@ class Journey:
     summary: str
     minutes: int
     route: str
+    artifacts: tuple[str, ...] = JOURNEY
+    packages: tuple[str, ...] = ()
 
     @property
     def parts(self) -> list[str]:
@@ -410,7 +420,14 @@ class Journey:
         return [random.Random(f"{seed}/{choice}").choice(choice.split("|")) for choice in self.route.split()]
 
     def as_suite(self, parts: list[str]) -> Suite:
-        return Suite(self.summary, self.minutes, " ".join(parts), versions=(NEWER,), artifacts=JOURNEY)
+        return Suite(
+            self.summary,
+            self.minutes,
+            " ".join(parts),
+            versions=(NEWER,),
+            artifacts=self.artifacts,
+            packages=self.packages,
+        )
 
 
 JOURNEYS = {
@@ -426,5 +443,12 @@ JOURNEYS = {
         "Nodes and etcd are damaged, repaired, recovered and restored",
         35,
         "ha|etcd_maintenance repairs recover repairs_etcd",
+    ),
+    "journey-backups": Journey(
+        "Applications, volumes and the whole cluster come back from the backups of bad days",
+        45,
+        "objects volumes|continuous|drills_total_loss|control_machine backup_history",
+        artifacts=(*JOURNEY, *BACKUPS),
+        packages=("postgresql",),
     ),
 }

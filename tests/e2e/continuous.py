@@ -43,7 +43,7 @@ class Continuous:
         header = json.loads(self.bed.ssh("cp1", "etcdctl get / --write-out=json"))["header"]
         cluster = f"{header['cluster_id']:x}"
         snapshots = (json.loads(file.read_text()) for file in self.directory.glob("*Z-cp?.json"))
-        segments = (file.name.split("-") for file in self.directory.glob(f"changes/*-{cluster}-*.age"))
+        segments = (file.name.split("-") for file in self.directory.glob(f"changes/*/*-{cluster}-*.age"))
         return any(one["cluster_id"] == cluster for one in snapshots) and any(int(x[3]) > revision for x in segments)
 
 

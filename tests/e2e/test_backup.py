@@ -248,17 +248,6 @@ def test_the_member_is_down(bed: Bed, store: ObjectStore) -> None:
     require_nothing_half_made(bed, store)
 
 
-def test_a_concurrent_backup_is_refused(bed: Bed) -> None:
-    before, last = set(places(bed)), bed.ssh("cp1", f"cat {DIRECTORY}/last.json")
-    bed.ssh("cp1", f"systemd-run --quiet --unit=holds-the-lock flock {DIRECTORY}/.lock sleep 60")
-    try:
-        bed.run("backup", "run").expect(LOCKED, "another etcd-backup is running on cp1")
-        assert bed.ssh("cp1", f"cat {DIRECTORY}/last.json") == last
-    finally:
-        bed.ssh("cp1", "systemctl stop holds-the-lock")
-    assert set(places(bed)) == before
-
-
 def test_the_clock_is_set_back(bed: Bed) -> None:
     """Simulated by a backup dated in the future, because lab hosts share this machine's clock."""
     backup = made(bed)

@@ -17,7 +17,7 @@ from kbootstrap.lab.spec import standard
 from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
-from tests.e2e.test_backup import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, LOCKED, PROGRAM, STAMP
+from tests.e2e.test_backup import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, PROGRAM, STAMP
 
 SUBNET = IPv4Network("198.18.75.0/24")
 STAGGER = 30
@@ -157,7 +157,7 @@ def test_two_runs_on_one_host(bed: Bed) -> None:
     with wrapped(bed, host, 'case "$*" in *"snapshot save"*) sleep 8;; esac'):
         with bed.start("backup", "run", "--limit", host) as first:
             wait_until(lambda: bed.ssh(host, f"ls {DIRECTORY}/.running || true") != "", seconds=30, what="a run")
-            bed.run("backup", "run", "--limit", host).expect(LOCKED, f"another etcd-backup is running on {host}")
+            bed.run("backup", "run", "--limit", host).expect(0, "wait")
             out, err = first.communicate(timeout=60)
         assert first.returncode == 0, out + err
 

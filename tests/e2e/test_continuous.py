@@ -7,6 +7,8 @@ import time
 from datetime import UTC, datetime
 from functools import partial
 
+import pytest
+
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
@@ -38,6 +40,7 @@ def marks(continuous, prefix):
     return {name[-1] for name in continuous.bed.kubectl("get configmaps --output=name").split() if prefix in name}
 
 
+@pytest.mark.variant("fault")
 def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_an_absent_target(continuous):
     bed, seen = continuous.bed, []
 
@@ -83,6 +86,7 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
     bed.run("up").expect()  # repeats a snapshot that failed while the target was away
 
 
+@pytest.mark.variant("fault")
 def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
     bed = continuous.bed
     bed.on_all("systemctl stop etcd-backup-changes", bed.control_planes)
@@ -105,6 +109,7 @@ def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
     bed.run("backup", "verify", "--all").expect(0, "changes")
 
 
+@pytest.mark.variant("fault")
 def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     bed, prefix = continuous.bed, f"mark-{time.time_ns()}-"
     mark(continuous, f"{prefix}a")
@@ -136,6 +141,7 @@ def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     bed.require_converged()
 
 
+@pytest.mark.variant("fault")
 def test_continuous_backups_can_be_turned_off_and_on(continuous):
     bed = continuous.bed
     bed.change({"backup": {"continuous": False}})

@@ -30,12 +30,13 @@ def wait_until_saved(continuous: Continuous) -> None:
 
 def wait_for_upload(continuous: Continuous) -> None:
     def uploaded() -> set[object]:
-        return set(continuous.directory.glob("changes/*-cp1.gz.age"))
+        return set(continuous.directory.glob("changes/*/*-cp1_*.gz.age"))
 
     before = uploaded()
     wait_until(lambda: bool(uploaded() - before), seconds=60, what="cp1 uploads its changes")
 
 
+@pytest.mark.variant("loss")
 def test_the_drill_passes(continuous: Continuous) -> None:
     bed = continuous.bed
     wait_until_saved(continuous)
@@ -47,6 +48,7 @@ def test_the_drill_passes(continuous: Continuous) -> None:
     assert all(output == "" for output in bed.on_all(MARK).values())
 
 
+@pytest.mark.variant("loss")
 def test_the_drill_fails_and_loses_nothing_if_the_target_goes_away(continuous: Continuous) -> None:
     bed = continuous.bed
     wait_until_saved(continuous)
@@ -68,6 +70,7 @@ def test_the_drill_fails_and_loses_nothing_if_the_target_goes_away(continuous: C
     wait_until_saved(continuous)
 
 
+@pytest.mark.variant("loss")
 @pytest.mark.parametrize("phase", PHASES)
 def test_all_hosts_are_destroyed(continuous: Continuous, phase: int) -> None:
     bed = continuous.bed
