@@ -114,7 +114,9 @@ DAEMONS = (
     ),
     Daemon(
         volume_backup.TIMER,
-        lambda cluster, host: backs_up_volumes(cluster, host) and cluster.settings.backup.schedule is not None,
+        lambda cluster, host: (
+            backs_up_volumes(cluster, host) and bool(volume_backup.schedule_of(cluster.settings.backup))
+        ),
         files=None,
         triggers=(volume_backup.SERVICE,),
         stops_for_restore=True,

@@ -66,3 +66,9 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
         place(tmp_path, UNIT_DIRECTORY / f"{target}.target", b"[Unit]\nDescription=there\n")
     units = (volume_backup.TIMER, volume_backup.SERVICE)
     assert run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", *units) == ""
+
+
+def test_continuous_backups_without_a_schedule_back_up_volumes_daily() -> None:
+    timer = UNIT_DIRECTORY / volume_backup.TIMER
+    assert b"OnCalendar=daily" in files(schedule=None, continuous=True, upload="all")[timer].content
+    assert timer not in files(schedule=None, continuous=False)

@@ -47,11 +47,13 @@ def status(
     from kbootstrap.workflows.status.diagnosis import diagnose  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.status.foreign_diagnosis import weak_points  # noqa: PLC0415
     from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
+    from kbootstrap.workflows.status.volume_diagnosis import claims_without_backup  # noqa: PLC0415
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
         found = read_status(cluster)
     problems, weak = diagnose(found, cluster.settings), weak_points(found, cluster.settings)
+    weak += claims_without_backup(found, cluster.settings)
     drilled = _newest_drills(found)
     if json_:
         value = {

@@ -1,5 +1,6 @@
 """Backups of the local-path add-on's volumes: a script and a timer on the nodes that hold them."""
 
+import json
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,6 +19,7 @@ from kbootstrap.components.control_plane.backup import (
 )
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
+from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF, request_script
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
@@ -33,12 +35,16 @@ TIMER = "volume-backup.timer"
 SCRIPT = LIBEXEC / "volume-backup"
 RCLONE = CONFIG_DIR / "volume-backup.conf"
 KNOWN_HOSTS = STATE / "known_hosts"
+LOCAL_PATH = "rancher.io/local-path"
+"""The provisioner whose volumes are backed up."""
 SUBDIRECTORY = "volumes"
 """Where the restic repositories are, in the cluster's directory at a target."""
 
 COPY_SECONDS = 6 * 3600
 """Timeout for copying one volume: 800 GB at the default bandwidth."""
 RUN_SECONDS = 23 * 3600
+DAMAGED_EXIT_CODE = 65
+"""The script has restored a volume except for its damaged files (EX_DATAERR)."""
 
 _MIN_ORPHAN_DAYS = 7
 
@@ -51,13 +57,15 @@ class VolumeBackupScript:
     hosts: tuple[str, ...]
     control_planes: tuple[str, ...]
     recipients: tuple[str, ...]
-    keep: tuple[str, ...]
-    orphan_days: int
+    keep: str
     metrics: str
     bandwidth: str
     targets: Mapping[str, str]
     servers: Mapping[str, str]
+    append_only: tuple[str, ...]
+    restricted: tuple[str, ...]
     query: str
+    identity: PurePosixPath = IDENTITY
     search_path: str = f"{RESTIC.current}:{SEARCH_PATH}"
     state: PurePosixPath = STATE
     last: PurePosixPath = LAST_RESULT
@@ -67,6 +75,9 @@ class VolumeBackupScript:
     copy_seconds: int = COPY_SECONDS
     api_seconds: int = 60
     hook_budget: int = 1800
+    lock_seconds: int = 1800
+    shares: int = 28
+    damaged: int = DAMAGED_EXIT_CODE
     busy: int = BUSY_EXIT_CODE
 
 
@@ -99,16 +110,14 @@ def script_variables(cluster: Cluster, host: Host) -> VolumeBackupScript:
     else:
         pods = f"/api/v1/pods?fieldSelector=spec.nodeName%3D{host.name}"
         query = request_script([*lists, pods], kubeconfig=KUBELET_CONF, seconds=60)
+    window = wanted.keep.changes_hours + 24 if wanted.continuous else 0  # changes are pruned a day at a time
+    keep = {**wanted.keep.model_dump(), "orphan_days": orphan_days(wanted.keep), "window_hours": window}
     return VolumeBackupScript(
         host=host.name,
         hosts=tuple(node.name for node in cluster.nodes if backs_up_volumes(cluster, node)),
         control_planes=tuple(one.name for one in cluster.control_planes) if host.is_control_plane else (),
         recipients=wanted.recipients,
-        keep=tuple(
-            f"--keep-{period}={getattr(wanted.keep, period)}"
-            for period in ("last", "hourly", "daily", "weekly", "monthly")
-        ),
-        orphan_days=_orphan_days(wanted.keep),
+        keep=shlex.quote(json.dumps(keep)),
         metrics=shlex.quote(str(wanted.metrics)),
         bandwidth=wanted.bandwidth,
         targets={
@@ -116,17 +125,24 @@ def script_variables(cluster: Cluster, host: Host) -> VolumeBackupScript:
             for name, target in wanted.targets.items()
         },
         servers=sftp_servers(wanted),
+        append_only=tuple(name for name, target in wanted.targets.items() if target.append_only),
+        restricted=tuple(name for name, target in wanted.targets.items() if target.volume_account),
         query=query.rstrip(),
     )
 
 
-def _orphan_days(keep: Keep) -> int:
-    """How long the backups of a deleted volume are kept: the longest period of the retention policy."""
+def orphan_days(keep: Keep) -> int:
+    """How long a repository is kept after its last backup: the longest period of the retention policy."""
     return max(_MIN_ORPHAN_DAYS, keep.hourly // 24 + 1, keep.daily, 7 * keep.weekly, 31 * keep.monthly)
 
 
+def schedule_of(wanted: Backup) -> str | None:
+    """When volumes are backed up: with etcd, or daily if its backups are continuous without a schedule."""
+    return wanted.schedule or ("daily" if wanted.continuous else None)
+
+
 def _schedule(wanted: Backup) -> list[Step]:
-    if wanted.schedule is None:
+    if (schedule := schedule_of(wanted)) is None:
         return _remove_schedule()
     service = render_file(
         "volumes/volume-backup.service.j2",
@@ -137,7 +153,7 @@ def _schedule(wanted: Backup) -> list[Step]:
     )
     return [
         File(unit_path(SERVICE), service),
-        File(unit_path(TIMER), render_file("volumes/volume-backup.timer.j2", schedule=wanted.schedule)),
+        File(unit_path(TIMER), render_file("volumes/volume-backup.timer.j2", schedule=schedule)),
         Unit(TIMER, (unit_path(TIMER), unit_path(SERVICE))),
     ]
 

@@ -20,6 +20,9 @@ class VolumeResult:
     claim: str
     error: str
     last_good: str
+    since: str = ""
+    """The time of its oldest backup in an intact repository; empty if none is known."""
+    warning: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,6 +24,7 @@ from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, new
 from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
+from kbootstrap.facts.kubernetes.claims import BoundClaim, ClaimsToBackUp
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
@@ -74,6 +75,7 @@ _JOURNAL = LastLines(HOST_JOURNAL, 100)
 _LOCK = LockOwnerFile(OWNER_FILE)
 _NODES = ApiState()
 _RELEASES = StatusReleases()
+_CLAIMS = ClaimsToBackUp()
 _RENEWAL = LastRenewal()
 _DRILL = DrillMarkerFile()
 _REBOOT = RebootDue()
@@ -188,6 +190,8 @@ class Status:
     inventory_problems: tuple[Problem, ...] = ()
     if_lost: str = ""
     """The advice for the unreachable hosts if they are lost permanently."""
+    claims: tuple[BoundClaim, ...] | None = None
+    """The claims that should have a backup; read only if backups are enabled."""
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -240,10 +244,13 @@ class Status:
 
 def read_status(cluster: Cluster) -> Status:
     """Read the status of the reachable hosts. Never raises because of the cluster's state."""
-    updates = () if cluster.settings.managed_by else (_UPDATES,)
-    found = gather_facts(
-        cluster, lambda host: (*all_facts(cluster, host), *history_facts(host), *updates), partial(dns_queries, cluster)
-    )
+
+    def facts_of(host: Host) -> Sequence[Fact[Any]]:
+        claims = [_CLAIMS] if host.is_control_plane and cluster.settings.backup.on else []
+        own: Sequence[Fact[Any]] = () if cluster.settings.managed_by else (_UPDATES, *claims)
+        return (*all_facts(cluster, host), *history_facts(host), *own)
+
+    found = gather_facts(cluster, facts_of, partial(dns_queries, cluster))
     status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
     outdated = tuple(inventory_problems(cluster, found.seen))
     return replace(status, identity=found.identity, mismatches=found.mismatches, inventory_problems=outdated)
@@ -369,6 +376,7 @@ def build_status(
         pending_reboots=tuple(name for name, facts in seen.items() if facts[_REBOOT].run),
         lock=next(iter(locks), None),
         addons=_addons(cluster, seen),
+        claims=next((found for facts in seen.values() if (found := facts.get(_CLAIMS, None)) is not None), None),
         charts=_charts(cluster, seen),
         maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
         updates={name: facts[_UPDATES] for name, facts in seen.items() if _UPDATES in facts},

@@ -1,232 +1,24 @@
-"""The volume backup script with the real restic, rclone and age, and the restores that are planned from its output."""
+"""The volume backup script with the real rclone and age: selection, hooks, locking and expiry."""
 
+import fcntl
 import json
 import os
-import shutil
-import subprocess
+import threading
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime, timedelta
-from pathlib import Path, PurePosixPath
-from typing import Any
+from pathlib import Path
 
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed, InvalidInput
-from kbootstrap.events import ignore
-from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.render.renderer import render
-from kbootstrap.transport.connection import Result
 from kbootstrap.workflows.backups.archives.errors import WrongKey
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
-from tests.debian_programs import unpacked
-from tests.golden import contexts
+from kbootstrap.workflows.backups.volumes.index import parse_indexes
+from kbootstrap.workflows.backups.volumes.pruning import prune_volumes
+from tests.unit.contracts.volume_world import UID, World, errors, pytestmark, world
 
-pytestmark = [
-    pytest.mark.skipif(not all(map(shutil.which, ("rclone", "age", "jq"))), reason="rclone, age or jq is missing"),
-    pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root"),
-]
-
-RUNTIME = """#!/bin/bash
-# crictl and kubectl: records which container a command is for, and runs it in this directory.
-cd "${0%/*}"
-case $* in
-  *" ps "*) echo "${4##*=}/${5##*=}"; exit ;;
-  *--sync*) echo "crictl $6" >>execs; echo 'time="now" level=warning msg="DEPRECATION"' >&2
-    exec timeout "${4#*=}" "${@:7}" ;;
-  *) echo "kubectl $2 $3 $4" >>execs; exec "${@:6}" ;;
-esac
-"""
-QUICK_RESTIC = """#!/bin/bash
-# Stands in for restic where the repository does not matter: the real one spends seconds on deriving keys.
-case $* in
-  *" backup "*) echo backup >>"${0%/*}/../log"; . "${0%/*}/../during-backup"
-    echo 'snapshot 0123abcd saved'; exit "${code:-0}" ;;
-  *" snapshots "*) echo '[]' ;;
-esac
-"""
-
-
-@dataclass
-class World:
-    """A node with volumes, the API's objects, and a target that is a directory. It is also a connection to the node."""
-
-    root: Path
-    cluster: Cluster
-    path: str
-    objects: dict[str, list[dict[str, Any]]] = field(default_factory=dict)
-    name: str = "w1"
-
-    @property
-    def repositories(self) -> Path:
-        return self.root / "target/demo/volumes"
-
-    @property
-    def log(self) -> list[str]:
-        """What hooks and the stand-in for restic have done."""
-        return (self.root / "log").read_text().split()
-
-    def add_volume(self, claim: str, node: str | None = "w1", **metadata: object) -> Path:
-        """Add a bound claim in the namespace `shop`, and return its directory."""
-        directory = self.root / f"volumes/pvc-{claim}_shop_{claim}"
-        directory.mkdir(parents=True)
-        spec: dict[str, Any] = {"claimRef": {"namespace": "shop", "name": claim, "uid": claim}}
-        spec["local" if node else "hostPath"] = {"path": str(directory)}
-        if node:
-            rule = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
-            spec["nodeAffinity"] = {"required": {"nodeSelectorTerms": [{"matchExpressions": [rule]}]}}
-        annotations = {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}
-        self.add("PersistentVolume", {"name": f"pvc-{claim}", "annotations": annotations}, spec=spec)
-        self.add("PersistentVolumeClaim", {"namespace": "shop", "name": claim, "uid": claim, **metadata})
-        return directory
-
-    def add_pod(self, claim: str, hooks: dict[str, str], *, namespace: str = "shop", phase: str = "Running") -> None:
-        """Add a pod on w1 whose second container mounts the claim."""
-        name = f"pod{len(self.objects.get('Pod', ()))}"
-        annotations = {f"kbootstrap.io/backup-{key}": value for key, value in hooks.items()}
-        spec = {
-            "nodeName": "w1",
-            "containers": [{"name": "proxy"}, {"name": "db", "volumeMounts": [{"name": "data"}]}],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": claim}}],
-        }
-        metadata = {"namespace": namespace, "name": name, "uid": name, "annotations": annotations}
-        self.add("Pod", metadata, spec=spec, status={"phase": phase})
-
-    def add(self, kind: str, metadata: dict[str, Any], **rest: object) -> None:
-        self.objects.setdefault(kind, []).append({"metadata": metadata, **rest})
-
-    def install(self, host: str = "w1", **changes: Any) -> None:
-        """Write the script of a host, and the API's responses."""
-        kinds = ["PersistentVolume", "PersistentVolumeClaim", "Pod", *(["Node"] if host.startswith("cp") else [])]
-        lists = (json.dumps({"kind": f"{kind}List", "items": self.objects.get(kind, [])}) for kind in kinds)
-        (self.root / "api").write_text("\n".join(lists))
-        here = PurePosixPath(self.root)
-        variables = replace(
-            volume_backup.script_variables(self.cluster, self.cluster.host(host)),
-            query=f"cat {here}/api",
-            state=here / "state",
-            last=here / "last.json",
-            rclone=here / "rclone.conf",
-            metrics=str(here),
-            crictl=f"{here}/runtime",
-            kubectl=f"{here}/runtime",
-            api_seconds=0,
-        )
-        _write_script(
-            self.root / "script", render("volumes/volume-backup.sh.j2", replace(variables, **changes)).decode()
-        )
-
-    def back_up(self, host: str = "w1", **changes: Any) -> VolumeRun:
-        """Run the script, and return its record."""
-        self.install(host, **changes)
-        result = self.run(f"{volume_backup.SCRIPT} run")
-        run = self.last_run()
-        assert result.ok == (not run.failures), result.errors
-        return run
-
-    def last_run(self) -> VolumeRun:
-        run = LastVolumeRun().value((self.root / "last.json").read_bytes())
-        assert run is not None
-        return run
-
-    def run(self, command: str, *, stdin: bytes = b"", timeout: float = 240) -> Result:
-        command = command.replace(str(volume_backup.SCRIPT), f"{self.root}/script")
-        command = command.replace(str(volume_backup.RCLONE), f"{self.root}/rclone.conf")
-        environment = {**os.environ, "PATH": self.path, "TMPDIR": str(self.root)}
-        done = subprocess.run(
-            ["sh", "-c", command], input=stdin, capture_output=True, timeout=timeout, check=False, env=environment
-        )
-        return Result(self.name, command, done.returncode, done.stdout, done.stderr, 0.0)
-
-    def plan(self, at: datetime | None = None, node: str | None = None, key: str = "key") -> list[VolumeRestore]:
-        selection = BackupSelection(self.root / key, to=at and at.isoformat())
-        volumes = self.objects["PersistentVolume"]
-        return plan_volume_restores(self.cluster, self.connections, volumes, at or datetime.now(UTC), selection, node)
-
-    def restore(self, plan: list[VolumeRestore]) -> None:
-        restore_volumes(self.cluster, self.connections, plan, BackupSelection(self.root / "key"), ignore)
-
-    @property
-    def connections(self) -> dict[str, Any]:
-        return {"w1": self, "cp1": self}
-
-
-def _write_script(file: Path, text: str) -> None:
-    file.write_text(text)
-    file.chmod(0o755)
-
-
-@pytest.fixture
-def world(tmp_path: Path) -> World:
-    """A world with the stand-in for restic."""
-    key = pyrage.x25519.Identity.generate()
-    (tmp_path / "key").write_text(str(key))
-    (tmp_path / "rclone.conf").write_text("[disk]\ntype = local\n")
-    for name in ("log", "during-backup"):
-        (tmp_path / name).touch()
-    for name in ("bin", "target"):
-        (tmp_path / name).mkdir()
-    _write_script(tmp_path / "runtime", RUNTIME)
-    _write_script(tmp_path / "bin/restic", QUICK_RESTIC)
-    backup = {
-        "recipients": [str(key.to_public())],
-        "targets": {"disk": {"type": "local", "path": str(tmp_path / "target")}},
-        "volumes": True,
-        "keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0},
-    }
-    cluster = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, {"backup": backup, "addons": {"local-path": {}}})
-    return World(tmp_path, cluster, f"{tmp_path}/bin:{os.environ['PATH']}")
-
-
-def errors(run: VolumeRun) -> dict[str, str]:
-    return {volume.claim: volume.error for volume in run.volumes}
-
-
-def test_a_volume_comes_back_with_only_the_age_key(world: World) -> None:
-    world.path = f"{unpacked('restic')}/usr/bin:{os.environ['PATH']}"
-    directory = world.add_volume("data")
-    (directory / "link").symlink_to(world.root / "key")
-    (directory / "table").write_text("first")
-    os.chown(directory, 999, 998)
-    directory.chmod(0o2770)
-    assert errors(world.back_up()) == {"data": ""}
-    between = datetime.now(UTC)
-    [repository] = (path for path in world.repositories.iterdir() if path.is_dir())
-    (repository / "locks" / ("0" * 64)).write_text("left by a killed run")
-    (directory / "table").write_text("second")
-    assert errors(world.back_up()) == {"data": ""}
-    assert len(list((repository / "snapshots").iterdir())) == 1
-
-    [kept] = world.plan()
-    assert "keeps its current data" in kept.describe()
-    shutil.rmtree(directory)
-    shutil.rmtree(world.root / "state")
-    assert "NO BACKUP (the oldest is later: " in world.plan(between)[0].describe()
-    (world.root / "other").write_text(str(pyrage.x25519.Identity.generate()))
-    with pytest.raises(WrongKey):
-        world.plan(key="other")
-    [moved] = plan = world.plan(node="cp1")
-    assert "taken on w1, from disk to cp1" in moved.describe()
-    assert "w1" not in json.dumps(moved.persistent_volume["spec"]["nodeAffinity"])
-
-    (repository / "config").rename(world.root / "config")
-    with pytest.raises(CommandFailed, match="shop/data was not restored"):
-        world.restore(plan)
-    assert list(directory.parent.iterdir()) == []
-    (world.root / "config").rename(repository / "config")
-    (directory.parent / ".restoring-pvc-data/half").mkdir(parents=True)
-    world.restore(plan)
-    assert list(directory.parent.iterdir()) == [directory]
-    assert (directory / "table").read_text() == "second"
-    assert (directory / "link").readlink() == world.root / "key"
-    assert (directory.stat().st_uid, directory.stat().st_gid, directory.stat().st_mode & 0o7777) == (999, 998, 0o2770)
-    with pytest.raises(CommandFailed) as refused:
-        world.restore(plan)
-    assert "is not overwritten" in str(refused.value.output)
+__all__ = ["pytestmark", "world"]
 
 
 def test_hooks_of_the_claims_running_pods_surround_the_copy(world: World) -> None:
@@ -318,16 +110,57 @@ def test_a_refusal_of_the_api_is_not_an_empty_list(world: World) -> None:
     assert run.error == "the volumes cannot be listed: forbidden"
 
 
-def test_only_old_backups_of_deleted_or_moved_volumes_expire(world: World) -> None:
+def test_only_this_clusters_old_and_unneeded_repositories_expire(world: World) -> None:
     world.add_volume("moved")
     world.add_volume("elsewhere", node="cp1")
-    for volume, days in (("moved", 8), ("elsewhere", 8), ("deleted", 8), ("recent", 6)):
-        (world.repositories / f"pvc-{volume}.000000000000/data").mkdir(parents=True)
-        (index := world.repositories / f"pvc-{volume}.000000000000.json").touch()
-        os.utime(index, ((datetime.now(UTC) - timedelta(days=days)).timestamp(),) * 2)
-    world.back_up()
-    left = sorted(path.name.partition(".")[0] for path in world.repositories.glob("*.000000000000*"))
-    assert left == ["pvc-elsewhere"] * 2 + ["pvc-recent"] * 2
+    expired = [("deleted.0", 8, UID), ("moved.0", 8, "")]
+    kept = [("moved.1", 1, UID), ("elsewhere.0", 8, UID), ("recent.0", 6, UID), ("offered.0", 41, UID)]
+    kept += [("foreign.0", 8, "another"), ("unknown.0", 8, "")]
+    for name, days, owner in (*expired, *kept):
+        (directory := world.repositories / f"pvc-{name}00000000000").mkdir(parents=True)
+        (directory / "config").touch()
+        snapshot = {"id": os.urandom(32).hex(), "time": (datetime.now(UTC) - timedelta(days)).isoformat()}
+        index = {"repository": directory.name, "cluster_uid": owner, "snapshots": [snapshot]}
+        Path(f"{directory}.json").write_text(json.dumps(index))
+    (world.repositories / "pvc-truncated.json").write_text("{")
+    (world.repositories.parent / f"demo-{datetime.now(UTC) - timedelta(40):%Y%m%dT%H%M%SZ}-cp1.tar.age").touch()
+    world.install()
+    for dry_run in (True, False):
+        dropped = prune_volumes(world.operation(), dry_run=dry_run)
+        assert dropped == [("disk", f"volumes/pvc-{name}00000000000") for name, *_ in expired]
+    assert len(list(world.repositories.iterdir())) == 2 * len(kept) + 1
+
+
+def test_a_removed_recipient_cannot_open_later_backups(world: World) -> None:
+    world.add_volume("data")
+    keys = {name: pyrage.x25519.Identity.generate() for name in ("first", "stolen", "new")}
+    for name, key in keys.items():
+        (world.root / name).write_text(str(key))
+    for names in (["first"], ["first", "stolen"], ["first", "new"]):
+        world.configure(recipients=[str(keys[name].to_public()) for name in names])
+        world.back_up()
+    files = sorted(world.repositories.glob("*.json"), key=lambda file: file.stat().st_mtime)
+    [earlier, later], _ = parse_indexes("".join(file.read_text() for file in files))
+    stolen = earlier.password(world.root / "stolen")
+    assert earlier.password(world.root / "new") == stolen != later.password(world.root / "new")
+    with pytest.raises(WrongKey):
+        later.password(world.root / "stolen")
+
+
+def test_a_claim_that_is_being_deleted_is_backed_up_with_a_warning(world: World) -> None:
+    world.add_volume("data", deletionTimestamp="2026-01-01T00:00:00Z")
+    [result] = world.back_up().volumes
+    assert (world.log, result.error, "being deleted" in result.warning) == (["backup"], "", True)
+
+
+def test_a_run_waits_for_another_with_a_deadline(world: World) -> None:
+    (world.root / "state").mkdir()
+    with (world.root / "state/lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        busy = world.install(lock_seconds=0).busy
+        assert world.run(f"{volume_backup.SCRIPT} run").exit_code == busy
+        threading.Timer(1, lock.close).start()
+        assert not world.back_up().failures
 
 
 def _damage_index(world: World) -> None:

@@ -1,1 +1,1 @@
-"""Restores of the local-path add-on's volumes from their restic backups."""
+"""The restic backups of the local-path add-on's volumes: runs, checks, pruning and restores."""

@@ -1,18 +1,19 @@
-"""The index files at the backup targets, which list the snapshots in each volume's restic repository."""
+"""The index files at the backup targets, which list the snapshots in each volume's restic repositories."""
 
-from collections.abc import Iterator, Mapping, Sequence
+import hashlib
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Annotated
 
 from pydantic import AwareDatetime, Base64Bytes, BaseModel, Field, ValidationError
 
-from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY
-from kbootstrap.components.control_plane.backup import remote_path
-from kbootstrap.errors import CommandFailed
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import quote
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.archives.targets import TargetDirectory
+from kbootstrap.grouping import grouped
+from kbootstrap.private import private_dir
+from kbootstrap.workflows.backups.archives.age import decrypt
+from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupUnusable
+
+REPOSITORY_NAME = r"^[a-z0-9][a-z0-9.-]*\.[0-9a-f]{12}$"
+"""The name of the PersistentVolume, and the beginning of the password's SHA-256."""
 
 
 class Snapshot(BaseModel, frozen=True):
@@ -21,54 +22,63 @@ class Snapshot(BaseModel, frozen=True):
     id: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
     time: AwareDatetime
     size: Annotated[str, Field(pattern=r"^[\w. ]*$")]
+    run: AwareDatetime | None = None
+    """When the host's run started. Earlier releases did not record it."""
 
 
 class RepositoryIndex(BaseModel, frozen=True):
-    """A restic repository that `host` writes. `password` is encrypted with age. Any node can write an index."""
+    """An index file of a repository that `host` writes. `password` is encrypted with age. Any node can write one."""
 
-    repository: Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9.-]*$")]
+    repository: Annotated[str, Field(pattern=REPOSITORY_NAME)]
     host: Annotated[str, Field(pattern=r"^[\w.-]+$")]
     password: Base64Bytes
     snapshots: tuple[Snapshot, ...]
+    cluster_uid: str = ""
+    damaged: bool = False
 
 
 @dataclass(frozen=True, slots=True)
-class VolumeBackup:
-    """A snapshot of a volume, and where it is."""
+class Repository:
+    """A restic repository with all its index files. They add up, so that a new file cannot hide a backup."""
 
-    target: str
-    index: RepositoryIndex = field(repr=False)
-    snapshot: Snapshot
+    name: str
+    indexes: tuple[RepositoryIndex, ...] = field(repr=False)
+
+    @property
+    def volume(self) -> str:
+        return self.name.rpartition(".")[0]
+
+    @property
+    def snapshots(self) -> list[Snapshot]:
+        return [snapshot for index in self.indexes for snapshot in index.snapshots]
+
+    @property
+    def is_damaged(self) -> bool:
+        return any(index.damaged for index in self.indexes)
+
+    def password(self, identity: Path) -> bytes:
+        """Decrypt the password. Raises WrongKey or BackupDamaged."""
+        failure: BackupUnusable = BackupDamaged(f"{self.name}.json has the password of another repository")
+        with private_dir() as directory:
+            encrypted, plain = directory / f"{self.name}.json", directory / "password"
+            for index in self.indexes:
+                encrypted.write_bytes(index.password)
+                try:
+                    decrypt(encrypted, plain, identity)
+                except BackupUnusable as error:
+                    failure = error
+                    continue
+                if hashlib.sha256(password := plain.read_bytes()).hexdigest().startswith(self.name.rpartition(".")[2]):
+                    return password
+        raise failure
 
 
-def read_volume_backups(
-    cluster: Cluster, target: str, remotes: Mapping[str, TargetDirectory], host: Connection, volume: str
-) -> list[VolumeBackup]:
-    """List a PersistentVolume's backups at a target. Raises CommandFailed.
-
-    A target of type `local` is read on `host`, any other through its entry in `remotes`.
-    """
-    settings, pattern = cluster.settings.backup.targets[target], f"{volume}.{'?' * 12}.json"
-    if settings.type == "local":
-        directory = f"{remote_path(target, settings, cluster.name).partition(':')[2]}/{SUBDIRECTORY}"
-        find = f"find {quote(directory)} -maxdepth 1 -name {quote(pattern)} -exec cat {{}} +"
-        command = f"ls {quote(settings.path)} >/dev/null && {{ [ ! -e {quote(directory)} ] || {find}; }}"
-        text = host.run(command).require(f"backup target {target} cannot be read").text
-    elif target in remotes:
-        text = remotes[target].concatenate(SUBDIRECTORY, pattern)
-    else:
-        raise CommandFailed(f"backup target {target} cannot be read from this machine", hint="install rclone")
-    return list(_parse_indexes(target, volume, text.splitlines()))
-
-
-def _parse_indexes(target: str, volume: str, lines: Sequence[str]) -> Iterator[VolumeBackup]:
-    for line in lines:
+def parse_indexes(text: str) -> tuple[list[Repository], bool]:
+    """Parse index files, one on each line. Return their repositories, and whether all files were valid."""
+    indexes, valid = [], True
+    for line in filter(None, text.splitlines()):
         try:
-            index = RepositoryIndex.model_validate_json(line)
-        except ValidationError as error:
-            raise CommandFailed(
-                f"backup target {target}: a file {SUBDIRECTORY}/{volume}.*.json is damaged",
-                output=error.errors()[0]["msg"],
-                hint="delete that file, or use another target with --from",
-            ) from None
-        yield from (VolumeBackup(target, index, snapshot) for snapshot in index.snapshots)
+            indexes.append(RepositoryIndex.model_validate_json(line))
+        except ValidationError:
+            valid = False
+    return [Repository(name, tuple(own)) for name, own in grouped(indexes, lambda one: one.repository).items()], valid

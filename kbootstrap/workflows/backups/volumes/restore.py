@@ -3,33 +3,35 @@
 import copy
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
-from functools import partial
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT, SUBDIRECTORY
+from kbootstrap.components.cluster.volume_backup import (
+    COPY_SECONDS,
+    DAMAGED_EXIT_CODE,
+    LOCAL_PATH,
+    RCLONE,
+    SCRIPT,
+)
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume
-from kbootstrap.grouping import grouped
+from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.private import private_dir
 from kbootstrap.steps.step import quote
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.archives.age import decrypt
+from kbootstrap.transport.connection import Connection, Result
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.sources import LATEST
-from kbootstrap.workflows.backups.archives.targets import TargetDirectory, target_sources
-from kbootstrap.workflows.backups.volumes.index import VolumeBackup, read_volume_backups
+from kbootstrap.workflows.backups.volumes.finding import VolumeBackup, backup_finder
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.operation.proposal import Stage, action
 from kbootstrap.workflows.operation.run import Run
 
-PROVISIONER = ("pv.kubernetes.io/provisioned-by", "rancher.io/local-path")
+PROVISIONER = ("pv.kubernetes.io/provisioned-by", LOCAL_PATH)
 """The annotation of the PersistentVolumes that local-path has created."""
 _SELECTED_NODE = "local.path.provisioner/selected-node"
+_OTHER_BACKUP = "--from selects another target, and --volumes-at another time"
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +43,7 @@ class VolumeRestore:
     exists: bool = False
     backup: VolumeBackup | None = None
     remark: str = ""
-    """Why there is no backup, or which targets could not be read."""
+    """Why there is no backup, or what to know about it."""
     persistent_volume: dict[str, Any] = field(default_factory=dict)
     """The manifest to create, with the node affinity of `host`; empty if only the directory is restored."""
 
@@ -53,10 +55,8 @@ class VolumeRestore:
             return f"{subject}: {volume.path} exists on {self.host}, and keeps its current data."
         if self.backup is None:
             return f"{subject}: NO BACKUP ({self.remark}); it will be empty, on {self.host}."
-        snapshot = self.backup.snapshot
-        source = f"{snapshot.size} as of {_utc(snapshot.time)}, taken on {self.backup.index.host}"
         remark = f" ({self.remark})" if self.remark else ""
-        return f"{subject}: {source}, from {self.backup.target} to {self.host}{remark}."
+        return f"{subject}: {self.backup.describe()} to {self.host}{remark}."
 
 
 def plan_volume_restores(
@@ -98,8 +98,6 @@ def plan_directories(
 ) -> list[VolumeRestore]:
     """Choose the host of each volume, and a backup if its directory is missing there. Changes nothing.
 
-    The backup is the newest that is not after `at`. If `selection` asks for the latest state, it is the newest of all,
-    because volumes are backed up just after the etcd snapshot of the same schedule.
     Raises InvalidInput, CommandFailed if a backup may be at a target that cannot be read, and WrongKey.
     """
     restores = [_locate(cluster, connections, volume) for volume in volumes]
@@ -107,14 +105,11 @@ def plan_directories(
         return restores
     if not cluster.settings.backup.volumes:
         return [replace(one, remark="the inventory does not set `backup: {volumes: true}`") for one in restores]
-    until = None if selection.to is None and selection.backup_id == LATEST else at
-    with target_sources(cluster) as sources:
-        remotes = {source.name: source for source in sources}
-        targets = list(cluster.settings.backup.targets)
-        finder = _BackupFinder(cluster, [selection.origin] if selection.origin in targets else targets, remotes, {})
-        restores = [one if one.exists else finder.choose(one, connections[one.host], until) for one in restores]
-    for backup in filter(None, (one.backup for one in restores)):
-        _decrypt_password(backup, selection.identity)
+    with backup_finder(cluster, at, selection) as finder:
+        for index, one in enumerate(restores):
+            if not one.exists:
+                backup, remark = finder.choose(one.volume.name, connections[one.host])
+                restores[index] = replace(one, backup=backup, remark=remark)
     return restores
 
 
@@ -133,60 +128,57 @@ def _locate(cluster: Cluster, connections: Mapping[str, Connection], volume: Loc
     return VolumeRestore(volume, host, exists=bool(found.require(f"{volume.path} cannot be examined").text))
 
 
-@dataclass(frozen=True, slots=True)
-class _BackupFinder:
-    """Searches `targets` for backups of volumes. A target that has failed is recorded in `unreadable`, and skipped."""
-
-    cluster: Cluster
-    targets: Sequence[str]
-    remotes: Mapping[str, TargetDirectory]
-    unreadable: dict[str, CommandFailed]
-
-    def choose(self, restore: VolumeRestore, host: Connection, until: datetime | None) -> VolumeRestore:
-        """Add the volume's newest backup up to `until`. Raises CommandFailed if an unreadable target may have one."""
-        found: list[VolumeBackup] = []
-        for target in (name for name in self.targets if name not in self.unreadable):
-            try:
-                found += read_volume_backups(self.cluster, target, self.remotes, host, restore.volume.name)
-            except CommandFailed as error:
-                self.unreadable[target] = error
-        if usable := [one for one in found if until is None or one.snapshot.time <= until]:
-            remark = f"{', '.join(self.unreadable)} cannot be read, and may have a newer one" if self.unreadable else ""
-            return replace(restore, backup=max(usable, key=lambda one: one.snapshot.time), remark=remark)
-        if self.unreadable:
-            raise next(iter(self.unreadable.values()))
-        if found:
-            return replace(restore, remark=f"the oldest is later: {_utc(min(one.snapshot.time for one in found))}")
-        remark = f"there is none at {', '.join(self.targets)}"
-        for name in self.cluster.former_names:
-            remark += f"; for one from before the rename, copy {name}/{SUBDIRECTORY} there into {self.cluster.name}/"
-        return replace(restore, remark=remark)
-
-
 def restore_volumes(
     cluster: Cluster,
     connections: Mapping[str, Connection],
     restores: Sequence[VolumeRestore],
     selection: BackupSelection,
     emit: Sink,
-) -> None:
-    """Create the missing directories, each atomically. Call this before the volumes' pods can start.
+) -> list[str]:
+    """Create the missing directories, each atomically, before the volumes' pods can start. Return the damaged files.
 
-    Raises CommandFailed or HostsFailed. Planning and running it again continues with the remaining volumes.
+    Raises CommandFailed or HostsFailed after it has tried all. Planning and running it again continues with the rest.
     """
+    damage: list[str] = []
 
     def restore_on(host: str, missing: Sequence[VolumeRestore]) -> None:
+        failures = {}
         with reported_phase(emit, "volume-data", host):
             for restore in missing:
-                _create_directory(cluster, connections[host], restore, selection.identity)
-                emit(Note(restore.describe(), host, "info" if restore.backup else "warning"))
+                claim = f"{restore.volume.namespace}/{restore.volume.claim}"
+                result = _create_directory(cluster, connections[host], restore, selection.identity)
+                if result.exit_code == DAMAGED_EXIT_CODE:
+                    damage.extend(f"{claim}: {path}" for path in result.text.splitlines())
+                    emit(Note(f"{restore.describe()} DAMAGED: {named(result.text.splitlines())}", host, "warning"))
+                elif result.ok:
+                    emit(Note(restore.describe(), host, "info" if restore.backup else "warning"))
+                else:
+                    failures[claim] = f"{restore.volume.path}: {result.errors}"
+            if failures:
+                message = f"the volume of claim {named(failures)} was not restored"
+                hint = f"repeat the restore; {_OTHER_BACKUP}; to go on without the data, create the directory"
+                raise CommandFailed(message, host=host, output="\n".join(failures.values()), hint=hint)
 
     on_all(grouped((one for one in restores if not one.exists), lambda one: one.host), restore_on)
+    return damage
 
 
 def volume_stage(run: Run, restores: Sequence[VolumeRestore], selection: BackupSelection) -> Stage:
-    """Return the stage that creates the missing directories."""
-    work = partial(restore_volumes, run.cluster, run.connections, restores, selection, run.emit)
+    """Return the stage that creates the missing directories. Damaged files fail the run only when all else is done."""
+
+    def work() -> None:
+        damage = restore_volumes(run.cluster, run.connections, restores, selection, run.emit)
+
+        def report(failure: object, *_: object) -> None:
+            if damage and failure is None:
+                raise CommandFailed(
+                    "everything was restored except for damaged files; any readable parts are in FILE.damaged",
+                    output="\n".join(damage),
+                    hint=f"to try another backup, delete the claim and restore its namespace; {_OTHER_BACKUP}",
+                )
+
+        run.resources.push(report)
+
     return action(run, "volume-data", "restore the data of missing volumes", work, reported=False)
 
 
@@ -195,32 +187,14 @@ def is_set_up(host: Connection) -> bool:
     return host.run(f"test -x {SCRIPT} && test -s {RCLONE}").ok
 
 
-def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore, identity: Path) -> None:
+def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore, identity: Path) -> Result:
     volume, backup = restore.volume, restore.backup
-    what = f"the volume of claim {volume.namespace}/{volume.claim} was not restored"
     if backup is None:
-        host.run(f"mkdir -p -m 0777 {quote(volume.path)}").require(what)  # the provisioner's mode
-        return
-    words = (SCRIPT, "restore", backup.target, backup.index.repository, backup.snapshot.id, volume.path)
+        return host.run(f"mkdir -p -m 0777 {quote(volume.path)}")  # the provisioner's mode
     if not is_set_up(host):
-        raise CommandFailed(
-            f"{what}: the host is not set up for volume backups", host=host.name, hint=Advice("{} sets it up", "up")
-        )
-    host.run(
-        " ".join(map(quote, words)),
-        stdin=_decrypt_password(backup, identity),
-        timeout=cluster.settings.timeouts.scaled(COPY_SECONDS),
-    ).require(what, hint="repeat the restore; --from selects another target, and --to an earlier backup")
-
-
-def _decrypt_password(backup: VolumeBackup, identity: Path) -> bytes:
-    """Return the password of a backup's repository. Raises WrongKey or BackupDamaged."""
-    with private_dir() as directory:
-        encrypted, plain = directory / f"{backup.index.repository}.json", directory / "password"
-        encrypted.write_bytes(backup.index.password)
-        decrypt(encrypted, plain, identity)
-        return plain.read_bytes()
-
-
-def _utc(moment: datetime) -> str:
-    return f"{moment.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+        message = "volumes were not restored: the host is not set up for volume backups"
+        raise CommandFailed(message, host=host.name, hint=Advice("{} sets it up", "up"))
+    former_name = [] if backup.cluster == cluster.name else [backup.cluster]
+    words = (SCRIPT, "restore", backup.target, backup.repository.name, backup.snapshot.id, volume.path, *former_name)
+    timeout = cluster.settings.timeouts.scaled(COPY_SECONDS)
+    return host.run(" ".join(map(quote, words)), stdin=backup.repository.password(identity), timeout=timeout)

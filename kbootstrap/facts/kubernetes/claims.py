@@ -1,0 +1,34 @@
+"""The PersistentVolumeClaims whose data should have a backup."""
+
+from dataclasses import dataclass
+
+from kbootstrap.facts.kubernetes.api import request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+
+
+@dataclass(frozen=True, slots=True)
+class BoundClaim:
+    """A claim as `NAMESPACE/NAME`, with the name of its PersistentVolume and that volume's provisioner, if any."""
+
+    name: str
+    volume: str
+    provisioner: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimsToBackUp(ApiList[tuple[BoundClaim, ...]]):
+    """The bound claims of all storage classes, except for ephemeral ones and those that opt out of backups."""
+
+    subject = "PersistentVolumeClaims"
+    command = request_script(["/api/v1/persistentvolumeclaims"])
+
+    def from_items(self, listed: Items) -> tuple[BoundClaim, ...]:
+        claims = []
+        for item in listed:
+            metadata, volume = item["metadata"], item["spec"].get("volumeName")
+            annotations = metadata.get("annotations") or {}
+            is_ephemeral = any(owner["kind"] == "Pod" for owner in metadata.get("ownerReferences") or ())
+            if volume and not is_ephemeral and annotations.get("kbootstrap.io/backup") != "false":
+                provisioner = annotations.get("volume.kubernetes.io/storage-provisioner", "")
+                claims.append(BoundClaim(f"{metadata['namespace']}/{metadata['name']}", volume, provisioner))
+        return tuple(claims)
