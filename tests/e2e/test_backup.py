@@ -22,7 +22,6 @@ DIRECTORY = "/var/lib/kbootstrap/backups"
 PROGRAM = "/opt/kbootstrap/libexec/etcd-backup"
 RCLONE = "/etc/kbootstrap/backup/rclone.conf"
 ETCDCTL = "/usr/local/bin/etcdctl"
-LOCKED = 6
 CHECK_FAILED = 7
 KEEP = {"last": 2, "hourly": 0, "daily": 0, "weekly": 0, "monthly": 0}
 STAMP = "%Y%m%dT%H%M%SZ"

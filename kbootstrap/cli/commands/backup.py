@@ -11,6 +11,7 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
+from kbootstrap.cli.commands.backup_volumes import show_volumes
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration, pluralize
@@ -125,7 +126,7 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
             )
     for line in (*describe_windows(found, wide=wide), *_describe_origins(found), *describe_recorders(found)):
         console.print(line)
-    _show_volumes(found, console, wide=wide)
+    show_volumes(found, console, wide=wide)
     console.print(_recovery_point(found))
 
 
@@ -140,20 +141,6 @@ def _describe_origins(found: "Overview") -> "Iterator[str]":
             f"Not listed or pruned: {pluralize(len(others), 'backup')} of another cluster with this name."
             f" The newest is {others[0].id}."
         )
-
-
-def _show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
-    """Print a table of the volumes in each host's last volume backup, and the failures."""
-    table = Table("", "volume of claim", "host", "last good backup", wide=wide)
-    volumes = [(host, volume) for host, run in found.volumes.items() for volume in run.volumes]
-    for host, volume in volumes:
-        mark = ("✗", "red") if volume.error else ("✓", "green")
-        table.row(mark, f"{volume.namespace}/{volume.claim}", host, volume.last_good or ("none", "red"))
-    if volumes:
-        console.print(table)
-    for host, run in found.volumes.items():
-        for failure in run.failures:
-            console.print(f"[red]✗[/] [bold]{escape(host)}[/]: the last volume backup failed: {escape(failure)}")
 
 
 def _backup_row(kept: "StoredBackup", found: "Overview") -> tuple[Cell, ...]:
@@ -191,7 +178,7 @@ def verify(
 ) -> int:
     """Verify the checksum of every copy of a backup.
 
-    Exits with 7 if a copy is damaged.
+    Without an ID, the nodes also read back their volumes' backups. Exits with 7 if a copy is damaged.
     """
     from kbootstrap.workflows.backups.operations import verify_backups  # noqa: PLC0415
 
@@ -226,6 +213,7 @@ def prune(
     """Delete backups outside the retention policy.
 
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
+    Append-only targets are pruned from this machine, with their `prune_account`.
     """
     from kbootstrap.workflows.backups.operations import PruneBackups  # noqa: PLC0415
 

@@ -18,6 +18,8 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.pruning import prune_target
 from kbootstrap.workflows.backups.archives.targets import target_sources
 from kbootstrap.workflows.backups.hosts import backup_needs, etcd_hosts, reachable_members
+from kbootstrap.workflows.backups.volumes.checks import verify_volumes
+from kbootstrap.workflows.backups.volumes.pruning import prune_volumes
 from kbootstrap.workflows.backups.volumes.runs import back_up_volumes
 from kbootstrap.workflows.hosts import backup_program
 from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES
@@ -113,10 +115,12 @@ def _leader(cluster: Cluster, connections: Mapping[str, Connection]) -> list[str
 
 
 def verify_backups(cluster: Cluster, wanted: str | None, emit: Sink) -> list[CopyCheck]:
-    """Verify every copy of a backup (an ID, `latest`, or None for all), on the hosts and at the targets."""
+    """Verify every copy of a backup (an ID, `latest`, or None for all). Without an ID, also the volumes."""
     with etcd_hosts(cluster, emit) as connections:
         backup = _newest_id(connections) if wanted == LATEST else wanted
-        return _for_each_location(cluster, connections, lambda host, place: _verify(host, place, backup))
+        checks = _for_each_location(cluster, connections, lambda host, place: _verify(host, place, backup))
+    volumes = verify_volumes(cluster, emit, everything=wanted is None) if wanted in (None, LATEST) else ()
+    return [*checks, *(CopyCheck(*one) for one in volumes)]
 
 
 def _newest_id(connections: Mapping[str, Connection]) -> str:
@@ -154,6 +158,7 @@ class PruneBackups:
         def prune() -> None:
             self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
             self.dropped += _prune_append_only(run, next(iter(members.values())))
+            self.dropped += prune_volumes(run, dry_run=run.dry_run)
 
         if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
             prune()
