@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +17,9 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.backups.serving.apiserver import Api, start_apiserver
-from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials, _is_healthy
-from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports, wait_until_ready
+from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials
+from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
+from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
 from tests.e2e.versions import DEFAULT, lab_release
 from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
 
@@ -105,7 +107,7 @@ def small_cluster(directory: Path) -> Iterator[SmallCluster]:
              f"--trusted-ca-file={member.ca}", "--client-cert-auth", f"--peer-cert-file={member.certificate}",
              f"--peer-key-file={member.key}", f"--peer-trusted-ca-file={member.ca}", "--unsafe-no-fsync"),
         )  # fmt: skip
-        wait_until_ready(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=60)
+        disarm_alarms(scratch, "etcd", partial(member.run_etcdctl, scratch), 60)
         api = start_apiserver(scratch, tools["kube-apiserver"], keys, pki, member)
         try:
             yield SmallCluster(scratch, tools, etcd, BackupFactory(directory, pki=pki), member, api)

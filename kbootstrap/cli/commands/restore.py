@@ -186,7 +186,7 @@ def _show(restore: "Restore", screen: RestoreScreen) -> None:
         screen.print(
             f"[bold red]All writes since the backup will be lost[/]; the amount is unknown: {lost.why_unknown}."
         )
-    for warning in restore.volume_warnings:
+    for warning in restore.warnings:
         screen.warn(warning)
     if not restore.fresh:
         screen.print(f"The old data stays on the hosts, in {restore.record.aside}; --undo restores it.")

@@ -7,30 +7,37 @@ import getpass
 import json
 import socket
 import time
-from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Event, Note, PhaseFinished, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.formats import to_value
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.archives.errors import BackupUnusable, WrongCluster, WrongKey
-from kbootstrap.workflows.backups.archives.finding import BackupSelection, find_backup
+from kbootstrap.workflows.backups.archives.errors import (
+    BackupDamaged,
+    BackupIncomplete,
+    BackupUnusable,
+    Unproven,
+)
+from kbootstrap.workflows.backups.archives.finding import BackupSelection, FoundBackup, find_backup
 from kbootstrap.workflows.backups.archives.opening import OpenBackup, decrypt_backup
-from kbootstrap.workflows.backups.archives.sources import FetchedBackup
-from kbootstrap.workflows.backups.serving.apiserver import read_objects
+from kbootstrap.workflows.backups.archives.sources import FetchedBackup, HostDirectory
 from kbootstrap.workflows.backups.serving.etcd import (
     COMMAND_SECONDS,
 )
 from kbootstrap.workflows.backups.serving.replay import require_same_keys
-from kbootstrap.workflows.backups.serving.serve import ScratchEtcd, kms_aware, scratch_apiserver, scratch_etcd
+from kbootstrap.workflows.backups.serving.serve import (
+    ScratchEtcd,
+    require_readable,
+    scratch_etcd,
+)
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.phases import reported_phase
 
@@ -40,7 +47,7 @@ class Rehearsal:
     """A test restore's result, saved as `ID.rehearsed.json`. `keys` counts live etcd keys; `objects` counts by kind.
 
     `replayed` counts the revisions of recorded changes, and `replay_compared` says whether the result was compared with
-    the running cluster.
+    the running cluster. `ok` is about the snapshot alone.
     """
 
     id: str
@@ -55,6 +62,14 @@ class Rehearsal:
     error: str = ""
     replayed: int = 0
     replay_compared: bool = False
+    volumes: tuple[dict[str, Any], ...] = ()
+    """For each local-path volume: `claim`, `detail`, and `ok`, which is None if it was not checked."""
+
+    @property
+    def uncompared(self) -> list[str]:
+        """What has served, but was not compared with the cluster's data."""
+        parts = {"the snapshot": self.hash_compared, "the later changes": self.replay_compared or not self.replayed}
+        return [part for part, is_compared in parts.items() if not is_compared]
 
     def as_json(self) -> str:
         return json.dumps(to_value(self)) + "\n"
@@ -63,35 +78,58 @@ class Rehearsal:
 def rehearse(cluster: Cluster, selection: BackupSelection, emit: Sink, on: str | None = None) -> Rehearsal:
     """Test the backup by restoring it in a scratch environment, on the host `on` or here. Record the result next to it.
 
-    Raises BackupUnusable for a bad backup, after recording the failure. Other errors say nothing about the backup.
+    Raises BackupUnusable for a bad backup. That is recorded only if the snapshot is at fault, which is then no longer
+    offered. Other errors say nothing about the backup.
     """
-    started = time.monotonic()
+    started, failed_phase = time.monotonic(), ""
+
+    def watch(event: Event) -> None:
+        nonlocal failed_phase
+        if isinstance(event, PhaseFinished) and event.error:
+            failed_phase = event.phase
+        emit(event)
 
     def record(backup: FetchedBackup, **details: Any) -> Rehearsal:  # noqa: ANN401 - the other fields of Rehearsal
         by, seconds = f"{getpass.getuser()}@{socket.gethostname()}", round(time.monotonic() - started, 1)
         result = Rehearsal(id=backup.listing.id, at=current_time(), by=by, seconds=seconds, **details)
-        backup.source.write(f"{result.id}.rehearsed.json", result.as_json().encode())
+        # The record is not encrypted, so it does not name claims.
+        source, name, content = backup.source, f"{result.id}.rehearsed.json", replace(result, volumes=()).as_json()
+        try:
+            if failed_phase == "decrypt" and isinstance(source, HostDirectory):  # the other copies may be intact
+                source.connection.put(content.encode(), str(source.path / name))
+            else:
+                source.write(name, content.encode())
+        except KbootstrapError as error:
+            emit(Note(f"the result is not recorded, so `backup list` will not show it: {error}", level="warning"))
         return result
 
     with find_backup(cluster, selection, emit) as found:
         try:
-            with decrypt_backup(cluster, found, selection, emit) as backup:
-                details = _restore_and_read(cluster, backup, on, emit)
-        except BackupUnusable as error:
-            if not isinstance(error, WrongKey | WrongCluster):
-                with suppress(KbootstrapError):  # the backup's own error is more important
-                    record(found.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
+            with decrypt_backup(cluster, found, selection, watch, cached=False) as backup:
+                details = _restore_and_read(cluster, backup, selection, on, watch)
+        except (BackupDamaged, BackupIncomplete, Unproven) as error:
+            if _is_snapshots_fault(error, failed_phase, found, selection):
+                record(found.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
             raise
         return record(found.fetched, ok=True, **details)
 
 
-def _restore_and_read(cluster: Cluster, backup: OpenBackup, on: str | None, emit: Sink) -> dict[str, object]:
+def _is_snapshots_fault(error: BackupUnusable, phase: str, found: FoundBackup, selection: BackupSelection) -> bool:
+    """Whether an error would recur without the changes, and with any --keys."""
+    if phase == "keys":
+        return isinstance(error, BackupDamaged) and not selection.keys
+    if phase in ("apiserver", "objects"):
+        return not (found.chain or selection.keys)
+    return phase in ("decrypt", "snapshot", "etcd")
+
+
+def _restore_and_read(
+    cluster: Cluster, backup: OpenBackup, selection: BackupSelection, on: str | None, emit: Sink
+) -> dict[str, object]:
     """Restore and read the backup, and return the fields for its Rehearsal. Raises BackupUnusable."""
     with scratch_etcd(cluster, backup, emit, on) as etcd:
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
-        api = scratch_apiserver(etcd, backup, emit)
-        with reported_phase(emit, "objects"), kms_aware(etcd.pki):
-            objects = read_objects(api)
+        _, objects = require_readable(etcd, backup.archive.keys, emit)
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
     return {

@@ -50,6 +50,9 @@ def etcdctl(shell, *arguments):
             end = end[0] if end else "\xff" if "from-key" in found else first + ("\xff" if "prefix" in found else "\0")
             keys = sorted(key for key in server.database.data if first <= key < end)
             return _get(server, keys, found) if verb == "get" else for_each(shell, keys, lambda k: server.put(k, None))
+        case ["put", key, *value]:
+            server.put(key, value[0] if value else shell.read())
+            return json.dumps({"header": _header(server)})
         case ["alarm" | "compaction" | "defrag", *_]:
             return "{}\n" if found.get("w") == "json" else ""
     raise Unsupported(f"etcdctl {words}")

@@ -1,5 +1,6 @@
 """Decryption with age. The user's private key is read when needed and never stored."""
 
+import hmac
 from pathlib import Path
 from typing import Any
 
@@ -12,8 +13,7 @@ _SECRET_KEY = "AGE-SECRET-KEY-"  # noqa: S105 - only the prefix of a key line
 _KEY_HINT = "use the private key for one of the inventory's `backup: {recipients}`; the cluster does not store it"
 
 
-def read_identities(path: Path) -> list[Any]:
-    """Read the private keys in an age identity file, or an SSH key without a passphrase. Raises WrongKey."""
+def _read_key_lines(path: Path) -> list[str]:
     try:
         text = path.read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
@@ -22,10 +22,21 @@ def read_identities(path: Path) -> list[Any]:
     lines = [line.strip() for line in text.splitlines() if line.strip() and not line.startswith("#")]
     if not lines:
         raise WrongKey(f"the age identity {path} is empty", hint=_KEY_HINT)
+    return lines
+
+
+def derive_key(identity: Path, purpose: str) -> bytes:
+    """Return a 256-bit key that only the holder of an identity file can compute. Raises WrongKey."""
+    return hmac.digest("".join(_read_key_lines(identity)).encode(), purpose.encode(), "sha256")
+
+
+def read_identities(path: Path) -> list[Any]:
+    """Read the private keys in an age identity file, or an SSH key without a passphrase. Raises WrongKey."""
+    lines = _read_key_lines(path)
     try:
         if lines[0].startswith(_SECRET_KEY):
             return [pyrage.x25519.Identity.from_str(line) for line in lines]
-        return [pyrage.ssh.Identity.from_buffer(text.encode())]
+        return [pyrage.ssh.Identity.from_buffer("".join(f"{line}\n" for line in lines).encode())]
     except (pyrage.IdentityError, ValueError):  # the cause may quote the key
         raise WrongKey(
             f"{path} contains no age identity", hint="`age-keygen` creates one; it begins with AGE-SECRET-KEY-1"

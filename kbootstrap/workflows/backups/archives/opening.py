@@ -2,16 +2,20 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
-from datetime import datetime
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from pathlib import Path
 
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.backups.archives.age import derive_key
 from kbootstrap.workflows.backups.archives.archive import Archive, open_archive
 from kbootstrap.workflows.backups.archives.changes import Changes, read_changes
 from kbootstrap.workflows.backups.archives.export import read_exported_keys
 from kbootstrap.workflows.backups.archives.finding import BackupSelection, FoundBackup, find_backup
-from kbootstrap.workflows.backups.archives.moments import Moment, describe_time
+from kbootstrap.workflows.backups.archives.moments import Moment, describe_time, refuse_time_of_day
+from kbootstrap.workflows.backups.archives.replay_cache import CacheEntry
+from kbootstrap.workflows.backups.archives.sources import LATEST
 from kbootstrap.workflows.hosts.phases import reported_phase
 
 
@@ -23,6 +27,12 @@ class OpenBackup:
     where: str
     changes: Changes | None = None
     moment: Moment | None = None
+    cache: CacheEntry | None = None
+
+    @property
+    def prepared(self) -> Path:
+        """The compacted database with the changes and without alarms. It exists once it was saved, or was cached."""
+        return self.archive.directory / "prepared.db"
 
     @property
     def revision(self) -> int:
@@ -44,21 +54,30 @@ class OpenBackup:
 
 @contextmanager
 def decrypt_backup(
-    cluster: Cluster, found: FoundBackup, selection: BackupSelection, emit: Sink
+    cluster: Cluster, found: FoundBackup, selection: BackupSelection, emit: Sink, *, cached: bool = True
 ) -> Iterator[OpenBackup]:
-    """Decrypt and verify a fetched backup for the duration of the context. Raises BackupUnusable."""
+    """Decrypt and verify a fetched backup for the duration of the context. Raises BackupUnusable.
+
+    Without `cached`, the changes are read even if an earlier command has replayed them.
+    """
     fetched, identity = found.fetched, selection.identity
     name = fetched.listing.cluster if fetched.listing.cluster in cluster.former_names else cluster.name
+    chain = found.chain
+    if chain and selection.to and selection.backup_id == LATEST:
+        refuse_time_of_day(selection.to, chain.snapshot.made, datetime.now(UTC))
+    keys = read_exported_keys(selection.keys, identity, cluster.name, *cluster.former_names) if selection.keys else {}
     with ExitStack() as stack:
         with reported_phase(emit, "decrypt"):
-            keys = (
-                read_exported_keys(selection.keys, identity, cluster.name, *cluster.former_names)
-                if selection.keys
-                else {}
-            )
             archive = stack.enter_context(open_archive(fetched.directory, fetched.listing.id, identity, name, keys))
-            changes = read_changes(found.chain, fetched.directory, identity, found.moment) if found.chain else None
-        yield OpenBackup(archive, fetched.where, changes, found.moment)
+        backup = OpenBackup(archive, fetched.where, moment=found.moment)
+        if chain:
+            pieces = (fetched.listing.file.sha256, *(one.name for one in chain.segments), str(found.moment))
+            cache = CacheEntry(derive_key(identity, " ".join(pieces))) if cached else None
+            with reported_phase(emit, "changes"):
+                changes = cache.load(backup.prepared) if cache else None
+                changes = changes or read_changes(chain, fetched.directory, identity, found.moment)
+            backup = replace(backup, changes=changes, cache=cache)
+        yield backup
 
 
 @contextmanager

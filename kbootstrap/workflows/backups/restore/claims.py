@@ -1,6 +1,7 @@
 """What a restore of the cluster does to PersistentVolumeClaims and their data."""
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from functools import cache
 
 from kbootstrap.errors import (
@@ -9,37 +10,33 @@ from kbootstrap.errors import (
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.volumes import ClaimedVolumes, LocalVolume
-from kbootstrap.pki.ca import Pki
-from kbootstrap.workflows.backups.archives.archive import Archive
-from kbootstrap.workflows.backups.archives.errors import Unproven
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.restore.database import backup_volumes
-from kbootstrap.workflows.backups.restore.volumes import volume_changes
+from kbootstrap.workflows.backups.objects.stored_volumes import stored_volumes, volume_changes
+from kbootstrap.workflows.backups.serving.serve import ScratchEtcd
 from kbootstrap.workflows.backups.volumes.restore import VolumeRestore, plan_directories
 from kbootstrap.workflows.operation.run import Run
 
 
 def plan_volumes(
-    run: Run, archive: Archive, pki: Pki, selection: BackupSelection, seen: Mapping[str, Facts]
+    run: Run, etcd: ScratchEtcd, at: datetime, selection: BackupSelection | None, seen: Mapping[str, Facts]
 ) -> tuple[tuple[VolumeRestore, ...], tuple[str, ...]]:
     """Return the missing directories of local-path volumes, if they are backed up, and warnings about claims.
 
     `seen` has the facts of the hosts whose API may list the current claims; without any, none are compared.
+    Without a `selection`, there is no key for the volumes' backups.
     """
     cluster, hint = run.cluster, "to restore without volumes, set `backup: {volumes: false}` in the inventory"
-    stored = cache(lambda: backup_volumes(cluster, archive, pki, run.emit, dry_run=run.dry_run))
-    if not cluster.settings.backup.volumes:
+    stored = cache(lambda: stored_volumes(etcd.scratch, etcd.member))
+    if not (selection and cluster.settings.backup.volumes):
         return (), _volume_warnings(run, seen, stored)
     try:
         local = [volume for volume, is_claimed in stored().items() if is_claimed and volume.path]
     except (CommandFailed, ValueError) as error:
-        if run.dry_run:  # it may have no place for a scratch etcd
-            return (), (f"The backup's volumes cannot be listed: {error}.",)
         raise CommandFailed(f"the backup's volumes cannot be listed: {error}", hint=hint) from error
     stranded = [volume for volume in local if not volume.nodes <= run.connections.keys()]
     placed = [volume for volume in local if volume not in stranded]
     try:
-        plan = plan_directories(cluster, run.connections, placed, archive.manifest.made, selection)
+        plan = plan_directories(cluster, run.connections, placed, at, selection)
     except CommandFailed as error:
         hint = f"{error.hint or 'repair the target'}; or, {hint}"
         raise CommandFailed(f"volumes cannot be restored: {error.message}", output=error.output, hint=hint) from error
@@ -74,6 +71,6 @@ def _volume_warnings(
         if live is not None:
             return tuple(volume_changes(stored(), [*live, *restored]))
         reason = "the API does not respond"
-    except (CommandFailed, Unproven, ValueError) as error:
+    except (CommandFailed, ValueError) as error:
         reason = str(error)
     return (f"Claims that were created or deleted since the backup cannot be listed: {reason}.",)

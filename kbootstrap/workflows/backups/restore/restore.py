@@ -25,11 +25,12 @@ from kbootstrap.workflows.backups.archives.archive import Archive
 from kbootstrap.workflows.backups.archives.errors import BackupUnusable
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
 from kbootstrap.workflows.backups.archives.manifest import Manifest
+from kbootstrap.workflows.backups.archives.moments import REVISION
 from kbootstrap.workflows.backups.archives.opening import OpenBackup, open_backup
 from kbootstrap.workflows.backups.archives.pinning import pinned
 from kbootstrap.workflows.backups.archives.targets import target_sources
 from kbootstrap.workflows.backups.restore.claims import plan_volumes
-from kbootstrap.workflows.backups.restore.database import check_snapshot, with_changes
+from kbootstrap.workflows.backups.restore.database import served
 from kbootstrap.workflows.backups.restore.earlier import Earlier, Progress, read_earlier, succeeding
 from kbootstrap.workflows.backups.restore.keys import describe_keys, restored_keys
 from kbootstrap.workflows.backups.restore.stages import (
@@ -59,7 +60,6 @@ from kbootstrap.workflows.backups.volumes.restore import (
     volume_stage,
 )
 from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from kbootstrap.workflows.operation.identity import take_backup_identity
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
@@ -89,7 +89,7 @@ class Restore:
     loss: Loss = field(init=False)
     fresh: bool = field(init=False)
     """Whether all hosts are without etcd data, so that there is nothing to move aside or lose."""
-    volume_warnings: tuple[str, ...] = field(init=False)
+    warnings: tuple[str, ...] = field(init=False)
 
     @property
     def request(self) -> Request:
@@ -129,8 +129,17 @@ class Restore:
         looks = gather(run, goes_back=True)
         cluster, emit, seen, manifest = run.cluster, run.emit, facts_of(looks), backup.archive.manifest
         _require_readable(run, manifest)
-        with reported_phase(emit, "snapshot"):
-            check_snapshot(cluster, backup.archive, emit, dry_run=run.dry_run)
+        pki = restored_keys(cluster, seen, backup.archive.keys, manifest.made)
+        for message in describe_keys(pki, seen, backup.archive.keys):
+            emit(Note(message, level="warning"))
+        self.fresh = not any(_has_data(run.connections[host.name]) for host in cluster.etcd_members)
+        serving = {} if self.fresh or (self.earlier and self.earlier.is_provisional) else seen
+        with served(run, backup, pki) as (database, api):
+            size = backup.prepared.stat().st_size if database else manifest.db_bytes
+            require_free_space(size if database else 0, seen, cluster)
+            volumes, self.warnings = (
+                plan_volumes(run, database, backup.at, self.selection, serving) if database else ((), ())
+            )
         record = RestoreRecord(
             backup=manifest.id,
             run=run.owner.run,
@@ -138,27 +147,19 @@ class Restore:
             revision=backup.revision if backup.changes else None,
             request=_describe(selection),
             members=tuple(host.name for host in cluster.etcd_members),
-            bump=revision_bump(manifest, seen, cluster),
+            bump=revision_bump(database.revision if database else backup.revision, seen, cluster),
         )
         record = self.record = succeeding(self.earlier, record)
         run.request, run.memory[_REQUEST] = replace(run.request, target=record.arguments), record.request
-        pki = restored_keys(cluster, seen, backup.archive.keys, manifest.made)
-        for message in describe_keys(pki, seen, backup.archive.keys):
-            emit(Note(message, level="warning"))
-        archive = with_changes(cluster, backup, pki, emit, dry_run=run.dry_run)
-        require_free_space(archive.manifest.db_bytes, seen, cluster)
-        if not record.attempt and (advice := recovery_advice(archive.manifest, seen, cluster)):
+        self.manifest = manifest.model_copy(update={"revision": backup.revision, "made": backup.at, "db_bytes": size})
+        if not record.attempt and (advice := recovery_advice(self.manifest, seen, cluster)):
             emit(Note(advice, level="warning"))
-        self.manifest, self.source = archive.manifest, backup.where
-        self.moment = backup.describe() if backup.changes else ""
-        self.loss = estimate_loss(archive.manifest, seen, cluster, datetime.now(UTC))
-        self.fresh = not any(_has_data(run.connections[host.name]) for host in cluster.etcd_members)
-        serving = {} if self.fresh or record.attempt else seen
-        volumes, self.volume_warnings = plan_volumes(run, archive, pki, selection, serving)
+        self.source, self.moment = backup.where, backup.describe() if backup.changes else ""
+        self.loss = estimate_loss(self.manifest, seen, cluster, datetime.now(UTC))
 
-        *stages, unfence = send_stage(run, archive.database), *data_stages(run, "restore", looks, pki, record)
-        if archive.reserves != has_marker(cluster, seen):
-            stages.append(_reservations_stage(run, archive))
+        *stages, unfence = send_stage(run, backup.prepared), *data_stages(run, "restore", looks, pki, record)
+        if backup.archive.reserves != has_marker(cluster, seen):
+            stages.append(_reservations_stage(run, backup.archive))
         stages = [*_with_volumes(run, stages, volumes, selection), unfence, *start_stages(run, looks, self.without)]
         return Proposal(stages, Prompt.CLUSTER_NAME, health=cluster)
 
@@ -178,7 +179,9 @@ def _describe(selection: BackupSelection) -> str:
 def _with_revision(command: Command, target: str) -> Command:
     """Return a command whose `--to`, which may be relative to the clock, is the revision of `target`."""
     revision = target.partition(" --to ")[2]
-    return tuple(revision if revision and option == "--to" else word for option, word in pairwise(("", *command)))
+    return tuple(
+        REVISION + revision if revision and option == "--to" else word for option, word in pairwise(("", *command))
+    )
 
 
 def _open(run: Run, selection: BackupSelection, target: str) -> OpenBackup:

@@ -7,29 +7,26 @@ can enter, and has no certificates, so the other members do not accept it as a p
 import gzip
 import json
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import PurePath, PurePosixPath
-from typing import Any
 
 from kbootstrap.errors import Advice, CommandFailed, PreflightFailed, Problem
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.errors import Unproven
 from kbootstrap.workflows.backups.restore.wal import LogEnd, read_log_end
-from kbootstrap.workflows.backups.serving.etcd import QUOTA_BYTES, START_SECONDS
+from kbootstrap.workflows.backups.serving.etcd import QUICK_ELECTION, QUOTA_BYTES, START_SECONDS
+from kbootstrap.workflows.backups.serving.maintenance import COPY_SECONDS, disarm_alarms, save_compacted
 from kbootstrap.workflows.backups.serving.on_host import HostScratch
-from kbootstrap.workflows.backups.serving.scratch import Rejected, wait_until_ready
+from kbootstrap.workflows.backups.serving.scratch import Rejected
 
 SNAPSHOT = "survivor.db"
-COPY_SECONDS = 900.0
-_NOSPACE, _CORRUPT = 1, 2
+_CORRUPT = 2
 """etcd's AlarmType."""
 _CLIENT, _PEER = "unix://client:0", "unix://peer:0"
 _MEMBER = ("--name=survivor", f"--initial-cluster=survivor={_PEER}", f"--initial-advertise-peer-urls={_PEER}")
-_QUICK_ELECTION = ("--heartbeat-interval=20", "--election-timeout=200")
 _MAX_REASON = 200
 _CHUNK = 8 * 2**20
 
@@ -123,29 +120,14 @@ def _save(scratch: HostScratch, binaries: PurePath, survivor: Survivor, data: st
         options = (f"--endpoints={_CLIENT}", f"--command-timeout={seconds:.0f}s", "--write-out=json")
         return scratch.run((binaries / "etcdctl", *options, *arguments), seconds=seconds + START_SECONDS)
 
-    alarms: list[dict[str, Any]] = []
-
-    def has_replayed() -> bool:
-        try:  # this request goes through the log, after all earlier entries
-            alarms.extend(json.loads(etcdctl("alarm", "list", seconds=2)).get("alarms", ()))
-        except CommandFailed:
-            return False
-        return True
-
     urls = (f"--listen-client-urls={_CLIENT}", f"--advertise-client-urls={_CLIENT}", f"--listen-peer-urls={_PEER}")
     options = (f"--data-dir={data}", f"--quota-backend-bytes={QUOTA_BYTES}", "--log-level=error", *flags)
-    scratch.start(data, (binaries / "etcd", *_MEMBER, *urls, *options, *_QUICK_ELECTION))
-    wait_until_ready(scratch, data, has_replayed, seconds=START_SECONDS * scratch.connection.scale)
-    if alarms:  # they are stored in the database, and would make the new cluster reject writes
-        etcdctl("alarm", "disarm")
+    scratch.start(data, (binaries / "etcd", *_MEMBER, *urls, *options, *QUICK_ELECTION))
+    alarms = disarm_alarms(scratch, data, etcdctl, START_SECONDS * scratch.connection.scale)
     found = json.loads(etcdctl("get", "/", "--from-key", "--keys-only", "--limit=1"))
     if not found.get("count"):
         raise Unproven("the database is empty")
-    if any(alarm.get("alarm") == _NOSPACE for alarm in alarms):
-        with suppress(Rejected):  # it is compacted already
-            etcdctl("compaction", "--physical", found["header"]["revision"])
-        etcdctl("defrag")
-    etcdctl("snapshot", "save", SNAPSHOT)
+    save_compacted(etcdctl, SNAPSHOT)
     scratch.stop()
     verify = (binaries / "etcdutl", "snapshot", "status", SNAPSHOT, "--write-out=json")
     size = json.loads(scratch.run(verify, seconds=COPY_SECONDS))["totalSize"]

@@ -18,6 +18,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.workflows.backups.archives.errors import WrongVersion
 from kbootstrap.workflows.backups.archives.manifest import Manifest
 from kbootstrap.workflows.backups.restore.steps import STAGE
+from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
 from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.hosts.restore_record import (
     BUMP_REVISION,
@@ -51,7 +52,15 @@ def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) 
 
 
 def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:
-    """Raise PreflightFailed unless every etcd host has free space for the snapshot and the restored data."""
+    """Raise PreflightFailed unless every etcd host has free space for the database, and etcd's quota too."""
+    quota = etcd.quota_bytes(cluster)
+    if quota and db_bytes > quota * NOSPACE_THRESHOLD:
+        raise PreflightFailed(
+            f"the compacted database has {db_bytes >> 20} MiB, and etcd rejects writes at its quota of"
+            f" {quota >> 20} MiB; nothing was changed",
+            hint=f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, and run the command again",
+            code="etcd-quota",
+        )
     problems = []
     for host in cluster.etcd_members:
         needed: dict[str, int] = {}
@@ -118,7 +127,7 @@ def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluste
     return Loss(age, running=True, revisions=max(0, newest.revision - manifest.revision))
 
 
-def revision_bump(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> int:
-    """Return what to add to the backup's revision so that it exceeds the cluster's, even after earlier restores."""
+def revision_bump(revision: int, seen: Mapping[str, Facts], cluster: Cluster) -> int:
+    """Return what to add to a database's revision so that it exceeds the cluster's, even after earlier restores."""
     revisions = [state.revision for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
-    return BUMP_REVISION + max(0, max(revisions, default=0) - manifest.revision)
+    return BUMP_REVISION + max(0, max(revisions, default=0) - revision)

@@ -4,16 +4,17 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
-from kbootstrap.errors import CommandFailed
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.workflows.backups.archives.errors import BackupDamaged, Unproven
 from kbootstrap.workflows.backups.archives.manifest import Manifest
-from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, Rejected, ScratchEnvironment, wait_until_ready
+from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
+from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, Rejected, ScratchEnvironment
 
 NAME = "rehearsal"
 ETCD_BINARIES = ("etcd", "etcdctl", "etcdutl")
@@ -22,6 +23,8 @@ QUOTA_BYTES = 16 * 2**30
 """Twice etcd's recommended maximum, so that a database that had reached its quota still starts."""
 REQUEST_BYTES = 32 * 2**20
 """Enough for a batch of replayed changes that ends with a value of three times etcd's recommended maximum."""
+
+QUICK_ELECTION = ("--heartbeat-interval=20", "--election-timeout=200")
 
 READ_SECONDS = 300.0
 START_SECONDS = 120.0
@@ -85,8 +88,10 @@ def start_member(
 ) -> Member:
     """Restore the snapshot in the scratch environment, and return a one-member etcd running on it. Raises Unproven.
 
-    `bump` is added to its revision.
+    `bump` is added to its revision. It has no alarms, and replaces a member that was started before.
     """
+    scratch.stop()
+    scratch.run(("rm", "-rf", "data"), seconds=READ_SECONDS)
     client, peer = (f"https://{LOOPBACK}:{port}" for port in scratch.ports(2))
     member = _credentials(scratch, pki, client, binaries["etcdctl"])
     cluster = (f"--name={NAME}", f"--initial-cluster={NAME}={peer}", f"--initial-advertise-peer-urls={peer}")
@@ -118,8 +123,9 @@ def start_member(
         "unsafe-no-fsync": "true",  # the data is discarded
         "log-level": "warn",
     }
-    scratch.start("etcd", (binaries["etcd"], *cluster, *(f"--{name}={value}" for name, value in arguments.items())))
-    wait_until_ready(scratch, "etcd", lambda: _is_healthy(scratch, member), seconds=START_SECONDS)
+    flags, process = (f"--{name}={value}" for name, value in arguments.items()), "etcd-replay" if bump else "etcd"
+    scratch.start(process, (binaries["etcd"], *cluster, *flags, *QUICK_ELECTION))
+    disarm_alarms(scratch, process, partial(member.run_etcdctl, scratch), START_SECONDS)
     return member
 
 
@@ -135,28 +141,21 @@ def _credentials(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path)
     )
 
 
-def _is_healthy(scratch: ScratchEnvironment, member: Member) -> bool:
-    try:
-        return bool(member.run_etcdctl(scratch, "endpoint", "health"))
-    except CommandFailed:
-        return False
-
-
 def require_contents(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:
     """Check the restored etcd's revision and keyspace hash against the backup's manifest. Raises Unproven.
 
     Return whether the hash was compared.
     """
-    revision = json.loads(member.run_etcdctl(scratch, "endpoint", "status"))[0]["Status"]["header"]["revision"]
-    _require_same("the restored data", {"revision": manifest.revision}, {"revision": revision}, Unproven)
+    revision, _ = read_position(scratch, member)
+    if revision < manifest.revision:  # it is higher once a lease has expired, or if the last write was compacted away
+        raise Unproven(f"the restored data has the revision {revision}, not {manifest.revision} as in the manifest")
     return _compare_hash(scratch, member, manifest)
 
 
-def count_keys(scratch: ScratchEnvironment, member: Member) -> int:
-    """Count the member's live keys. A backup's manifest also counts their earlier revisions."""
-    return int(
-        json.loads(member.run_etcdctl(scratch, "get", "", "--from-key", "--keys-only", "--limit=1")).get("count", 0)
-    )
+def read_position(scratch: ScratchEnvironment, member: Member) -> tuple[int, int]:
+    """Return the member's revision and its number of live keys."""
+    found = json.loads(member.run_etcdctl(scratch, "get", "", "--from-key", "--keys-only", "--limit=1"))
+    return found["header"]["revision"], found.get("count", 0)
 
 
 def _compare_hash(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:
@@ -164,7 +163,13 @@ def _compare_hash(scratch: ScratchEnvironment, member: Member, manifest: Manifes
     expected = manifest.hashkv
     if expected is None or expected.revision > manifest.revision:
         return False
-    response = json.loads(member.run_etcdctl(scratch, "endpoint", "hashkv", f"--rev={expected.revision}"))[0]["HashKV"]
+    try:
+        output = member.run_etcdctl(scratch, "endpoint", "hashkv", f"--rev={expected.revision}", seconds=READ_SECONDS)
+    except Rejected as error:
+        if "has been compacted" in (error.output or ""):
+            return False
+        raise
+    response = json.loads(output)[0]["HashKV"]
     if expected.compact_revision is None or response.get("compact_revision", 0) != expected.compact_revision:
         return False
     _require_same("the restored data", {"hash": expected.hash}, {"hash": response.get("hash")}, Unproven)

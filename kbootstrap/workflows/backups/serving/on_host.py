@@ -1,7 +1,7 @@
 """A scratch environment on a cluster host, driven over SSH. The age private key stays on this machine."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
@@ -9,7 +9,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.private import KEEPER, PIDS
 from kbootstrap.steps.step import quote
-from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.connection import Connection, DialFailed
 from kbootstrap.workflows.backups.archives.sources import HostDirectory
 from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, STOP_SECONDS, command_error, last_lines
 
@@ -105,6 +105,8 @@ class HostScratch:
         return [int(word) for word in found.text.split()]
 
     def forward(self, port: int) -> int:
+        with suppress(DialFailed):  # a tunnel would hide that sshd does not allow forwarding
+            self.connection.dial(LOOPBACK, port, timeout=STOP_SECONDS).close()
         return self.tunnels.enter_context(self.connection.tunnel(LOOPBACK, port))
 
     def stop(self) -> None:

@@ -3,7 +3,7 @@
 import base64
 import http.client
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from datetime import UTC, datetime
 from itertools import zip_longest
@@ -18,6 +18,7 @@ from kbootstrap.probes.spec import Credentials
 from kbootstrap.workflows.backups.archives.changes import Changes, Value
 from kbootstrap.workflows.backups.archives.errors import Unproven
 from kbootstrap.workflows.backups.serving.etcd import CERTIFICATE_DAYS, COMMAND_SECONDS, NAME, Member
+from kbootstrap.workflows.backups.serving.maintenance import Etcdctl
 from kbootstrap.workflows.backups.serving.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment
 
 APISERVER_LEASES = "/registry/masterleases/"
@@ -31,9 +32,6 @@ BATCH_KEYS = 128
 BATCH_BYTES = 2**20
 PAGE_KEYS = 200
 """Keys per read. With objects of the usual size, a page stays far below a connection's output limit."""
-
-Etcdctl = Callable[..., str]
-"""Runs etcdctl with these arguments and returns its JSON output."""
 
 
 def replay(scratch: ScratchEnvironment, member: Member, pki: Pki, changes: Changes) -> None:

@@ -1,15 +1,21 @@
-"""Serve a backup from a scratch etcd and API server, on this machine or on a host."""
+"""Serve a backup from a scratch etcd and API server, on this machine or on a host.
 
-from collections.abc import Iterator, Mapping
+Rehearsals, looks into a backup and restores all go this way.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from pathlib import Path
+from functools import partial
+from pathlib import Path, PurePosixPath
+from urllib.parse import urlsplit
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.create import ETCD_CA
@@ -17,25 +23,29 @@ from kbootstrap.pki.issue import create_ca
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.backup_keys import backup_pki
 from kbootstrap.workflows.backups.archives.errors import Unproven
-from kbootstrap.workflows.backups.archives.manifest import Manifest
+from kbootstrap.workflows.backups.archives.moments import replay_start
 from kbootstrap.workflows.backups.archives.opening import OpenBackup
-from kbootstrap.workflows.backups.serving.apiserver import Api, start_apiserver
+from kbootstrap.workflows.backups.serving.apiserver import Api, read_objects, start_apiserver
 from kbootstrap.workflows.backups.serving.etcd import (
+    COMMAND_SECONDS,
     ETCD_BINARIES,
     Member,
-    count_keys,
+    read_position,
     require_contents,
     require_snapshot,
     start_member,
 )
+from kbootstrap.workflows.backups.serving.maintenance import save_compacted
 from kbootstrap.workflows.backups.serving.placement import Equipped, NotRunnableHere, scratch_here, scratch_on
 from kbootstrap.workflows.backups.serving.replay import replay
-from kbootstrap.workflows.backups.serving.scratch import ScratchEnvironment
+from kbootstrap.workflows.backups.serving.scratch import Rejected, ScratchEnvironment
 from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
 from kbootstrap.workflows.hosts.phases import reported_phase
 
+APISERVER = "kube-apiserver"
 SPARE_BYTES = 256 * 2**20
-"""Space needed on a host for etcd's WAL, in addition to the binaries and two copies of the database."""
+"""Space needed on a host for etcd's WAL, in addition to the binaries and three copies of the database."""
+_KMS_HINT = "the backup needs its KMS plugin: run that on this machine or on the control-plane hosts"
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +56,7 @@ class ScratchEtcd:
     binaries: Mapping[str, Path]
     member: Member
     pki: Pki
+    revision: int
     keys: int
     hash_compared: bool
 
@@ -61,61 +72,123 @@ def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | Non
         # The CA of an external etcd may be kept elsewhere. No data depends on it.
         ca = create_ca(ETCD_CA, cluster.name, datetime.now(UTC), 1)
         keys = {**keys, paths.ETCD_CA_CERTIFICATE: ca.certificate, paths.ETCD_CA_KEY: ca.key}
-    pki = backup_pki(keys, cluster.name)
+    with reported_phase(emit, "keys"):
+        pki = backup_pki(keys, cluster.name)
+    wanted = [
+        *(ArtifactRef(name, manifest.etcd) for name in ETCD_BINARIES),
+        ArtifactRef(APISERVER, manifest.kubernetes),
+    ]
     with ExitStack() as stack:
-        with reported_phase(emit, "programs"):
-            scratch, binaries = _open_scratch(stack, cluster, on, manifest, emit)
-            database = scratch.add_file(backup.archive.database)
-        with reported_phase(emit, "snapshot"):
+        yield serve_database(open_scratch(stack, cluster, on, wanted, backup, pki, emit), backup, pki, emit)
+
+
+def serve_database(equipped: Equipped, backup: OpenBackup, pki: Pki, emit: Sink) -> ScratchEtcd:
+    """Start an etcd with the backup's data, which stops with its scratch environment. Raises BackupUnusable."""
+    (scratch, binaries), manifest, is_prepared = equipped, backup.archive.manifest, backup.prepared.exists()
+    with reported_phase(emit, "snapshot"):
+        database = scratch.add_file(backup.prepared if is_prepared else backup.archive.database)
+        if not is_prepared:
             require_snapshot(scratch, binaries["etcdutl"], database, manifest)
-        with reported_phase(emit, "etcd"):
-            member = start_member(scratch, binaries, database, manifest, pki)
-            hash_compared = require_contents(scratch, member, manifest)
-        if backup.changes:
-            with reported_phase(emit, "replay"):
-                replay(scratch, member, pki, backup.changes)
-        yield ScratchEtcd(scratch, binaries, member, pki, count_keys(scratch, member), hash_compared)
+    with reported_phase(emit, "etcd"):
+        member = start_member(scratch, binaries, database, manifest, pki)
+        hash_compared = not is_prepared and require_contents(scratch, member, manifest)
+    if changes := None if is_prepared else backup.changes:
+        with reported_phase(emit, "replay"):  # on a second member: the bump drops the history that the hash covers
+            bump = replay_start(changes.revision) - manifest.revision
+            member = start_member(scratch, binaries, database, manifest, pki, bump)
+            replay(scratch, member, pki, changes)
+    etcd = ScratchEtcd(scratch, binaries, member, pki, *read_position(scratch, member), hash_compared)
+    if changes and backup.cache:
+        save_database(etcd, backup, emit)
+        version = scratch.run((binaries["etcdutl"], "version"), seconds=COMMAND_SECONDS)
+        if f" {Version.parse(manifest.etcd).series}." in version:  # the backup's etcd cannot read a later format
+            backup.cache.store(backup.prepared, changes)
+    return etcd
+
+
+def save_database(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> None:
+    """Write `backup.prepared`, if it is missing. Call it before an API server adds objects of its own."""
+    if not backup.prepared.exists():
+        with reported_phase(emit, "compact"):
+            save_compacted(partial(etcd.member.run_etcdctl, etcd.scratch), backup.prepared.name)
+            etcd.scratch.take_file(backup.prepared.name, backup.prepared)
 
 
 def scratch_apiserver(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> Api:
     """Start an API server on a scratch etcd; it stops with that etcd. Raises Unproven."""
-    with reported_phase(emit, "apiserver"), kms_aware(etcd.pki):
-        keys, binary = backup.archive.keys, etcd.binaries["kube-apiserver"]
-        return start_apiserver(etcd.scratch, binary, keys, etcd.pki, etcd.member, read_only=True)
+    return _start_apiserver(etcd, backup.archive.keys, emit)
+
+
+def require_readable(etcd: ScratchEtcd, keys: Mapping[PurePosixPath, bytes], emit: Sink) -> tuple[Api, dict[str, int]]:
+    """Start an API server and read every Secret. Return it, and the number of objects by kind. Raises Unproven."""
+    api = _start_apiserver(etcd, keys, emit)
+    with reported_phase(emit, "objects"), _kms_aware(etcd.pki):
+        return api, read_objects(api)
+
+
+def _start_apiserver(etcd: ScratchEtcd, keys: Mapping[PurePosixPath, bytes], emit: Sink) -> Api:
+    with reported_phase(emit, "apiserver"), _kms_aware(etcd.pki):
+        if reason := missing_kms_plugin(etcd.scratch, etcd.pki):
+            raise CommandFailed(reason, hint=_KMS_HINT)
+        return start_apiserver(etcd.scratch, etcd.binaries[APISERVER], keys, etcd.pki, etcd.member, read_only=True)
+
+
+def _kms_sockets(pki: Pki) -> set[str]:
+    return {urlsplit(one.kms["endpoint"]).path for rule in pki.encryption.rules.values() for one in rule if one.kms}
+
+
+def missing_kms_plugin(scratch: ScratchEnvironment, pki: Pki) -> str:
+    """Say which KMS plugin of these keys has no socket in a scratch environment; empty if there is none."""
+    for path in sorted(_kms_sockets(pki)):
+        test = ("grep", "-qF", path[1:], "/proc/net/unix") if path.startswith("/@") else ("test", "-S", path)
+        try:
+            scratch.run(test, seconds=COMMAND_SECONDS)
+        except Rejected:
+            return f"no KMS plugin listens at {path}"
+    return ""
 
 
 @contextmanager
-def kms_aware(pki: Pki) -> Iterator[None]:
-    """Do not blame a backup that uses a KMS for decryption failures: the KMS plugin may be missing."""
+def _kms_aware(pki: Pki) -> Iterator[None]:
+    """Do not blame a backup that uses a KMS for decryption failures: the plugin may be at fault."""
     try:
         yield
     except Unproven as error:
-        if all(provider.kind != "kms" for providers in pki.encryption.rules.values() for provider in providers):
+        if not _kms_sockets(pki):
             raise
-        hint = "the backup needs a KMS plugin: rehearse on a host that runs it, with --on"
-        raise CommandFailed(error.message, output=error.output, hint=hint) from error
+        raise CommandFailed(error.message, output=error.output, hint=_KMS_HINT) from error
 
 
-def _open_scratch(stack: ExitStack, cluster: Cluster, on: str | None, manifest: Manifest, emit: Sink) -> Equipped:
+def open_scratch(
+    stack: ExitStack,
+    cluster: Cluster,
+    on: str | None,
+    wanted: Sequence[ArtifactRef],
+    backup: OpenBackup,
+    pki: Pki,
+    emit: Sink,
+) -> Equipped:
     """Open a scratch environment until `stack` is closed. Raises InvalidInput for an unknown host."""
-    wanted = [ArtifactRef(name, manifest.etcd) for name in ETCD_BINARIES]
-    wanted.append(ArtifactRef("kube-apiserver", manifest.kubernetes))
-    if on is None:
-        try:
-            return stack.enter_context(scratch_here(cluster, wanted, emit))
-        except NotRunnableHere as error:
-            reason = error.message
-        try:
-            connection = _fallback_host(stack, cluster, reason, emit)
-        except CommandFailed:
-            with suppress(NotRunnableHere):
-                return stack.enter_context(scratch_here(cluster, wanted, emit, may_build=True))
-            raise
-    elif hosts := [host for host in cluster.hosts if host.name == on]:
-        connection = stack.enter_context(connect_hosts(cluster, hosts))[on]
-    else:
-        raise InvalidInput(f"--on: there is no host named {on} in the inventory")
-    return stack.enter_context(scratch_on(cluster, connection, wanted, 2 * manifest.db_bytes + SPARE_BYTES, emit))
+    with reported_phase(emit, "programs"):
+        if on is None:
+            try:
+                here = stack.enter_context(scratch_here(cluster, wanted, emit))
+                if not (reason := missing_kms_plugin(here[0], pki)):
+                    return here
+            except NotRunnableHere as error:
+                reason = error.message
+            try:
+                connection = _fallback_host(stack, cluster, reason, emit)
+            except CommandFailed:
+                with suppress(NotRunnableHere):
+                    return stack.enter_context(scratch_here(cluster, wanted, emit, may_build=True))
+                raise
+        elif hosts := [host for host in cluster.hosts if host.name == on]:
+            connection = stack.enter_context(connect_hosts(cluster, hosts))[on]
+        else:
+            raise InvalidInput(f"--on: there is no host named {on} in the inventory")
+        needed = 3 * backup.archive.manifest.db_bytes + SPARE_BYTES
+        return stack.enter_context(scratch_on(cluster, connection, wanted, needed, emit))
 
 
 def _fallback_host(stack: ExitStack, cluster: Cluster, reason: str, emit: Sink) -> Connection:

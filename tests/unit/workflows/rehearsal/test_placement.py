@@ -140,5 +140,6 @@ def test_binaries_are_built_only_if_no_host_can_read_the_backup(
     monkeypatch.setattr(serve, "scratch_here", here)
     monkeypatch.setattr(serve, "scratch_on", lambda *_: nullcontext("on a host"))
     monkeypatch.setattr(serve, "_fallback_host", Mock(side_effect=[FakeConnection(), CommandFailed("no host")]))
-    places = [serve._open_scratch(stack, CLUSTER, None, Mock(db_bytes=1), ignore) for _ in range(2)]
+    backup = Mock(**{"archive.manifest.db_bytes": 1})
+    places = [serve.open_scratch(stack, CLUSTER, None, (), backup, Mock(), ignore) for _ in range(2)]
     assert places == ["on a host", "built here"]
