@@ -6,11 +6,11 @@ phases:
 
   - phase: back
     hosts: etcd
-    checks: [etcd-healthy]
+    checks: [etcd-serving]       # the old data may have an alarm
 
   - phase: in-step
     hosts: etcd
-    checks: [etcd-in-sync]
+    checks: [etcd-replicating]
     always: true
 
   - phase: unfence

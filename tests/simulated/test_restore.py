@@ -2,12 +2,14 @@
 
 import shlex
 from functools import cache
+from unittest.mock import Mock
 
 import pytest
 
+from kbootstrap.workflows.backups.serving import placement
 from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
 from kbootstrap.workflows.operation.record import RECORD
-from tests.simulated.clusters import KEY_FILE, NEW, add_secret, running, secrets
+from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_secret, running, secrets
 from tests.simulated.connection import SimulatedConnection
 from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
 
@@ -47,6 +49,14 @@ def lose_quorum(sim):
 
 def backup_host(sim):
     return next(host for host in CONTROL_PLANES if any(n.startswith(host) and n.endswith(".age") for n in sim.state()))
+
+
+def copy_backups(sim, directory):
+    for host in map(sim.__getitem__, HOSTS):
+        for path, entry in host.disk.items():
+            if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
+                content = SimulatedConnection(host.name, host).run(f"cat {path}").stdout
+                (directory / path.rpartition("/")[2]).write_bytes(content)
 
 
 @cache
@@ -235,13 +245,9 @@ def test_a_backup_from_the_middle_of_an_upgrade_is_restored(sim):
 
 @pytest.mark.parametrize("other_cluster", [False, True])
 def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster):
-    identity, host = "cat /var/lib/kbootstrap/identity.json", sim[backup_host(sim)]
+    identity = "cat /var/lib/kbootstrap/identity.json"
     before = sim["cp2"].sh(identity)
-    for path, entry in host.disk.items():
-        if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
-            (tmp_path / path.rpartition("/")[2]).write_bytes(
-                SimulatedConnection(host.name, host).run(f"cat {path}").stdout
-            )
+    copy_backups(sim, tmp_path)
     sim.swap(*HOSTS)
     if other_cluster:
         sim.ok("up")
@@ -259,3 +265,111 @@ def test_a_resumed_restore_of_objects_keeps_its_backup(sim):
     sim.ok("backup run")
     sim.ok("resume -y")
     assert secrets(sim) == {"saved"}
+
+
+def test_the_cluster_is_not_stopped_for_secrets_that_cannot_be_read(sim):
+    sim.api.etcd.put("/registry/secrets/shop/lost", "k8s:enc:secretbox:v1:lost:{}")
+    sim.ok("backup run")
+    sim.api.etcd.put("/registry/secrets/shop/lost", None)
+    assert advice(sim, RESTORE, 9) == "backup list -y"
+
+
+def test_a_mac_reads_the_backup_on_a_bare_host(sim, tmp_path, monkeypatch):
+    copy_backups(sim, tmp_path)
+    sim.swap(*HOSTS)
+    monkeypatch.setattr(placement, "_local_binaries", Mock(side_effect=placement.NotRunnableHere("not for darwin")))
+    before = sim.copy()
+    assert "the database is not checked" in sim.run(f"{RESTORE} --from {tmp_path} --dry-run").text
+    assert sim.changes_since(before) == []
+    assert "rehearsing on cp3" in sim.ok(f"{RESTORE} --from {tmp_path}").text
+    assert_settled(sim, kept=["saved"])
+
+
+def test_cronjobs_that_run_again_are_named_and_can_be_suspended(sim):
+    job = {"spec": {"schedule": "0 3 * * *"}, "status": {"lastScheduleTime": "2020-01-01T03:00:00Z"}}
+    sim.api.patch("cronjobs", "shop", "billing", job)
+    sim.ok("backup run")
+    assert "CronJob shop/billing was due" in sim.run(f"{RESTORE} --dry-run").text
+    sim.run(f"{RESTORE} --suspend-cronjobs", kill="in-step")
+    assert "Deployment shop/web 2/2" in sim.ok("resume -y").text
+    assert sim.api.get("cronjobs", "shop", "billing")["spec"]["suspend"]
+
+
+@cache
+def _upgraded():
+    sim = running(HOSTS)
+    assert f"`kbootstrap restore before-{NEW}`" in sim.ok(f"upgrade --to {NEW} --no-probes").text
+    add_secret(sim, "later")
+    sim.ok("backup run")
+    return sim
+
+
+def assert_runs(sim, version):
+    assert {*sim.versions().values(), *sim.versions("kube-apiserver").values()} == {version}
+    assert f"kubernetes: {version}" in sim.inventory
+    sim.ok("plan")
+
+
+@pytest.mark.parametrize("kill", [None, "aside", "unfence"])
+def test_one_command_returns_to_before_an_upgrade(kill):
+    sim = _upgraded().copy()
+    del sim.files[KEY_FILE]
+    sim["cp1"].sh("for file in /var/lib/kbootstrap/snapshots/*.db; do echo >>$file; done")
+    sim.run(f"restore before-{NEW} -y", kill=kill)
+    if kill:
+        sim.ok("resume -y")
+    assert_runs(sim, OLD)
+    assert_settled(sim)
+
+
+def test_the_return_ends_an_unfinished_upgrade(sim):
+    assert sim.run(f"restore before-{NEW} -y").code == 9
+    sim.run(f"upgrade --to {NEW} --no-probes", kill="apiservers@cp2")
+    sim.ok(f"restore before-{NEW} -y")
+    assert_runs(sim, OLD)
+    assert_settled(sim)
+
+
+@pytest.mark.parametrize("is_bare", [False, True])
+def test_the_hint_for_a_backup_of_a_newer_version_works(tmp_path, is_bare):
+    sim, restore = _upgraded().copy(), f"{RESTORE} --from {tmp_path}"
+    copy_backups(sim, tmp_path)
+    sim.ok(f"restore before-{NEW} -y")
+    if is_bare:
+        sim.swap(*HOSTS)
+    assert f"set `kubernetes: {NEW}` in the inventory" in sim.run(restore).text
+    sim.inventory = sim.inventory.replace(OLD, NEW)
+    sim.ok(restore)
+    assert_runs(sim, NEW)
+    assert_settled(sim, kept=["saved", "recent", "later"])
+
+
+def test_a_backup_from_before_an_upgrade_is_restored_onto_bare_hosts(sim, tmp_path):
+    copy_backups(sim, tmp_path)
+    sim.swap(*HOSTS)
+    sim.inventory = sim.inventory.replace(OLD, NEW)
+    sim.ok(f"{RESTORE} --from {tmp_path}")
+    assert_runs(sim, NEW)
+
+
+def test_a_recovery_is_undone_only_if_the_lost_hosts_return_with_their_data(sim):
+    sim.lose("cp1", "cp2")
+    sim.ok("recover -y --without cp1 --without cp2")
+    add_secret(sim, "later")
+    replaced = sim.copy()
+    replaced.swap("cp1", "cp2")
+    replaced.ok("up")
+    assert advice(sim, UNDO, 5) == advice(replaced, UNDO, 5) == "backup list -y"
+    sim["cp1"].boot()
+    sim["cp2"].boot()
+    sim.ok(UNDO)
+    assert_settled(sim)
+
+
+def test_an_undo_leaves_out_a_member_that_joined_later(sim):
+    sim.ok(RESTORE)
+    sim.swap("cp1")
+    sim.ok("node replace cp1 -y")
+    for command in sim.run(f"{UNDO} --json").json["error"]["commands"]:
+        sim.ok(f"{shlex.join(command)} -y")
+    assert_settled(sim)

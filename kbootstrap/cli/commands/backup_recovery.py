@@ -2,7 +2,7 @@
 
 import json
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 from rich.markup import escape
@@ -12,6 +12,9 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from kbootstrap.workflows.backups.rehearse import Rehearsal
 
 BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")]
 Identity = Annotated[
@@ -61,11 +64,13 @@ def rehearse(
         typer.Option(help="Schedule it on this machine: systemd ('Sun 04:00'), cron ('0 4 * * 0'), or off."),
     ] = None,
     json_: options.Json = False,
-) -> None:
+) -> int:
     """Test a backup by restoring it to a scratch location.
 
-    Runs on this machine or on a host, reads the restored data, and marks the backup as proven.
+    Runs on this machine or on a host, and reads the restored data and volumes. What is equal to the cluster's data
+    is proven. Exits with 9 if the backup or a volume is damaged.
     """
+    from kbootstrap.workflows.backups.archives.errors import BackupUnusable  # noqa: PLC0415
     from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
     from kbootstrap.workflows.backups.archives.targets import target_sources  # noqa: PLC0415
     from kbootstrap.workflows.backups.rehearse import rehearse as workflow  # noqa: PLC0415
@@ -83,18 +88,29 @@ def rehearse(
         console.print(
             timers.schedule_rehearsals(timers.RehearsalSchedule(cluster.name, schedule, *paths, on)), markup=False
         )
-        return
+        return 0
     with show_progress(console, f"backup rehearse {cluster.name}") as emit, target_sources(cluster, emit) as targets:
         proof = workflow(cluster, BackupSelection(key, backup, origin, targets, keys, to), emit, on)
     if json_:
         typer.echo(proof.as_json().rstrip())
-        return
+    else:
+        _show_rehearsal(proof, console)
+    return BackupUnusable.exit_code if any(volume["ok"] is False for volume in proof.volumes) else 0
+
+
+def _show_rehearsal(proof: "Rehearsal", console: Output) -> None:
     compared = ", equal to the cluster" if proof.replay_compared else ""
     replayed = f" and {pluralize(proof.replayed, 'later change')}{compared}" if proof.replayed else ""
     console.print(
-        f"[green]proven[/]: {escape(proof.id)}{replayed}, revision {proof.revision}, {proof.keys} keys,"
-        f" {proof.objects['secrets']} Secrets read, in {proof.seconds:.1f} s",
+        f"{'[yellow]readable' if proof.uncompared else '[green]proven'}[/]: {escape(proof.id)}{replayed},"
+        f" revision {proof.revision}, {proof.keys} keys, {proof.objects['secrets']} Secrets read,"
+        f" in {proof.seconds:.1f} s",
     )
+    if proof.uncompared:
+        console.print(f"[yellow]not compared[/] with the cluster's data: {' and '.join(proof.uncompared)}")
+    for volume in proof.volumes:
+        verdict = {True: "[green]proven", False: "[red]damaged", None: "[yellow]not checked"}[volume["ok"]]
+        console.print(f"{verdict}[/]: volume of claim {escape(volume['claim'])}: {escape(volume['detail'])}")
 
 
 def runbook(

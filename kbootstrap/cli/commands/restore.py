@@ -13,18 +13,24 @@ from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.invocation import RESUMED
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.backup_objects import Namespaces, Objects, object_plan_value, show_object_plan
-from kbootstrap.cli.commands.backup_recovery import BackupId, ExportedKeys, Identity, Origin, To, require_identity
+from kbootstrap.cli.commands.backup_objects import (
+    Namespaces,
+    Objects,
+    restore_objects,
+    show_workloads,
+    workloads_value,
+)
+from kbootstrap.cli.commands.backup_recovery import ExportedKeys, Identity, Origin, To, require_identity
 from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.commands.upgrade import write_version
 from kbootstrap.cli.commands.verify import verify_repair
-from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
     from kbootstrap.workflows.backups.restore.restore import Restore
     from kbootstrap.workflows.backups.restore.undo import Undo
     from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -37,11 +43,17 @@ def register(app: typer.Typer) -> None:
 
 def restore(
     source: BundleOptions,
-    backup: BackupId = "latest",
+    backup: Annotated[
+        str, typer.Argument(metavar="ID|latest", help="Backup ID, or before-VERSION for the snapshot of an upgrade.")
+    ] = "latest",
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
     origin: Origin = None,
     to: To = None,
+    volumes_at: Annotated[
+        str | None,
+        typer.Option("--volumes-at", metavar="TIME", help="Restore volumes from their backups of this time."),
+    ] = None,
     keys: ExportedKeys = None,
     namespaces: Namespaces = None,
     objects: Objects = None,
@@ -52,6 +64,10 @@ def restore(
         str | None,
         typer.Option("--node", metavar="HOST", help="With --namespace or --object: restore volumes onto this node."),
     ] = None,
+    allow_data_loss: options.AllowDataLoss = False,
+    suspend_cronjobs: Annotated[
+        bool, typer.Option("--suspend-cronjobs", help="Restore CronJobs as suspended, so that none runs again.")
+    ] = False,
     without: Annotated[
         list[str] | None,
         typer.Option("--without", metavar="HOST", help="Abandon this host and restore without it (repeatable)."),
@@ -72,33 +88,61 @@ def restore(
     from kbootstrap.workflows.backups.objects.restore import ObjectRestore  # noqa: PLC0415
     from kbootstrap.workflows.backups.objects.scope import Scope  # noqa: PLC0415
     from kbootstrap.workflows.backups.restore.restore import Restore  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.snapshots import snapshot_name  # noqa: PLC0415
     from kbootstrap.workflows.backups.restore.undo import Undo  # noqa: PLC0415
 
+    if (snapshot := snapshot_name(backup)) and any((namespaces, objects, origin, to, keys)):
+        raise InvalidInput(
+            f"{snapshot} is restored as a whole, from the etcd hosts",
+            hint="leave out --namespace, --object, --from, --to and --keys",
+        )
+    if undo and (suspend_cronjobs or volumes_at):
+        raise InvalidInput("--suspend-cronjobs and --volumes-at do not apply to --undo")
     if (namespaces or objects) and (undo or without):
         raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
-    if (overwrite or node) and not (namespaces or objects):
-        raise InvalidInput("--overwrite and --node need --namespace or --object")
+    if (overwrite or node or allow_data_loss) and not (namespaces or objects):
+        raise InvalidInput("--allow-data-loss, --overwrite and --node need --namespace or --object")
     cluster = source.apply_to(
         options.load(inventory, prompts=not (yes or dry_run), foreign=bool(namespaces or objects))
     )
     screen, abandoned = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_), tuple(without or ())
 
     def select() -> BackupSelection:
-        return BackupSelection(require_identity(identity), backup, origin, keys=keys, to=to)
+        return BackupSelection(
+            require_identity(identity),
+            backup,
+            origin,
+            keys=keys,
+            to=to,
+            ask=not (namespaces or objects),
+            volumes_at=volumes_at,
+        )
 
     if namespaces or objects:
         scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
-        return _restore_objects(cluster, ObjectRestore(select(), scope, overwrite, node), screen, yes=yes)
+        partial = ObjectRestore(select(), scope, overwrite, node, suspend_cronjobs=suspend_cronjobs, wait=verify)
+        return restore_objects(cluster, partial, screen, yes=yes, allow_data_loss=allow_data_loss)
     if undo:
         undoing = Undo(abandoned)
         outcome = screen.replace_data(cluster, undoing, lambda: _show_undo(undoing, screen), yes=yes)
         result = "rolled back" if undoing.earlier else ""
     else:
-        restoring = Restore(None if identity is None and RESUMED.get() else select(), abandoned)
+        selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
+        restoring = Restore(selection, abandoned, snapshot, suspend_cronjobs)
         outcome = screen.replace_data(cluster, restoring, lambda: _show(restoring, screen), yes=yes)
         result = "" if restoring.completes else "restored"
+        if restoring.record.kubernetes and not dry_run:
+            write_version(inventory, Version.parse(restoring.record.kubernetes), screen.console, json_=json_)
     if dry_run:
         return screen.report(outcome)
+    return _conclude(screen, outcome, result, verify=verify and bool(result or not undo))
+
+
+def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verify: bool) -> int:
+    """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
+    from kbootstrap.workflows.backups.restore.workloads import restored_workloads  # noqa: PLC0415
+
+    cluster = screen.run.cluster
     if result:
         screen.show_result(
             "Restored", cluster, f"Cluster [bold]{escape(cluster.name)}[/] {result} in {screen.seconds:.1f} s."
@@ -106,7 +150,18 @@ def restore(
     else:
         screen.report(outcome)
         screen.print("The unfinished operation has ended. This run has not replaced etcd's data.")
-    return verify_repair(screen.run.cluster, screen.run, json_=json_) if verify and (result or not undo) else 0
+    if not verify:
+        return 0
+    code = verify_repair(cluster, screen.run, json_=screen.json_)
+    try:  # only now: at first, the workloads' status is the backup's
+        with screen.progress("workloads") as emit:
+            workloads = restored_workloads(cluster, emit)
+    except KbootstrapError as error:
+        screen.warn(f"The state of the workloads is unknown: {error}")
+    else:
+        show_workloads(workloads, screen)
+        screen.show_result("Workloads", cluster, "", workloads=workloads_value(workloads))
+    return code
 
 
 class RestoreScreen(Screen):
@@ -144,16 +199,6 @@ class RestoreScreen(Screen):
             self.print(text)
 
 
-def _restore_objects(cluster: Cluster, restore: "ObjectRestore", screen: RestoreScreen, *, yes: bool) -> int:
-    screen.operate("restore of objects", cluster, restore, yes=yes, show=lambda *_: show_object_plan(restore, screen))
-    if screen.dry_run:
-        typer.echo(json.dumps(object_plan_value(restore)) if screen.json_ else "Dry run: nothing was changed.")
-        return CHANGES_PENDING if restore.changes else 0
-    text = f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s; pods may still be starting."
-    screen.show_result("Restored", cluster, text if restore.changes else "", **object_plan_value(restore))
-    return 0
-
-
 def _show(restore: "Restore", screen: RestoreScreen) -> None:
     if restore.completes:
         screen.print(
@@ -186,6 +231,8 @@ def _show(restore: "Restore", screen: RestoreScreen) -> None:
         screen.print(
             f"[bold red]All writes since the backup will be lost[/]; the amount is unknown: {lost.why_unknown}."
         )
+    if restore.record.kubernetes:
+        screen.warn(f"All hosts will run Kubernetes {restore.record.kubernetes}. Nodes are not drained first.")
     for warning in restore.warnings:
         screen.warn(warning)
     if not restore.fresh:

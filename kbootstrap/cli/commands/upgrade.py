@@ -126,11 +126,17 @@ def upgrade(
         failure = error
     console, unnoticed = screen.console, True
     if operation.is_applied and not keep_inventory:  # even if the cluster is not healthy afterward
-        _write_version(inventory, operation.rollout.route.target, console, json_=json_)
+        write_version(inventory, operation.rollout.route.target, console, json_=json_)
     if operation.recording is not None:
         seen = _report(cluster, operation, operation.recording.observation(), failure)
         unnoticed = seen.summary.unnoticed
         _show_report(seen, report or state_dir(cluster.name) / f"{operation.run_id}.html", console, json_=json_)
+    if operation.snapshot:
+        Output(stderr=True).print(
+            f"To return to the data and the version from before the upgrade, and lose all writes since:"
+            f" `kbootstrap restore {operation.snapshot}`",
+            markup=False,
+        )
     if failure is not None:
         raise failure
     screen.report(outcome)
@@ -195,8 +201,8 @@ def _show_report(report: "Report", file: Path, console: Output, *, json_: bool) 
         console.print(f"Report: {escape(str(file))}")
 
 
-def _write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
-    """Write the new Kubernetes version to the inventory. A failure only warns: the cluster is already upgraded."""
+def write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
+    """Write the new Kubernetes version to the inventory. A failure only warns: the cluster already runs it."""
     from kbootstrap.model.yaml.edit import set_version  # noqa: PLC0415
 
     try:

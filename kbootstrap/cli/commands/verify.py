@@ -77,7 +77,9 @@ def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
 
     if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
         reason = f"without {', '.join(skipped)}"
-    elif run.cluster.kept_versions or any(one.kind == Kind.UPGRADE for one in run.unfinished):
+    elif run.cluster.kept_versions or any(
+        one.kind == Kind.UPGRADE and one not in run.taken_over for one in run.unfinished
+    ):
         reason = "before the upgrade has finished"
     else:
         return 0 if run_verification(cluster, json_=json_) else CheckFailed.exit_code

@@ -15,6 +15,7 @@ from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Event, Note, PhaseFinished, Sink
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.formats import to_value
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
@@ -29,6 +30,7 @@ from kbootstrap.workflows.backups.archives.errors import (
 from kbootstrap.workflows.backups.archives.finding import BackupSelection, FoundBackup, find_backup
 from kbootstrap.workflows.backups.archives.opening import OpenBackup, decrypt_backup
 from kbootstrap.workflows.backups.archives.sources import FetchedBackup, HostDirectory
+from kbootstrap.workflows.backups.objects.stored_volumes import stored_volumes
 from kbootstrap.workflows.backups.serving.etcd import (
     COMMAND_SECONDS,
 )
@@ -38,6 +40,7 @@ from kbootstrap.workflows.backups.serving.serve import (
     require_readable,
     scratch_etcd,
 )
+from kbootstrap.workflows.backups.volumes.checks import rehearse_volumes
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.phases import reported_phase
 
@@ -130,6 +133,8 @@ def _restore_and_read(
     with scratch_etcd(cluster, backup, emit, on) as etcd:
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
         _, objects = require_readable(etcd, backup.archive.keys, emit)
+        volumes = _local_volumes(etcd, emit) if cluster.settings.backup.volumes else []
+    results = rehearse_volumes(cluster, volumes, backup.at, selection, emit) if volumes else []
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
     return {
@@ -139,7 +144,16 @@ def _restore_and_read(
         "objects": objects,
         "replayed": backup.revision - backup.archive.manifest.revision,
         "replay_compared": compared,
+        "volumes": tuple({"claim": claim, "ok": ok, "detail": detail} for claim, ok, detail in results),
     }
+
+
+def _local_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
+    try:
+        return [one for one, is_claimed in stored_volumes(etcd.scratch, etcd.member).items() if is_claimed and one.path]
+    except ValueError as error:
+        emit(Note(f"the volumes are not checked: {error}", level="warning"))
+        return []
 
 
 def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtcd, emit: Sink) -> bool:

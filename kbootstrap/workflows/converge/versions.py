@@ -63,6 +63,12 @@ class UpgradePath:
     origin: Version
     target: Version
 
+    @classmethod
+    def parse(cls, command: str) -> "UpgradePath | None":
+        """Return the path of a command in the journals; None if that is no upgrade."""
+        match = _COMMAND.fullmatch(command)
+        return cls(*map(Version.parse, match.groups())) if match else None
+
     @property
     def command(self) -> str:
         """The upgrade's command line as recorded in the hosts' run journals, where `upgrade --rollback` parses it."""
@@ -107,9 +113,9 @@ def previous_version(versions: skew.Installed, entries: Iterable[JournalEntry]) 
     current = skew.newest(versions)
     origins: list[Version] = []
     for entry in sorted(entries, key=lambda entry: entry.at, reverse=True):
-        if (match := _COMMAND.fullmatch(entry.command)) is None:
+        if (path := UpgradePath.parse(entry.command)) is None:
             continue
-        origin, target = map(Version.parse, match.groups())
+        origin, target = path.origin, path.target
         if origin < target == current:
             origins.append(origin)
         elif origins and target != current:

@@ -41,6 +41,8 @@ class RestoreRecord(BaseModel):
     """The etcd hosts on which the new cluster starts. Earlier releases recorded them only for `recover`."""
     attempt: str = ""
     """The ID of a later run that has started it over, and kept `aside`."""
+    kubernetes: str = ""
+    """The version that all hosts switch to; empty if they keep theirs."""
     undoing: bool = False
     """Whether `restore --undo` has begun to revert it."""
 

@@ -115,6 +115,8 @@ class Upgrade:
     recording: Recording | None = None
     """What the probes observed, if they ran."""
     is_applied: bool = False
+    snapshot: str = ""
+    """The name of the snapshots from before the upgrade, once that has begun."""
 
     @property
     def request(self) -> Request:
@@ -152,6 +154,8 @@ class Upgrade:
                     error.hint = (error.hint or "the probes cannot start") + "; " + unmeasured
                     raise
                 emit(Note(f"the impact on clients is not measured: {error}", level="warning"))
+            if self.rollout.route.origin < target.kubernetes and (self.rollout.is_new or unfinished_path(run)):
+                self.snapshot = f"before-{target.kubernetes}"
             yield
             run.emit, self.is_applied = emit, True
 

@@ -33,6 +33,7 @@ from kbootstrap.workflows.backups.restore.claims import plan_volumes
 from kbootstrap.workflows.backups.restore.database import served
 from kbootstrap.workflows.backups.restore.earlier import Earlier, Progress, read_earlier, succeeding
 from kbootstrap.workflows.backups.restore.keys import describe_keys, restored_keys
+from kbootstrap.workflows.backups.restore.snapshots import open_snapshot
 from kbootstrap.workflows.backups.restore.stages import (
     UNDO,
     abandon_hosts,
@@ -51,9 +52,10 @@ from kbootstrap.workflows.backups.restore.validation import (
     estimate_loss,
     recovery_advice,
     require_free_space,
-    require_versions,
     revision_bump,
 )
+from kbootstrap.workflows.backups.restore.versions import delivery_stage, require_compatible, version_for
+from kbootstrap.workflows.backups.restore.workloads import plan_cronjobs
 from kbootstrap.workflows.backups.volumes.restore import (
     VolumeRestore,
     is_set_up,
@@ -65,7 +67,6 @@ from kbootstrap.workflows.operation.identity import take_backup_identity
 from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.artifacts import release_of
 
 _REQUEST = "restore-request"
 """The key in a run's memory for what the user has selected."""
@@ -76,8 +77,11 @@ class Restore:
     """Restores a backup, and abandons the hosts in `without`. `propose` sets the other attributes."""
 
     selection: BackupSelection | None
-    """None without the backups' key, which only a resumed run can spare."""
+    """None without the backups' key, which only a resumed run and a `snapshot` can spare."""
     without: tuple[str, ...] = ()
+    snapshot: str = ""
+    """A snapshot on the etcd hosts to restore instead, with the version of Kubernetes that it was taken with."""
+    suspend_cronjobs: bool = False
     earlier: Earlier | None = field(init=False, default=None)
     completes: bool = field(init=False, default=False)
     """Whether only the rest of `earlier` is done. If so, the attributes after `record` are not set."""
@@ -102,7 +106,7 @@ class Restore:
         inventory = run.cluster
         abandon_hosts(run, self.without)
         earlier = self.earlier = read_earlier(run)
-        asked = self.selection and _describe(self.selection)
+        asked = self.snapshot or (_describe(self.selection) if self.selection else "")
         # Options after `resume --` may select other data.
         resumed = run.resumed if not asked or run.memory.get(_REQUEST, asked) == asked else None
         target = resumed.target if resumed else ""
@@ -114,21 +118,28 @@ class Restore:
                 self.completes, self.record = True, earlier.record
                 run.request = replace(run.request, target=target)
                 return propose_completion(run, inventory, earlier, self.without)
-        if not target and earlier and earlier.progress == Progress.HALTED and earlier.record.request == asked:
+        if asked and not target and earlier and earlier.progress == Progress.HALTED and earlier.record.request == asked:
             target = earlier.record.arguments
         require_reachable(run, _with_revision(run.request.arguments, target))
+        if self.snapshot:
+            return self._propose_restore(run, asked, open_snapshot(run, self.snapshot))
         if self.selection is None:
             raise InvalidInput(
                 "the unfinished restore needs the backups' private key, which is not stored on the cluster",
                 hint=Advice("add `-- --identity FILE` to `resume`; {} needs no key", self.request.rollback),
             )
-        return self._propose_restore(run, self.selection, _open(run, self.selection, target))
+        return self._propose_restore(run, asked, _open(run, self.selection, target))
 
-    def _propose_restore(self, run: Run, selection: BackupSelection, backup: OpenBackup) -> Proposal:
+    def _propose_restore(self, run: Run, asked: str, backup: OpenBackup) -> Proposal:
         take_backup_identity(run, backup.archive.manifest.cluster_uid, backup.archive.keys)
-        looks = gather(run, goes_back=True)
-        cluster, emit, seen, manifest = run.cluster, run.emit, facts_of(looks), backup.archive.manifest
-        _require_readable(run, manifest)
+        manifest = backup.archive.manifest
+        version = manifest.kubernetes if self.snapshot else version_for(run, manifest)
+        looks = gather(run, goes_back=True, version=version)
+        cluster, emit, seen = run.cluster, run.emit, facts_of(looks)
+        if not manifest.kubernetes:
+            emit(Note("the journal has no upgrade for this snapshot, so the hosts keep their version"))
+            manifest = manifest.model_copy(update={"kubernetes": str(cluster.kubernetes)})
+        require_compatible(run, manifest)
         pki = restored_keys(cluster, seen, backup.archive.keys, manifest.made)
         for message in describe_keys(pki, seen, backup.archive.keys):
             emit(Note(message, level="warning"))
@@ -137,15 +148,18 @@ class Restore:
         with served(run, backup, pki) as (database, api):
             size = backup.prepared.stat().st_size if database else manifest.db_bytes
             require_free_space(size if database else 0, seen, cluster)
-            volumes, self.warnings = (
+            volumes, warnings = (
                 plan_volumes(run, database, backup.at, self.selection, serving) if database else ((), ())
             )
+            suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
+        self.warnings = (*warnings, *cronjobs)
         record = RestoreRecord(
             backup=manifest.id,
             run=run.owner.run,
             began=current_time(),
             revision=backup.revision if backup.changes else None,
-            request=_describe(selection),
+            request=asked,
+            kubernetes=version,
             members=tuple(host.name for host in cluster.etcd_members),
             bump=revision_bump(database.revision if database else backup.revision, seen, cluster),
         )
@@ -160,16 +174,13 @@ class Restore:
         *stages, unfence = send_stage(run, backup.prepared), *data_stages(run, "restore", looks, pki, record)
         if backup.archive.reserves != has_marker(cluster, seen):
             stages.append(_reservations_stage(run, backup.archive))
-        stages = [*_with_volumes(run, stages, volumes, selection), unfence, *start_stages(run, looks, self.without)]
+        stages = [*([delivery_stage(run, looks, pki)] if version else []), *stages, *suspension]
+        stages = [
+            *_with_volumes(run, stages, volumes, self.selection),
+            unfence,
+            *start_stages(run, looks, self.without),
+        ]
         return Proposal(stages, Prompt.CLUSTER_NAME, health=cluster)
-
-
-def _require_readable(run: Run, manifest: Manifest) -> None:
-    """Raise WrongVersion unless the hosts' versions can read the backup."""
-    # In an unfinished upgrade, a backup names the versions of its host. Its data is what the older hosts read too.
-    upgrade = next((one for one in run.unfinished if one.kind == Kind.UPGRADE and one.since), None)
-    if not (upgrade and manifest.made >= datetime.fromisoformat(upgrade.since)):
-        require_versions(manifest, run.cluster, release_of(run.cluster))
 
 
 def _describe(selection: BackupSelection) -> str:
@@ -199,10 +210,10 @@ def _open(run: Run, selection: BackupSelection, target: str) -> OpenBackup:
 
 
 def _with_volumes(
-    run: Run, stages: Sequence[Stage], volumes: Sequence[VolumeRestore], selection: BackupSelection
+    run: Run, stages: Sequence[Stage], volumes: Sequence[VolumeRestore], selection: BackupSelection | None
 ) -> Sequence[Stage]:
     """Add the volumes' stages: if possible first, while the API serves, so that a failure causes no outage."""
-    if not volumes:
+    if not (volumes and selection):
         return stages
     copy = volume_stage(run, volumes, selection)
     if all(is_set_up(run.connections[host]) for host in {one.host for one in volumes}):

@@ -36,7 +36,10 @@ def snapshot_name(argument: str) -> str:
 
 
 def open_snapshot(run: Run, name: str) -> OpenBackup:
-    """Fetch a snapshot for the run, from the first host with an intact one. Raises InvalidInput or BackupMissing."""
+    """Fetch a snapshot for the run, from the first host with an intact one. Raises InvalidInput or BackupMissing.
+
+    Its manifest has no cluster ID, and a version of Kubernetes only if the host's journal has the upgrade.
+    """
     sources = [HostDirectory(run.connections[host.name], DIRECTORY) for host in run.cluster.etcd_members]
     listed = [[file.removesuffix(".sha256") for file in one.names() if file.endswith(".sha256")] for one in sources]
     matching = [sorted(one for one in names if f"{one}-".startswith(f"{name}-")) for names in listed]
@@ -51,7 +54,9 @@ def open_snapshot(run: Run, name: str) -> OpenBackup:
         run.emit(Note(f"{found} is corrupt: its SHA-256 does not match", source.connection.name, "warning"))
     raise BackupMissing(
         f"no etcd host has an intact snapshot {name}",
-        output="\n".join(f"{one.name}: {', '.join(names) or 'none'}" for one, names in zip(sources, listed, strict=True)),
+        output="\n".join(
+            f"{one.name}: {', '.join(names) or 'none'}" for one, names in zip(sources, listed, strict=True)
+        ),
         hint=Advice("pass another one, or one of the backups that {} shows", "backup list"),
     )
 
@@ -73,7 +78,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "hash": status["hash"],
             "db_bytes": status["totalSize"],
             "etcd": release_of(run.cluster).etcd,
-            "kubernetes": _version_before(source.connection, name, made) or str(run.cluster.kubernetes),
+            "kubernetes": _version_before(source.connection, name, made),
             "files": {},
         }
     )

@@ -29,6 +29,7 @@ from kbootstrap.workflows.backups.restore.validation import (
     ETCD_FACTS,
     STATUS,
 )
+from kbootstrap.workflows.backups.restore.versions import switch_version
 from kbootstrap.workflows.converge.apply import playbook_stage
 from kbootstrap.workflows.converge.converge import gather_and_preflight
 from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
@@ -97,11 +98,13 @@ def advice_on_loss(run: Run, command: Sequence[str]) -> Advice:
     return Advice("put new machines in the inventory, and run {} with the backups' key", "restore")
 
 
-def gather(run: Run, *, preflight: bool = True, goes_back: bool = False) -> dict[str, InitialFacts]:
-    """Read the hosts' facts and let the run keep their versions. Raises PreflightFailed.
+def gather(run: Run, *, preflight: bool = True, goes_back: bool = False, version: str = "") -> dict[str, InitialFacts]:
+    """Read the hosts' facts and let the run keep their versions, or switch to `version`. Raises PreflightFailed.
 
     A run that `goes_back` to older data may bring the network settings of that time, so they only cause a warning.
     """
+    if version:
+        switch_version(run, version)
     looks = gather_and_preflight(
         run.cluster,
         run.connections,
@@ -110,7 +113,8 @@ def gather(run: Run, *, preflight: bool = True, goes_back: bool = False) -> dict
         lambda host: (*(ETCD_FACTS if host.is_etcd else ()), HAS_APISERVER),
     )
     require_daemon_files(run.cluster, run.connections)
-    run.cluster = keep_versions(run.cluster, run.connections, facts_of(looks), run.emit, repairs=True)
+    if not version:
+        run.cluster = keep_versions(run.cluster, run.connections, facts_of(looks), run.emit, repairs=True)
     try:
         require_immutable_unchanged(run.cluster, facts_of(looks))
     except PreflightFailed as error:
@@ -178,7 +182,7 @@ def propose_completion(run: Run, inventory: Cluster, earlier: Earlier, without: 
         require_reachable(run, run.request.arguments)
     empty = {host.name for host in cluster.etcd_members} - earlier.with_data
     skip_hosts(run, {*lost, *empty, *drained_hosts(run)})
-    looks = gather(run, preflight=False, goes_back=ATTEMPT in run.memory)
+    looks = gather(run, preflight=False, goes_back=ATTEMPT in run.memory, version=earlier.record.kubernetes)
     if not any((member := look.facts.get(STATUS, None)) and member.leader for look in looks.values()):
         recover = command_without(("recover",), [*without, *lost])
         raise PreflightFailed(

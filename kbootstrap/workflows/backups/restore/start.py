@@ -19,6 +19,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.policy.skew import APISERVER
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -26,6 +27,7 @@ from kbootstrap.workflows.access.store import sync_records
 from kbootstrap.workflows.backups.restore.steps import FINISHED
 from kbootstrap.workflows.converge.apply import apply_late_plan
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.converge.versions import VERSIONS
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.nodes.deletion import delete_nodes
@@ -50,10 +52,13 @@ def start_stages(
     cluster, hosts, emit = run.cluster, run.connections, run.emit
     installed = {name: host for name, host in hosts.items() if looks[name].facts[HAS_APISERVER]}
     is_bare = not any(host.name in installed for host in cluster.control_planes)
+    linked = {look.facts[VERSIONS][APISERVER].linked for look in looks.values() if APISERVER in look.facts[VERSIONS]}
+    # An API server of the version that is being left must not write to the restored data.
+    installs_first = is_bare or not (cluster.kept_versions or linked <= {cluster.kubernetes})
 
     def elect() -> None:
-        serving = hosts if is_bare else installed
-        delete_leader_leases(cluster, serving, emit, leading=is_bare)
+        serving = hosts if installs_first else installed
+        delete_leader_leases(cluster, serving, emit, leading=installs_first)
         with suppress(CommandFailed):  # at once, so that the lost hosts' pods are replaced while the rest starts
             delete_nodes(cluster, serving, without, emit)
 
@@ -67,7 +72,7 @@ def start_stages(
     title = "apply the inventory as `up` does, which starts all services"
     start = action(run, "start", title, lambda: apply_playbook(run, "up"), reported=False)
     last = action(run, "finish", "restart the system workloads that cache API objects", finish, reported=False)
-    return [start, leaders, last] if is_bare else [leaders, start, last]
+    return [start, leaders, last] if installs_first else [leaders, start, last]
 
 
 def apply_playbook(run: Run, name: str) -> Plan:

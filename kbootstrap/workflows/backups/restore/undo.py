@@ -2,8 +2,9 @@
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import (
     Advice,
     PreflightFailed,
@@ -24,6 +25,7 @@ from kbootstrap.workflows.backups.restore.stages import (
 )
 from kbootstrap.workflows.backups.restore.start import start_stages
 from kbootstrap.workflows.backups.restore.steps import STAGE, UNDONE
+from kbootstrap.workflows.backups.restore.survivors import read_survivor
 from kbootstrap.workflows.hosts.access import require_all
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.admission import RESTORES
@@ -64,7 +66,20 @@ class Undo:
         if earlier is None:
             require_all(run.unreachable)
             raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
-        _require_quorum(run, earlier, (*self.without, *run.unreachable))
+        joined = _joined_since(run, earlier)
+        _require_quorum(
+            run, replace(earlier, with_data=earlier.with_data - {*joined}), (*self.without, *run.unreachable)
+        )
+        if joined:
+            raise PreflightFailed(
+                f"etcd on {named(joined)} was set up after the restore, and has no earlier data; nothing was changed",
+                hint=Advice(
+                    "run {}, and afterward {}",
+                    command_without(run.request.arguments, joined),
+                    ("node", "replace", joined[0]),
+                ),
+                code="undo-no-quorum",
+            )
         require_reachable(run, run.request.arguments)
         self.earlier, looks = earlier, gather(run, preflight=False, goes_back=True)
         record = earlier.record.model_copy(update={"undoing": True})
@@ -84,6 +99,21 @@ def _discard_snapshot(run: Run) -> Stage:
         on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
 
     return action(run, "discard", "remove the snapshot", discard)
+
+
+def _joined_since(run: Run, earlier: Earlier) -> list[str]:
+    """Return the hosts that the restore has not touched, and whose data is not that of the former etcd cluster."""
+    untouched = sorted(earlier.with_data - earlier.moved)
+    if not (untouched and earlier.is_replaced and earlier.moved):
+        return []
+    former = {
+        read_survivor(run.connections[name], earlier.record.aside / "member").log.cluster for name in earlier.aside
+    }
+    return [
+        name
+        for name in untouched
+        if read_survivor(run.connections[name], etcd.DATA / "member").log.cluster not in former
+    ]
 
 
 def _require_quorum(run: Run, earlier: Earlier, without: Collection[str]) -> None:

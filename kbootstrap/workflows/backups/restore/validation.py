@@ -34,20 +34,21 @@ ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values())
 """The facts to read from etcd and control-plane hosts."""
 
 
-def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
-    """Raise WrongVersion unless the inventory's etcd and Kubernetes versions can read the backup.
+def can_read(reader: Version, writer: Version) -> bool:
+    """Whether etcd or Kubernetes reads another version's data: that of its own minor release or the one before."""
+    return reader.major == writer.major and reader.minor - writer.minor in (0, 1)
 
-    As in an upgrade, each must be the backup's minor release or the next one, never an older one.
-    """
-    for part, made, new in (
-        ("etcd", manifest.etcd, Version.parse(release.etcd)),
-        ("Kubernetes", manifest.kubernetes, cluster.kubernetes),
+
+def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
+    """Raise WrongVersion unless the cluster's etcd and Kubernetes versions can read the backup."""
+    for part, old, new, setting in (
+        ("Kubernetes", manifest.kubernetes, cluster.kubernetes, f"kubernetes: {manifest.kubernetes}"),
+        ("etcd", manifest.etcd, Version.parse(release.etcd), f"artifacts: {{versions: {{etcd: {manifest.etcd}}}}}"),
     ):
-        old = Version.parse(made)
-        if new.major != old.major or new.minor - old.minor not in (0, 1):
+        if not can_read(new, Version.parse(old)):
             raise WrongVersion(
-                f"the backup {manifest.id} was taken with {part} {old}, but the inventory uses {part} {new}",
-                hint=f"restore with `kubernetes: {manifest.kubernetes}` in the inventory, and upgrade afterwards",
+                f"the backup {manifest.id} was taken with {part} {old}, but the cluster would run {part} {new}",
+                hint=f"set `{setting}` in the inventory, and run the command again",
             )
 
 
@@ -92,7 +93,7 @@ def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Clus
     for name, state in states.items():
         if state is None and seen[name][HAS_DATA]:
             newer = "data that may be newer than the backup"
-        elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id, 16)):
+        elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id or "0", 16)):
             newer = "newer data than the backup"
         else:
             continue
@@ -117,6 +118,8 @@ def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluste
     states = [state for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
     if not states:
         return Loss(age, running=False, why_unknown="no etcd member responds")
+    if not manifest.cluster_id:
+        return Loss(age, running=True, why_unknown="the snapshot does not name its etcd cluster")
     newest = max(states, key=lambda state: state.revision)
     if f"{newest.cluster:x}" != manifest.cluster_id.removeprefix("0x").lstrip("0"):
         return Loss(

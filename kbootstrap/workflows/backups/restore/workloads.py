@@ -21,7 +21,9 @@ from kbootstrap.workflows.operation.proposal import Stage, action
 from kbootstrap.workflows.operation.run import Run
 
 
-def plan_cronjobs(run: Run, etcd: ScratchEtcd | None, server: Api | None, *, suspend: bool) -> tuple[list[Stage], list[str]]:
+def plan_cronjobs(
+    run: Run, etcd: ScratchEtcd | None, server: Api | None, *, suspend: bool
+) -> tuple[list[Stage], list[str]]:
     """Return the stage that suspends the backup's CronJobs, if wanted, and warnings. Raises InvalidInput, ApiError."""
     if not (etcd and server):
         if suspend and not run.dry_run:

@@ -63,7 +63,7 @@ def test_same_and_previous_minor_versions_are_accepted(kubernetes: str) -> None:
 def test_other_versions_are_rejected(changed: dict[str, str]) -> None:
     with pytest.raises(WrongVersion, match=next(iter(changed.values()))) as error:
         require_versions(manifest(**changed), cluster(), RELEASE)
-    assert "kubernetes:" in str(error.value.hint)
+    assert "{}: {}".format(*changed, *changed.values()) in str(error.value.hint)
 
 
 def disk_facts(data: tuple[str, int], stage: tuple[str, int]) -> dict[str, Facts]:
