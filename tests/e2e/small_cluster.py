@@ -1,8 +1,12 @@
 """Real etcd and kube-apiserver on this machine's loopback, and real backups of them. Does not need root."""
 
+import base64
+import gzip
+import hashlib
 import http.client
 import json
-from collections.abc import Iterator, Sequence
+import ssl
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -10,20 +14,28 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pyrage  # type: ignore[import-untyped]
+
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
+from kbootstrap.workflows.backups.archives.changes import Changes, Value
 from kbootstrap.workflows.backups.serving.apiserver import Api, start_apiserver
 from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials
 from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
+from kbootstrap.workflows.backups.serving.replay import replay
 from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
 from tests.e2e.versions import DEFAULT, lab_release
-from tests.unit.workflows.restore.backups import CLUSTER, BackupFactory
+from tests.unit.workflows.restore.backups import CLUSTER, MADE, BackupFactory
 
 KUBERNETES = DEFAULT
+INVENTORY = Cluster(CLUSTER, Version.parse(KUBERNETES), ())
 
 
 def programs() -> tuple[dict[str, Path], str]:
@@ -55,6 +67,22 @@ class SmallCluster:
     def secret(self, name: str) -> None:
         self.post("/api/v1/namespaces/default/secrets", {"metadata": {"name": name}, "stringData": {"password": name}})
 
+    def put(self, values: Mapping[bytes, bytes]) -> None:
+        """Write to etcd directly."""
+        changes = Changes(0, MADE)
+        for key, value in values.items():
+            changes.values.put(key, Value(base64.b64encode(value).decode()))
+        replay(self.scratch, self.member, self.maker.pki, changes)
+
+    def raise_alarm(self, alarm: str) -> None:
+        tls = ssl.create_default_context(cafile=self.member.ca)
+        tls.load_cert_chain(self.member.certificate, self.member.key)
+        request = json.dumps({"action": "ACTIVATE", "memberID": "1", "alarm": alarm}).encode()
+        status, body = Api(int(self.member.url.rpartition(":")[2]), tls).request(
+            "POST", "/v3/maintenance/alarm", request, {}
+        )
+        assert status == http.HTTPStatus.OK, body
+
     def backup(self) -> BackupFactory:
         """Return a factory of real backups of the current state."""
         snapshot = self.scratch.directory / "snapshot.db"
@@ -79,6 +107,34 @@ class SmallCluster:
             "kubernetes": KUBERNETES,
         }
         return replace(self.maker, database=snapshot.read_bytes(), facts=facts)
+
+
+def segment_lines(number: int, after: int, writes: Sequence[tuple[bytes, bytes | None]]) -> bytes:
+    """Return what a recorder gets from etcdctl in its round `number` after a backup. None deletes a key."""
+    lines, arrival = [], int(MADE.timestamp() + (number + 1) * ROUND_SECONDS) * 1000
+    for revision, (key, value) in enumerate(writes, after + 1):
+        entry = {"key": base64.b64encode(key).decode(), "create_revision": 2, "mod_revision": revision, "version": 2}
+        event = {"kv": entry | {"value": base64.b64encode(value).decode()}} if value else {"type": 1, "kv": entry}
+        header = {"cluster_id": 2**63, "member_id": 2**63, "revision": revision, "raft_term": 2}
+        response = {"Header": header, "Events": [event], "CompactRevision": 0, "Canceled": False, "Created": False}
+        lines.append(f"{arrival} {json.dumps(response, separators=(',', ':'))}\n")
+    return "".join(lines).encode()
+
+
+def segment_path(factory: BackupFactory, number: int, after: int, count: int, content: bytes = b"") -> Path:
+    """Return the file for the `count` revisions of that round."""
+    since, digest = int(MADE.timestamp() + number * ROUND_SECONDS) * 1000, hashlib.sha256(content).hexdigest()[:16]
+    (directory := factory.directory / CHANGES).mkdir(exist_ok=True)
+    return (
+        directory
+        / f"{since}-{since + ROUND_SECONDS * 1000}-{after}-{after + count}-{digest}-cdf818194e3a8c32-cp1.gz.age"
+    )
+
+
+def write_segment(factory: BackupFactory, number: int, after: int, writes: Sequence[tuple[bytes, bytes | None]]) -> int:
+    """Write the segment of that round, and return its size."""
+    content = pyrage.encrypt(gzip.compress(segment_lines(number, after, writes), 6), [factory.key.to_public()])
+    return segment_path(factory, number, after, len(writes), content).write_bytes(content)
 
 
 class _WithWebhooks(LocalScratch):

@@ -9,14 +9,15 @@ from unittest.mock import Mock
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.workflows.backups.archives.archive import open_archive
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
+from kbootstrap.workflows.backups.archives.opening import open_backup
 from kbootstrap.workflows.backups.restore.claims import plan_volumes
+from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from kbootstrap.workflows.backups.volumes.restore import PROVISIONER
+from tests.e2e.small_cluster import INVENTORY
 from tests.fakes import FakeConnection
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, made
-from tests.unit.workflows.restore.backups import BACKUP, CLUSTER
 
 
 def volume(name: str, claim: str, host: str = "w1") -> dict[str, Any]:
@@ -42,9 +43,10 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
     api.kubectl("delete pv free released deleted first")
     api.kubectl("create --filename=-", volume("second", "db"))
 
-    with open_archive(tmp_path, BACKUP, maker.identity, CLUSTER, {}) as archive:
+    selection = BackupSelection(maker.identity, origin=str(tmp_path))
+    with open_backup(INVENTORY, selection, ignore) as opened, scratch_etcd(INVENTORY, opened, ignore) as etcd:
         run = Mock(cluster=contexts.TOPOLOGIES["vip"], connections={"cp1": api}, emit=ignore, dry_run=False)
-        source, seen = (archive, maker.pki, BackupSelection(maker.identity)), {"cp1": read_facts(api, (RELEASES,))}
+        source, seen = (etcd, opened.at, selection), {"cp1": read_facts(api, (RELEASES,))}
         _, (created, *deleted) = plan_volumes(run, *source, seen)
         assert created == (
             "Claim shop/db got the volume second after the backup: its data remains at /srv/second on w1,"
@@ -70,6 +72,3 @@ def test_claims_that_changed_since_the_backup_are_listed(api: Loopback, tmp_path
 
         [unknown] = plan_volumes(run, *source, {"cp1": Facts()})[1]
         assert unknown.endswith("cannot be listed: the API does not respond.")
-        archive.database.write_bytes(b"damaged")
-        [unknown] = plan_volumes(run, *source, seen)[1]
-        assert "cannot be listed" in unknown
