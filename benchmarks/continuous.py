@@ -32,6 +32,7 @@ WINDOW_SECONDS = 2 * ROUND_SECONDS + 0.5
 """Two of the recorder's rounds, each with its encryption and upload."""
 SETTLE_SECONDS = 5.0
 """Time for a restarted recorder to catch up. It is not measured."""
+STEADY_SECONDS = 6 * ROUND_SECONDS
 SNAPSHOT_SECONDS = 180
 DAY_SECONDS = 86_400
 
@@ -50,6 +51,8 @@ class Window:
     p99: float | None = None
     megabytes_per_day: float | None = None
     objects_per_day: float | None = None
+    copies: float | None = None
+    """How often the target holds each change."""
 
 
 Windows = Mapping[str, Sequence[Window]]
@@ -81,6 +84,7 @@ def measure_cluster(cluster: Cluster, rounds: int, log: Callable[[str], None]) -
     with connect_hosts(cluster, cluster.etcd_members) as members:
         waiting = f"systemctl list-jobs --no-legend {backup.SERVICE} | grep -q ."
         _run_all(members, f"timeout {SNAPSHOT_SECONDS} sh -c 'while {waiting}; do sleep 1; done'")
+        time.sleep(WINDOW_SECONDS)
         found = {IDLE: [_measure_window(members, None)], ON: [], OFF: []}
         writer = Writer.create(cluster, members)
         try:
@@ -91,11 +95,15 @@ def measure_cluster(cluster: Cluster, rounds: int, log: Callable[[str], None]) -
                         time.sleep(SETTLE_SECONDS)
                         found[scenario].append(_measure_window(members, writer, recording=scenario == ON))
                         log(f"continuous, round {number} of {rounds}: {scenario}: {found[scenario][-1]}")
+                # A restart lets several hosts upload for a while, so storage is measured afterward.
+                time.sleep(WINDOW_SECONDS)
+                steady = time.time(), time.time() + STEADY_SECONDS
+                time.sleep(STEADY_SECONDS + SETTLE_SECONDS)
         finally:
             _run_all(members, f"systemctl start {backup.RECORDER}")
             writer.delete(next(iter(members.values())))
     with target_sources(cluster) as (target,):
-        return with_storage(found, target.segments(), len(members))
+        return with_storage(found, target.segments(), steady)
 
 
 def _run_all(members: Mapping[str, Connection], command: str) -> list[str]:
@@ -141,27 +149,22 @@ def with_latency(window: Window, writes: Track, began: float, ended: float) -> W
     return replace(window, p50=percentile(milliseconds, 0.5), p99=percentile(milliseconds, 0.99))
 
 
-def with_storage(found: Windows, sizes: Mapping[str, int], hosts: int) -> Windows:
-    """Add the daily storage of all hosts, from the `sizes` of the segments at the target.
+def with_storage(found: Windows, sizes: Mapping[str, int], steady: tuple[float, float]) -> Windows:
+    """Add the daily storage, from the `sizes` of the segments at the target. `steady` is a period under writes."""
 
-    Under writes, a restarted recorder saves a whole pause as one segment: its bytes count, but not its objects.
-    """
-
-    def per_day(windows: Sequence[Window]) -> tuple[float, float]:
-        began, ended = windows[0].began, windows[-1].began + WINDOW_SECONDS
+    def measured(window: Window, began: float, ended: float) -> Window:
         parsed = filter(None, map(parse_segment, sizes))
         segments = [one for one in parsed if began <= one.since.timestamp() and one.until.timestamp() <= ended]
         if not segments:
             raise CheckFailed("the target has no recorded changes for a measured period")
-        scale = hosts * DAY_SECONDS / sum((one.until - one.since).total_seconds() for one in segments)
-        return sum(sizes[one.name] for one in segments) / 1e6 * scale, len(segments) * scale
+        revisions = [revision for one in segments for revision in range(one.after, one.last)]
+        copies = len(revisions) / len({*revisions})
+        scale = copies * DAY_SECONDS / sum((one.until - one.since).total_seconds() for one in segments)
+        megabytes = sum(sizes[one.name] for one in segments) / 1e6 * scale
+        return replace(window, megabytes_per_day=megabytes, objects_per_day=len(segments) * scale, copies=copies)
 
-    (idle_megabytes, objects), (megabytes, _) = per_day(found[IDLE]), per_day(found[ON])
-    return {
-        **found,
-        IDLE: [replace(one, megabytes_per_day=idle_megabytes, objects_per_day=objects) for one in found[IDLE]],
-        ON: [replace(one, megabytes_per_day=megabytes) for one in found[ON]],
-    }
+    idle = [measured(one, one.began - ROUND_SECONDS, one.began + WINDOW_SECONDS) for one in found[IDLE]]
+    return {**found, IDLE: idle, ON: [measured(one, *steady) for one in found[ON]]}
 
 
 def rows(found: Windows) -> Iterator[Sequence[str]]:
@@ -174,6 +177,7 @@ def rows(found: Windows) -> Iterator[Sequence[str]]:
         "CPU of etcd, per host (%)": "etcd_cpu",
         "storage per day (MB)": "megabytes_per_day",
         "objects per day": "objects_per_day",
+        "copies of each change": "copies",
         "load average": "load",
     }.items():
         yield title, *(_cell([getattr(window, field) for window in windows]) for windows in found.values())

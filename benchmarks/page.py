@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from benchmarks import replay
 from benchmarks.contest import Outcome
 from benchmarks.continuous import Windows, rows
 from benchmarks.costs import Costs
@@ -14,13 +15,19 @@ PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
 
 def with_tables(
-    page: str, outcomes: Sequence[Outcome], costs: Mapping[str, Sequence[Costs]], backups: Windows | None = None
+    page: str,
+    outcomes: Sequence[Outcome],
+    costs: Mapping[str, Sequence[Costs]],
+    backups: Windows | None = None,
+    day: replay.Day | None = None,
 ) -> str:
     """Return the page with the measured tables between its markers. Raises ValueError if a marker is missing."""
     for name, found in costs.items():
         page = _replace_table(page, name, _many(found))
     if backups:
         page = _replace_table(page, "continuous", rows(backups))
+    if day:
+        page = _replace_table(page, "replay", replay.rows(day))
     for marker, found_outcomes in grouped(outcomes, _marker).items():
         page = _replace_table(page, marker, _ratios(found_outcomes))
     return page

@@ -3,7 +3,7 @@
 import compileall
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from enum import StrEnum
 from pathlib import Path
 from typing import Annotated
@@ -13,7 +13,7 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import continuous, fanout, many, micro, noop, scale, sshd, up
+from benchmarks import continuous, fanout, many, micro, noop, replay, scale, sshd, up
 from benchmarks.bed import made_bed
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
@@ -42,6 +42,7 @@ class Name(StrEnum):
     MANY = "many"
     SSHD = "sshd"
     CONTINUOUS = "continuous"
+    REPLAY = "replay"
 
 
 ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3, Name.SCALE: 3}
@@ -79,20 +80,30 @@ def main(
     outcomes = _outcomes(names, measured, log)
     costs = {name: by_size(log) for name, by_size in BY_SIZE.items() if name in names}
     backups = continuous.measure(rounds or continuous.ROUNDS, log) if Name.CONTINUOUS in names else {}
+    copies = (backups[continuous.ON][0].copies if backups else None) or 1.0
+    day = replay.measure(rounds or replay.ROUNDS, log, copies) if Name.REPLAY in names else None
     console = Console()
     show(system, outcomes, console)
     for name, found in costs.items():
         console.print(table(name, found))
     if backups:
-        header, *rows = continuous.rows(backups)
-        shown = Table(*header, title="continuous backups", title_justify="left", box=SIMPLE_HEAD)
-        for row in rows:
-            shown.add_row(*row)
-        console.print(shown)
+        console.print(_table("continuous backups", *continuous.rows(backups)))
+    if day:
+        console.print(_table("a day of changes", *replay.rows(day)))
     if page:
-        PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, backups), encoding="utf-8")
+        PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, backups, day), encoding="utf-8")
     if json_ is not None:
-        json_.write_text(as_json(system, outcomes, {**costs, **backups}) + "\n", encoding="utf-8")
+        json_.write_text(
+            as_json(system, outcomes, {**costs, **backups, **({"replay": [day]} if day else {})}) + "\n",
+            encoding="utf-8",
+        )
+
+
+def _table(title: str, header: Sequence[str], *rows: Sequence[str]) -> Table:
+    shown = Table(*header, title=title, title_justify="left", box=SIMPLE_HEAD)
+    for row in rows:
+        shown.add_row(*row)
+    return shown
 
 
 def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:

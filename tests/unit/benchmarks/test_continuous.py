@@ -18,13 +18,14 @@ def segment(since: int, until: int) -> str:
 
 
 def test_storage_is_extrapolated_from_the_segments_within_the_periods() -> None:
-    sizes = {segment(-3, 1): 10**9, segment(1, 16): 10**3, segment(16, 110): 10**9, segment(110, 170): 10**6, "x": 1}
+    sizes = {segment(-30, 1): 10**9, segment(1, 16): 10**3, segment(16, 110): 10**9, segment(110, 170): 10**6, "x": 1}
     windows = {IDLE: [WINDOW], ON: [replace(WINDOW, began=BEGAN + 100), replace(WINDOW, began=BEGAN + 160)]}
-    found = with_storage(windows, sizes, hosts=3)
-    assert (found[IDLE][0].objects_per_day, found[IDLE][0].megabytes_per_day) == (17_280, pytest.approx(17.28))
-    assert (found[ON][0].objects_per_day, found[ON][0].megabytes_per_day) == (None, 4320)
+    sizes[segment(111, 171)], steady = 10**6, (BEGAN + 100, BEGAN + 190)
+    found = with_storage(windows, sizes, steady)
+    assert (found[IDLE][0].objects_per_day, found[IDLE][0].megabytes_per_day) == (5760, pytest.approx(5.76))
+    assert (found[ON][0].copies, found[ON][0].megabytes_per_day) == (2, 2880)
     with pytest.raises(CheckFailed, match="no recorded changes"):
-        with_storage(windows, {}, hosts=3)
+        with_storage(windows, {}, steady)
 
 
 def test_latency_is_reported_only_at_the_full_rate() -> None:

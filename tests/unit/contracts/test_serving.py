@@ -103,7 +103,8 @@ def test_a_second_look_uses_the_cache_unless_that_was_altered(factory, monkeypat
         parse_moment(str(version), MADE)
 
     [entry] = (factory.directory / "replays").iterdir()
-    assert b"plainplain" not in (content := entry.read_bytes())
+    content = entry.read_bytes()
+    assert b"plainplain" not in content
     entry.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
     with opening.open_backup(INVENTORY, select(factory), ignore) as backup:
         assert (reads.call_count, backup.prepared.exists()) == (2, False)
