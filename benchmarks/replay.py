@@ -74,7 +74,7 @@ def measure(rounds: int, log: Callable[[str], None], copies: float = 1.0) -> Day
             log("replay: {}: {:.1f} s, {:.0f} MiB".format(case, *day.openings[case][-1]))
 
         for _ in range(rounds):
-            record(PLAIN, BACKUP)
+            record(PLAIN, "--backup", BACKUP)
             record(WORST, *worst)
             record(AGAIN, *worst)
         _write_day(factory, length, ((b"/registry/new/%d" % number, next(rewrites)[1]) for number in count()))

@@ -14,8 +14,9 @@ from typing import Any, Literal, NamedTuple
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Sink, ignore
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.backups.archives.changes import _events as segment_events
+from kbootstrap.workflows.backups.archives.changes import read_events
 from kbootstrap.workflows.backups.archives.finding import BackupSelection, find_backup
+from kbootstrap.workflows.backups.archives.moments import REVISION
 from kbootstrap.workflows.backups.archives.protobuf import stored_field
 from kbootstrap.workflows.backups.archives.sources import LATEST
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -110,11 +111,11 @@ def _history(cluster: Cluster, selection: BackupSelection, revision: int, namesp
     deadline, target = time.monotonic() + cluster.settings.timeouts.scaled(SEARCH_SECONDS), revision
     with suppress(KbootstrapError):
         while time.monotonic() < deadline:
-            with find_backup(cluster, replace(selection, backup_id=LATEST, to=str(target)), ignore) as found:
+            with find_backup(cluster, replace(selection, backup_id=LATEST, to=f"{REVISION}{target}"), ignore) as found:
                 writes = {
                     write.revision: write
                     for segment in (found.chain.segments if found.chain else ())
-                    for at, event in segment_events(segment, found.fetched.directory, selection.identity)
+                    for at, event in read_events(segment, found.fetched.directory, selection.identity)
                     if (write := parse_write(at, event["kv"], namespace)) and write.revision <= revision
                 }
             yield from sorted(writes.values(), reverse=True)
