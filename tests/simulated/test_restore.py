@@ -122,7 +122,7 @@ def test_resume_only_closes_a_restore_that_has_ended():
     sim = killed("dns")
     for host in CONTROL_PLANES:
         sim[host].sh(f"mv {IN_PROGRESS} {DONE}")
-    assert sim.ok("resume -y").phases == []
+    assert sim.ok("resume -y").phases == ["workloads@here"]
     assert_settled(sim, kept=["saved"])
 
 

@@ -74,9 +74,9 @@ class Undo:
             raise PreflightFailed(
                 f"etcd on {named(joined)} was set up after the restore, and has no earlier data; nothing was changed",
                 hint=Advice(
-                    "run {}, and afterward {}",
+                    "run {}; afterward, {} resets the host and adds it again",
                     command_without(run.request.arguments, joined),
-                    ("node", "replace", joined[0]),
+                    ("node", "replace", joined[0], "--force"),
                 ),
                 code="undo-no-quorum",
             )
