@@ -24,6 +24,7 @@ from kbootstrap.events import ChangeMade, PhaseFinished
 from kbootstrap.facts import fact
 from kbootstrap.probes import process
 from kbootstrap.transport import ssh
+from kbootstrap.workflows.backups.objects import readiness
 from kbootstrap.workflows.backups.serving import apiserver, on_host, placement
 from kbootstrap.workflows.hosts import access
 from tests.simulated.connection import FactBatch, SimulatedConnection
@@ -127,6 +128,7 @@ def simulated_boundaries(world, scheduler, after_phase):
             (apiserver.Api, "request", _request),
             (obtain._Run, "cached", _cached_artifacts),
             (ArtifactDelivery, "__call__", lambda *_: ""),
+            (readiness, "POLL_SECONDS", readiness.READY_SECONDS),  # simulated pods start at once or never
             (placement, "LocalScratch", local_scratch),
             (on_host.HostScratch, "ports", lambda _, wanted: [next(ports) for _ in range(wanted)]),
             (PhaseFinished, "__init__", finish_phase),

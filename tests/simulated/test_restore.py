@@ -291,7 +291,7 @@ def test_cronjobs_that_run_again_are_named_and_can_be_suspended(sim):
     sim.ok("backup run")
     assert "CronJob shop/billing was due" in sim.run(f"{RESTORE} --dry-run").text
     sim.run(f"{RESTORE} --suspend-cronjobs", kill="in-step")
-    assert "Deployment shop/web 2/2" in sim.ok("resume -y").text
+    assert "Deployment shop/web 0/2" in sim.ok("resume -y").text  # there is no worker
     assert sim.api.get("cronjobs", "shop", "billing")["spec"]["suspend"]
 
 

@@ -109,7 +109,7 @@ def _show_rehearsal(proof: "Rehearsal", console: Output) -> None:
     if proof.uncompared:
         console.print(f"[yellow]not compared[/] with the cluster's data: {' and '.join(proof.uncompared)}")
     for volume in proof.volumes:
-        verdict = {True: "[green]proven", False: "[red]damaged", None: "[yellow]not checked"}[volume["ok"]]
+        verdict = {True: "[green]proven", False: "[red]damaged", None: "[yellow]unproven"}[volume["ok"]]
         console.print(f"{verdict}[/]: volume of claim {escape(volume['claim'])}: {escape(volume['detail'])}")
 
 

@@ -66,7 +66,7 @@ class Rehearsal:
     replayed: int = 0
     replay_compared: bool = False
     volumes: tuple[dict[str, Any], ...] = ()
-    """For each local-path volume: `claim`, `detail`, and `ok`, which is None if it was not checked."""
+    """For each claimed volume: `claim`, `detail`, and `ok`, which is None if it was not checked."""
 
     @property
     def uncompared(self) -> list[str]:
@@ -133,8 +133,8 @@ def _restore_and_read(
     with scratch_etcd(cluster, backup, emit, on) as etcd:
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
         _, objects = require_readable(etcd, backup.archive.keys, emit)
-        volumes = _local_volumes(etcd, emit) if cluster.settings.backup.volumes else []
-    results = rehearse_volumes(cluster, volumes, backup.at, selection, emit) if volumes else []
+        volumes = _claimed_volumes(etcd, emit)
+    results = rehearse_volumes(cluster, volumes, backup.at, selection, emit)
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
     return {
@@ -148,9 +148,9 @@ def _restore_and_read(
     }
 
 
-def _local_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
+def _claimed_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
     try:
-        return [one for one, is_claimed in stored_volumes(etcd.scratch, etcd.member).items() if is_claimed and one.path]
+        return [one for one, is_claimed in stored_volumes(etcd.scratch, etcd.member).items() if is_claimed]
     except ValueError as error:
         emit(Note(f"the volumes are not checked: {error}", level="warning"))
         return []

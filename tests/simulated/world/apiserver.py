@@ -13,7 +13,7 @@ from tests.simulated.shell.filters import digest
 from tests.simulated.world import etcd
 
 _GROUPS = {
-    "v1": "Namespace* Node* PersistentVolume* PersistentVolumeClaim Pod Service ServiceAccount ConfigMap Secret",
+    "v1": "Namespace* Node* PersistentVolume* PersistentVolumeClaim Pod Service ServiceAccount ConfigMap Secret Event",
     "apps/v1": "Deployment DaemonSet StatefulSet ReplicaSet",
     "batch/v1": "Job CronJob",
     "policy/v1": "PodDisruptionBudget",
