@@ -98,6 +98,6 @@ def test_its_backup_restores_from_a_machine_that_cannot_run_the_binaries(bed: Be
     assert "rehearsing on cp3" in " ".join(rehearsed.text.split())
     bed.kubectl("delete secret second third")
     restored = noexec.run("restore", "--identity", IDENTITY, "--yes", timeout=1500)
-    assert "checking the snapshot on cp1" in " ".join(restored.expect().text.split())
+    assert "rehearsing on cp" in " ".join(restored.expect().text.split())
     require_readable(bed, "first", "second", "third")
     bed.require_converged()

@@ -70,10 +70,10 @@ def test_a_backup_is_rehearsed_on_the_control_plane(bed: Bed) -> None:
     assert bed.ssh("cp1", "ls -d /var/lib/kbootstrap/rehearsal.*", check=False) == ""
 
 
-def test_restore_checks_the_snapshot_locally(bed: Bed) -> None:
+def test_restore_serves_the_backup_on_the_control_plane_first(bed: Bed) -> None:
     bed.kubectl("delete secret kept")
     restored = bed.run("restore", *IDENTITY, "--yes").expect()
-    assert "checking the snapshot on" not in words(restored)
+    assert "rehearsing on cp1" in words(restored)
     assert bed.kubectl("get secret kept --output=name") == "secret/kept"
 
 
