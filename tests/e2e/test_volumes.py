@@ -82,19 +82,44 @@ def shop(continuous: Continuous) -> Iterator[Shop]:
     shop.kubectl(f"delete namespace {shop.name} --ignore-not-found --wait=false")
 
 
-def test_a_volume_comes_back_with_its_namespace_also_onto_another_node(continuous, shop):
-    bed = continuous.bed
+def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_another_node(continuous, shop):
+    bed, claim = continuous.bed, f"{shop.name}/data"
     shop.create()
+    shop.shell("head -c 300000 /dev/urandom >/data/image")
     node, volume = shop.pod("spec.nodeName"), shop.kubectl("get pvc data --output=jsonpath={.spec.volumeName}")
     other = next(name for name in ("w1", "w2") if name != node)
-    backup = json.loads(bed.run("backup", "run", "--json").expect().out)
-    for arguments, expected in (((), node), (("--node", other), other)):
-        shop.kubectl(f"delete namespace {shop.name} --wait=false")
-        wait_until(lambda: volume not in bed.kubectl("get pv"), seconds=120, what="the volume is deleted")
-        restored = continuous.run("restore", *backup.values(), "--namespace", shop.name, *arguments, "--yes")
-        restored.expect(0, f"taken on {node}, from offsite to {expected}")
-        shop.require_restored()
-        assert shop.pod("spec.nodeName") == expected
+    status = json.loads(bed.run("status", "--json").out)
+    assert claim in str(status["weak_points"])
+    assert claim not in str(status["problems"])
+
+    # The units start as their timers start them, and the volume's has to wait for another run.
+    lock = "/var/lib/kbootstrap/volume-backups/lock"
+    bed.ssh(node, f"systemd-run --unit=other-run flock {lock} sleep 600; systemctl start --no-block volume-backup")
+    try:
+        backup = json.loads(bed.run("backup", "run", "--limit", "cp1", "--json").expect().out)["cp1"]
+    finally:
+        bed.ssh(node, "systemctl stop other-run; systemctl start volume-backup", timeout=120)
+    assert claim not in bed.run("status").text
+    shop.shell("echo later >/data/table")
+    shop.kubectl("delete pvc data --wait=false")
+    bed.run("backup", "run", "--limit", node).expect(0, f"{claim}: backed up; the claim is being deleted")
+    bed.run("backup", "list").expect(0, "restorable from", f"{claim}: the claim is being deleted")
+
+    pack = max(continuous.directory.glob(f"volumes/{volume}.*/data/*/*"), key=lambda file: file.stat().st_size)
+    with pack.open("r+b") as file:
+        file.seek(150_000)
+        file.write(b"xx")
+    checks = json.loads(bed.run("backup", "verify", "--json").expect(7).out)
+    assert ["is damaged" in str(one) for one in checks if volume in str(one)] == [True]
+    shop.kubectl(f"delete namespace {shop.name} --wait=false")
+    wait_until(lambda: volume not in bed.kubectl("get pv"), seconds=120, what="the volume is deleted")
+    restored = continuous.run("restore", backup, "--namespace", shop.name, "--node", other, "--yes")
+    restored.expect(1, f"taken on {node}, from offsite to {other}", f"{claim}: image")
+    assert "LATER" not in restored.text
+    shop.require_restored()
+    assert shop.pod("spec.nodeName") == other
+    bed.run("backup", "run").expect()
+    bed.run("backup", "verify").expect()
 
 
 def test_volumes_of_all_namespaces_come_back_after_the_loss_of_all_hosts(continuous, shop):
@@ -133,7 +158,6 @@ def test_a_failed_hook_is_reported_with_namespace_and_claim_until_it_opts_out(co
     bed, claim = continuous.bed, f"{shop.name}/data"
     shop.create()
     node, pod = shop.pod("spec.nodeName"), shop.pod("metadata.name")
-    bed.run("backup", "schedule", "*-01-01 00:00:00").expect()
     try:
         bed.ssh(
             node,
@@ -156,6 +180,5 @@ def test_a_failed_hook_is_reported_with_namespace_and_claim_until_it_opts_out(co
         assert "sleep 300" not in shop.shell("ps")
     finally:
         shop.kubectl("annotate pvc data kbootstrap.io/backup=false")
-        bed.run("backup", "schedule", "--off").expect()
         assert claim not in bed.run("backup", "run", "--limit", node).expect().text
     assert claim not in bed.run("status").text
