@@ -99,7 +99,7 @@ JSON_FIELDS = {
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
     "workflows.operation.record.Unfinished": "kind arguments run who since hosts target progress error paused",
     "workflows.backups.rehearse.Rehearsal": (
-        "id at by ok seconds revision keys hash_compared objects error replayed replay_compared"
+        "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes"
     ),
     "workflows.status.balancing.Forwarding": "host address server",
     "workflows.status.balancing.UnusedApiServer": "server state reason hosts",

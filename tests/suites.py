@@ -283,7 +283,10 @@ SUITES = {
         "Rehearsals and restores, also of 100 MB", 20, "rehearsal restore backup_load", artifacts=(*BACKUPS, *REGISTRY)
     ),
     "continuous": Suite(
-        "Continuous backups: any moment, gaps, an absent target", 18, "continuous", artifacts=(*VOLUMES, *BACKUPS)
+        "Continuous backups: any moment, gaps, an absent target",
+        22,
+        "continuous bad_day",
+        artifacts=(*VOLUMES, *BACKUPS),
     ),
     "objects": Suite(
         "Restores of namespaces, volumes and the inventory",
@@ -447,7 +450,7 @@ JOURNEYS = {
     "journey-backups": Journey(
         "Applications, volumes and the whole cluster come back from the backups of bad days",
         45,
-        "objects volumes|continuous|drills_total_loss|control_machine backup_history",
+        "objects volumes|continuous|bad_day|drills_total_loss|control_machine backup_history",
         artifacts=(*JOURNEY, *BACKUPS),
         packages=("postgresql",),
     ),

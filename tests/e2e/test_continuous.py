@@ -102,7 +102,7 @@ def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
     bed.note(bed.run("backup", "list").expect(0, "can be restored from", "changes saved to offsite").out)
     bed.note(continuous.run("restore", "--to", in_gap, "--yes").expect(9, "are missing", "the last good moment").text)
     mark(continuous, f"rehearsed-{time.time_ns()}")
-    rehearse = ("backup", "rehearse", "--to", str(continuous.revision()))  # the other hosts' snapshots may follow
+    rehearse = ("backup", "rehearse", "--to", f"rev:{continuous.revision()}")  # the other hosts' snapshots may follow
     wait_for_upload(continuous)
     for place in ((), ("--from", "offsite"), ("--on", "w1")):
         bed.note(continuous.run(*rehearse, *place).expect(0, "later change", "equal to the cluster").out)

@@ -121,7 +121,9 @@ class Recording:
         return HostChanges(Path()).value(self.world.run("show-changes")[1].encode()).recorder
 
     def open(self, to=None):
-        selection = BackupSelection(self.world.root / "key", origin=str(self.target), to=to and str(to))
+        selection = BackupSelection(
+            self.world.root / "key", origin=str(self.target), to=f"rev:{to}" if isinstance(to, int) else to
+        )
         return open_backup(CLUSTER, selection, ignore)
 
     @contextmanager
