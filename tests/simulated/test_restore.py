@@ -272,6 +272,8 @@ def test_the_cluster_is_not_stopped_for_secrets_that_cannot_be_read(sim):
     sim.ok("backup run")
     sim.api.etcd.put("/registry/secrets/shop/lost", None)
     assert advice(sim, RESTORE, 9) == "backup list -y"
+    forced = shlex.join(sim.run(f"{RESTORE} --json").json["error"]["commands"][1])
+    assert sim.run(f"{forced} --dry-run").code == 2
 
 
 def test_a_mac_reads_the_backup_on_a_bare_host(sim, tmp_path, monkeypatch):

@@ -68,6 +68,9 @@ def restore(
     suspend_cronjobs: Annotated[
         bool, typer.Option("--suspend-cronjobs", help="Restore CronJobs as suspended, so that none runs again.")
     ] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Do not test the backup with a temporary apiserver first.")
+    ] = False,
     without: Annotated[
         list[str] | None,
         typer.Option("--without", metavar="HOST", help="Abandon this host and restore without it (repeatable)."),
@@ -98,8 +101,8 @@ def restore(
         )
     if undo and (suspend_cronjobs or volumes_at):
         raise InvalidInput("--suspend-cronjobs and --volumes-at do not apply to --undo")
-    if (namespaces or objects) and (undo or without):
-        raise InvalidInput("--undo and --without apply to the whole cluster, not to --namespace or --object")
+    if (namespaces or objects) and (undo or without or force):
+        raise InvalidInput("--force, --undo and --without apply to the whole cluster, not to --namespace or --object")
     if (overwrite or node or allow_data_loss) and not (namespaces or objects):
         raise InvalidInput("--allow-data-loss, --overwrite and --node need --namespace or --object")
     cluster = source.apply_to(
@@ -128,7 +131,7 @@ def restore(
         result = "rolled back" if undoing.earlier else ""
     else:
         selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
-        restoring = Restore(selection, abandoned, snapshot, suspend_cronjobs)
+        restoring = Restore(selection, abandoned, snapshot, suspend_cronjobs, force)
         outcome = screen.replace_data(cluster, restoring, lambda: _show(restoring, screen), yes=yes)
         result = "" if restoring.completes else "restored"
         if restoring.record.kubernetes and not dry_run:

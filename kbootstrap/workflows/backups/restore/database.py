@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
+from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
@@ -24,17 +25,20 @@ from kbootstrap.workflows.planning.artifacts import release_of
 
 
 @contextmanager
-def served(run: Run, backup: OpenBackup, pki: Pki) -> Iterator[tuple[ScratchEtcd | None, Api | None]]:
+def served(
+    run: Run, backup: OpenBackup, pki: Pki, *, force: bool = False
+) -> Iterator[tuple[ScratchEtcd | None, Api | None]]:
     """Write `backup.prepared`, read its Secrets, and yield its etcd and API server. Raises BackupUnusable.
 
     A dry run copies nothing to a host, so it leaves out what cannot run on this machine. Nor is there an API server
-    without the KMS plugin, which on new hosts may be a pod of the restored cluster.
+    without the KMS plugin, which on new hosts may be a pod of the restored cluster, or with `force`.
     """
-    cluster, emit, reason = run.cluster, run.emit, ""
-    wanted = [release_of(cluster).ref(name) for name in (*ETCD_BINARIES, APISERVER)]
+    cluster, emit, reason = run.cluster, run.emit, "--force skips that" if force else ""
+    only_etcd = [*map(release_of(cluster).ref, ETCD_BINARIES)]
+    wanted = only_etcd if force else [*only_etcd, release_of(cluster).ref(APISERVER)]
     with ExitStack() as stack:
         equipped = None if run.dry_run else open_scratch(stack, cluster, None, wanted, backup, pki, emit)
-        for refs in (wanted, wanted[:-1]):
+        for refs in (wanted, only_etcd):
             try:
                 equipped = equipped or stack.enter_context(scratch_here(cluster, refs, emit))
             except NotRunnableHere as error:
@@ -48,5 +52,13 @@ def served(run: Run, backup: OpenBackup, pki: Pki) -> Iterator[tuple[ScratchEtcd
         if reason := reason or missing_kms_plugin(etcd.scratch, pki):
             emit(Note(f"the backup's objects and Secrets are not checked: {reason}", level="warning"))
             yield etcd, None
-        else:
-            yield etcd, require_readable(etcd, {paths.ENCRYPTION_CONFIG: pki.encryption.content}, emit)[0]
+            return
+        try:
+            api, _ = require_readable(etcd, {paths.ENCRYPTION_CONFIG: pki.encryption.content}, emit)
+        except KbootstrapError as error:
+            anyway = Advice(
+                "; {} restores it anyway, and the API may then not start", (*run.request.arguments, "--force")
+            )
+            error.hint = (error.hint or "nothing was changed") + anyway
+            raise
+        yield etcd, api

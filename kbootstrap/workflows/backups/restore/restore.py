@@ -82,6 +82,8 @@ class Restore:
     snapshot: str = ""
     """A snapshot on the etcd hosts to restore instead, with the version of Kubernetes that it was taken with."""
     suspend_cronjobs: bool = False
+    force: bool = False
+    """Whether to restore a database that no API server has read."""
     earlier: Earlier | None = field(init=False, default=None)
     completes: bool = field(init=False, default=False)
     """Whether only the rest of `earlier` is done. If so, the attributes after `record` are not set."""
@@ -145,7 +147,7 @@ class Restore:
             emit(Note(message, level="warning"))
         self.fresh = not any(_has_data(run.connections[host.name]) for host in cluster.etcd_members)
         serving = {} if self.fresh or (self.earlier and self.earlier.is_provisional) else seen
-        with served(run, backup, pki) as (database, api):
+        with served(run, backup, pki, force=self.force) as (database, api):
             size = backup.prepared.stat().st_size if database else manifest.db_bytes
             require_free_space(size if database else 0, seen, cluster)
             volumes, warnings = (
