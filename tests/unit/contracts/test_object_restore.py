@@ -19,7 +19,8 @@ from kbootstrap.workflows.backups.objects.backup import read_unlisted
 from kbootstrap.workflows.backups.objects.diff import compare
 from kbootstrap.workflows.backups.objects.kinds import TRANSIENT
 from kbootstrap.workflows.backups.objects.plan import ObjectStep, plan_objects
-from kbootstrap.workflows.backups.objects.scope import Scope, select_for_restore
+from kbootstrap.workflows.backups.objects.readiness import await_workloads
+from kbootstrap.workflows.backups.objects.scope import Scope, object_arguments, select_for_restore
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, made
 
@@ -29,7 +30,10 @@ JOB = {"template": {"spec": {**POD, "restartPolicy": "Never"}}}
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
 VOLUME = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/nowhere"}}
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
-CONTROLLERS = "deployment,replicaset,job,persistentvolume-binder,serviceaccount-token,root-ca-cert-publisher,endpoint"
+CONTROLLERS = (
+    "deployment,replicaset,job,persistentvolume-binder,serviceaccount-token,root-ca-cert-publisher,endpoint,cronjob"
+)
+RBAC = "rbac.authorization.k8s.io/v1"
 
 
 class Cluster:
@@ -47,9 +51,20 @@ class Cluster:
     def read(self, *namespaces: str) -> Listing:
         return self.api.read(namespaces, TRANSIENT, None)
 
-    def plan(self, backup: Listing, scope: Scope, *, overwrite: bool = False, seconds: float = 30) -> list[ObjectStep]:
+    def plan(
+        self, backup: Listing, scope: Scope, *, overwrite: bool = False, suspend: bool = False, seconds: float = 30
+    ) -> list[ObjectStep]:
         selected = select_for_restore(scope, backup, lambda _name: None)
-        return plan_objects(backup, selected, self.api, lambda _missing: {}, ignore, seconds, overwrite=overwrite)
+        return plan_objects(
+            backup,
+            selected,
+            self.api,
+            lambda _missing: {},
+            ignore,
+            seconds,
+            overwrite=overwrite,
+            suspend_cronjobs=suspend,
+        )
 
     def restore(self, backup: Listing, scope: Scope, emit: Sink = ignore, *, overwrite: bool = False) -> dict[Key, str]:
         return apply_steps(self.plan(backup, scope, overwrite=overwrite), backup, self.api, emit, 10)
@@ -265,6 +280,150 @@ def test_a_claim_whose_storage_is_gone_gets_a_new_volume_with_a_warning(cluster:
     assert "gets a new, empty volume" in notes(cluster.plan(backup, scope))["PersistentVolumeClaim default/cache"]
     assert cluster.restore(backup, scope) == {}
     assert "volumeName" not in cluster.get("pvc/cache")["spec"]
+
+
+def test_a_claim_gets_the_volume_that_an_earlier_run_held_back(cluster: Cluster) -> None:
+    claim = made("PersistentVolumeClaim", "default/held", spec=CLAIM | {"volumeName": "held"})
+    cluster.create(made("PersistentVolume", "held", spec=VOLUME), claim)
+    cluster.kubectl("wait pvc/held --for=jsonpath={.status.phase}=Bound")
+    backup, scope = cluster.read("default"), Scope(objects=("pvc/held",))
+    cluster.kubectl("delete pvc/held pv/held")
+    assert apply_steps(cluster.plan(backup, scope)[1:], backup, cluster.api, ignore, 10) == {}
+    assert [step.action for step in cluster.plan(backup, scope)] == ["create", "skip"]
+
+
+def test_a_partitioned_rollout_comes_back_as_it_was_and_scaling_it_down_is_a_loss(cluster: Cluster) -> None:
+    def images() -> list[str]:
+        return [pod["spec"]["containers"][0]["image"] for pod in cluster.get("-n canary pods")["items"]]
+
+    def kill(event: Event) -> None:
+        if isinstance(event, ChangeMade) and "StatefulSet" in event.title:
+            raise Killed
+
+    spec = WORKLOAD | {
+        "replicas": 2,
+        "revisionHistoryLimit": 0,
+        "podManagementPolicy": "Parallel",
+        "updateStrategy": {"rollingUpdate": {"partition": 1}},
+        "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
+    }
+    cluster.create(made("Namespace", "canary"), made("StatefulSet", "canary/db", "apps/v1", spec=spec))
+    until(lambda: images() == ["web:1", "web:1"])
+    cluster.kubectl("-n canary set image statefulset/db web=web:2")
+    cluster.kubectl("-n canary delete pod/db-1 --ignore-not-found")
+    cluster.kubectl("-n canary wait statefulset/db --for=jsonpath={.status.updatedReplicas}=1")
+    backup, scope = cluster.read("canary"), Scope(("canary",))
+    cluster.kubectl("-n canary delete statefulset/db --cascade=foreground")
+    with pytest.raises(Killed):
+        cluster.restore(backup, scope, kill)
+    assert cluster.restore(backup, scope, overwrite=True) == {}
+    until(lambda: len(images()) == 2)
+    assert images() == ["web:1", "web:2"]
+    assert compare(backup, cluster.read("canary"), scope) == []
+
+    cluster.kubectl("-n canary scale statefulset/db --replicas=3")
+    until(lambda: len(images()) == 3)
+    loss = "scale StatefulSet canary/db from 3 to 2, which deletes the claims of db-2"
+    assert [step.loss for step in cluster.plan(backup, scope, overwrite=True) if step.loss] == [loss]
+    cluster.kubectl("-n canary delete statefulset/db --cascade=orphan")
+    adopting = cluster.plan(backup, scope)[-1]
+    assert (adopting.loss, adopting.manifest["spec"]["replicas"]) == (loss, 2)
+
+
+def test_dependencies_are_restored_or_named_and_readiness_is_reported(cluster: Cluster) -> None:
+    helm = {"meta.helm.sh/release-name": "web", "meta.helm.sh/release-namespace": "needy"}
+    grant = {
+        "roleRef": {"kind": "ClusterRole", "name": "reader"},
+        "subjects": [{"kind": "ServiceAccount", "namespace": "needy", "name": "web"}],
+    }
+    pod = POD | {"priorityClassName": "high", "runtimeClassName": "sandbox", "serviceAccountName": "web"}
+    spec = WORKLOAD | {"template": {"metadata": {"labels": {"a": "b"}}, "spec": pod}}
+    objects = (
+        made("PriorityClass", "high", "scheduling.k8s.io/v1", value=9),
+        made("RuntimeClass", "sandbox", "node.k8s.io/v1", handler="runc"),
+        made("ClusterRole", "reader", RBAC),
+        with_metadata(made("ClusterRole", "viewer", RBAC), annotations=helm),
+        made("ClusterRole", "unrelated", RBAC),
+        made("ClusterRoleBinding", "web", RBAC, **grant),
+        made("RoleBinding", "default/web", RBAC, **grant),
+        made("ServiceAccount", "needy/web"),
+        with_metadata(made("Secret", "needy/web.v1", type="helm.sh/release.v1"), labels={"name": "web"}),
+        made("Deployment", "needy/web", "apps/v1", spec=spec),
+    )
+    cluster.create(made("Namespace", "needy"), *objects)
+    until(lambda: cluster.has("-n needy pods"))
+    backup, scope = cluster.read("needy"), Scope(("needy",))
+    cluster.kubectl("delete --filename=-", *objects)
+    until(lambda: not cluster.has("-n needy pods"))
+
+    steps = cluster.plan(backup, scope)
+    assert notes(steps)["PriorityClass high"] == "create: needed by Deployment needy/web"
+    assert notes(steps)["ClusterRoleBinding web"].endswith("grants ClusterRole reader to ServiceAccount needy/web")
+    named = [step.key for step in steps if step.on_request]
+    assert [*map(str, named)] == [
+        "ClusterRole reader",
+        "ClusterRole viewer",
+        "ClusterRoleBinding web",
+        "RoleBinding default/web",
+    ]
+
+    def state() -> tuple[int, str]:
+        [workload] = await_workloads(cluster.api, {step.key for step in steps}, 0)
+        return workload.ready, workload.reason
+
+    assert cluster.restore(backup, Scope(objects=("deploy/web",))) == {}
+    until(lambda: 'serviceaccount "web" not found' in state()[1])
+    assert cluster.restore(backup, scope) == {}
+    assert not cluster.has("clusterrolebinding/web")
+    until(lambda: state()[1].endswith(": Pending"))
+    ready = json.dumps({"status": {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}})
+    cluster.kubectl(f"-n needy patch {cluster.kubectl('-n needy get pods -o name')} --subresource=status -p '{ready}'")
+    until(lambda: state() == (1, ""))
+    cluster.kubectl("-n needy set image deployment/web web=web:2")
+    assert state()[0] == 0, "the pod of the earlier template does not count"
+
+    namespace, *names = object_arguments(named, backup).split()[1::2]
+    assert cluster.restore(backup, Scope(("needy", namespace), tuple(names))) == {}
+    assert not any(step.on_request for step in cluster.plan(backup, scope))
+
+
+def test_revoked_access_is_not_restored_silently(cluster: Cluster) -> None:
+    token = made("Secret", "revoked/ci", type="kubernetes.io/service-account-token")
+    grant = {"roleRef": {"kind": "ClusterRole", "name": "admin"}, "subjects": [{"kind": "User", "name": "eve"}]}
+    cluster.create(
+        made("Namespace", "revoked"),
+        made("ServiceAccount", "revoked/ci"),
+        with_metadata(token, annotations={"kubernetes.io/service-account.name": "ci"}),
+        made("RoleBinding", "revoked/eve", RBAC, **grant),
+    )
+    until(lambda: cluster.get("-n revoked secret/ci").get("data"))
+    backup, scope = cluster.read("revoked"), Scope(("revoked",))
+    cluster.kubectl("-n revoked delete secret/ci rolebinding/eve")
+    planned = notes(cluster.plan(backup, scope, overwrite=True))
+    assert planned["RoleBinding revoked/eve"] == "create: grants ClusterRole admin to User eve"
+    assert planned["Secret revoked/ci"].startswith("skip: its deletion revoked the token")
+    [step] = cluster.plan(backup, Scope(("revoked",), ("secret/ci",)))
+    assert (step.action, step.warning) == ("create", True)
+
+
+def test_the_plan_says_which_cronjobs_run_at_once(cluster: Cluster) -> None:
+    spec = {"schedule": "@yearly", "jobTemplate": {"spec": JOB}, "suspend": True}
+    names, status = ("deleted", "paused"), json.dumps({"status": {"lastScheduleTime": "2020-01-01T00:00:00Z"}})
+    cluster.create(made("Namespace", "cron"), *(made("CronJob", f"cron/{n}", "batch/v1", spec=spec) for n in names))
+    cluster.kubectl(f"-n cron patch cronjob deleted paused --subresource=status --patch='{status}'")
+    backup, scope = cluster.read("cron"), Scope(("cron",))
+    for name in names:
+        backup.objects[Key("batch", "CronJob", "cron", name)]["spec"]["suspend"] = False
+    cluster.kubectl("-n cron delete cronjob/deleted")
+
+    suspended = cluster.plan(backup, scope, overwrite=True, suspend=True)[-2:]
+    assert [(step.manifest["spec"]["suspend"], "due" in step.note) for step in suspended] == [(True, False)] * 2
+    planned = notes(cluster.plan(backup, scope, overwrite=True))
+    assert "next runs on its schedule" in planned["CronJob cron/deleted"]
+    assert "runs at once" in planned["CronJob cron/paused"]
+    assert cluster.restore(backup, scope, overwrite=True) == {}
+    until(lambda: cluster.has("-n cron jobs"))
+    assert [job["metadata"]["name"].split("-")[0] for job in cluster.get("-n cron jobs")["items"]] == ["paused"]
 
 
 def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Cluster, loopback: Loopback) -> None:

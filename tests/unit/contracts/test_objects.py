@@ -167,6 +167,18 @@ def test_a_repair_that_loses_data_needs_confirmation(api: Loopback) -> None:
     assert not api.plan(steps).changes
 
 
+def test_a_manifest_that_drops_replicas_or_renumbers_pods_loses_claims(api: Loopback) -> None:
+    def database(**more: object) -> list[Step]:
+        spec = {name: WORKLOAD[name] for name in ("selector", "template")}
+        policy = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
+        return inventory(made("StatefulSet", "shards", APPS, spec=spec | policy | more))
+
+    api.up(database(replicas=2))
+    assert not api.plan(database(replicas=3)).losses
+    assert api.plan(database()).losses[0].endswith("the claims of shards-1")
+    assert api.plan(database(replicas=2, ordinals={"start": 1})).losses[0].endswith("the claims of shards-0")
+
+
 def test_drift_that_the_api_will_not_undo_is_reported(api: Loopback) -> None:
     steps = inventory(made("ConfigMap", "frozen", data={"a": "1"}))
     api.up(steps)
