@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from kbootstrap.errors import InvalidInput
 from kbootstrap.probes.api import Object
 from kbootstrap.workflows.backups.archives.deletions import Deletion
-from kbootstrap.workflows.backups.archives.moments import describe_time
+from kbootstrap.workflows.backups.archives.moments import REVISION, describe_time
 from kbootstrap.workflows.backups.objects.api import Key, Kind, Listing, Resource
 from kbootstrap.workflows.backups.objects.kinds import CRD, NAMESPACE, TRANSIENT, is_terminating, owner_references
 
@@ -94,13 +94,13 @@ def _advise_moment(deletion: Deletion) -> str:
     if application is None:
         return (
             "it had no workloads by then, but an earlier backup from `kbootstrap backup list` may have them;"
-            f" for its last state, name no backup and pass --to {last}"
+            f" for its last state, name no backup and pass --to {REVISION}{last}"
         )
     if application == deletion.namespace:
-        return f"for its last state, name no backup and pass --to {last}"
+        return f"for its last state, name no backup and pass --to {REVISION}{last}"
     return (
         f"its application was removed first, at {describe_time(application.at)}, so its last state (revision {last})"
-        f" is incomplete; for the state before that, name no backup and pass --to {application.revision - 1}"
+        f" is incomplete; for the state before that, name no backup and pass --to {REVISION}{application.revision - 1}"
     )
 
 
