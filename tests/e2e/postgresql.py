@@ -13,8 +13,8 @@ from tests.e2e.places.releases import ARCH
 
 IMAGE = "kbootstrap.test/postgres:local"
 _PAGE = Path(__file__).parents[2] / "docs/how-to/postgresql.md"
-_COMMANDS = ("sh", "ls", "rm", "cp", "mv", "sync")
-_START = '[ -e "$PGDATA" ] || initdb --data-checksums --no-sync; exec postgres -k "$PGHOST"'
+_COMMANDS = ("sh", "ls", "rm", "cp", "mv", "sync", "sleep", "cmp")
+_START = '[ -e "$PGDATA" ] || initdb --data-checksums --no-sync; exec postgres -h 127.0.0.1 -k "$PGHOST"'
 """Like the official image, it creates a database if there is none."""
 
 

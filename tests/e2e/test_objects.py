@@ -10,10 +10,13 @@ from typing import Any
 
 import pytest
 
+from tests.e2e import postgresql
 from tests.e2e.applications import APPLICATION, AtNodes
 from tests.e2e.conftest import wait_until
 from tests.e2e.continuous import Continuous
+from tests.e2e.places.images import layer
 from tests.e2e.probe import probing
+from tests.unit.contracts.cached import program
 
 SERVICE = """\
 ---
@@ -66,6 +69,46 @@ spec:
       storage: true
       schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}
 """
+RELEASE = """\
+apiVersion: v1
+kind: Secret
+metadata: {name: postgres}
+stringData: {password: unused}
+---
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata: {name: NAME}
+value: 1
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata: {name: NAME}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}
+subjects: [{kind: ServiceAccount, namespace: NAME, name: default}]
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: cache}
+spec:
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}
+  selector: {matchLabels: {app: cache}}
+  template:
+    metadata: {labels: {app: cache}}
+    spec:
+      priorityClassName: NAME
+      terminationGracePeriodSeconds: 1
+      containers:
+        - {name: cache, image: "IMAGE", command: [sh, -c, sleep 9999], volumeMounts: [{name: data, mountPath: /data}]}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 9Mi}}}
+"""
+TRANSFERS = "select count(*) from pgbench_history"
+TOTALS = (
+    "select sum(delta) from pgbench_history union select sum(abalance) from pgbench_accounts"
+    " union select sum(tbalance) from pgbench_tellers union select sum(bbalance) from pgbench_branches"
+)
+"""Returns one row if every transaction of pgbench is there completely or not at all."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,3 +215,78 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
     served = shop.probe(shop.name)
     wait_until(lambda: not any(map(served.ask_host, served.hosts)), seconds=30, what="the shop responds")
     cluster.run("backup", "diff", "--namespace", shop.name, "--to", moment).expect()
+
+
+@pytest.fixture
+def bank(continuous: Continuous) -> Iterator[str]:
+    """The namespace of a Helm release with the documented PostgreSQL, a cache, and cluster-scoped objects."""
+    bed, name = continuous.bed, f"bank-{secrets.token_hex(3)}"
+
+    def send(host: str, command: str, content: bytes) -> None:
+        subprocess.run(["ssh", "-F", bed.lab.ssh_config, host, command], input=content, check=True, timeout=300)
+
+    image = postgresql.image_archive()
+    for node in (one for one in bed.nodes if one not in bed.control_planes):
+        send(node, "ctr --namespace=k8s.io images import --local -", image)
+    files = {
+        "helm": program("helm").read_bytes(),
+        "chart/Chart.yaml": b"{apiVersion: v2, name: bank, version: 1.0.0}",
+        "chart/templates/postgres.yaml": postgresql.documented_manifest().encode(),
+        "chart/templates/others.yaml": RELEASE.replace("NAME", name).replace("IMAGE", postgresql.IMAGE).encode(),
+    }
+    install = f"{name}/helm install bank {name}/chart -n {name} --create-namespace --wait"
+    send("cp1", f"mkdir {name} && tar -xC {name} && {install}", layer(files))
+    yield name
+    bed.ssh("cp1", f"rm -r {name}; kubectl delete ns,pc,clusterrolebinding {name} --wait=false --ignore-not-found")
+
+
+def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_damaged_volume(
+    continuous: Continuous, bank: str
+) -> None:
+    bed = continuous.bed
+
+    def kubectl(arguments: str) -> str:
+        return bed.ssh("cp1", f"kubectl -n {bank} {arguments}", timeout=200)
+
+    def sql(query: str) -> str:
+        return kubectl(f"exec postgres-0 -- psql -Atc '{query}'")
+
+    kubectl("exec cache-0 -- cp /bin/sh /data/entries")
+    kubectl("exec postgres-0 -- sh -ec 'pgbench -i; pgbench -n -c 2 -R 50 -T 900 >/dev/null 2>&1 &'")
+    wait_until(lambda: int(sql(TRANSFERS)) > 0, seconds=30, what="pgbench writes")
+    before = int(sql(TRANSFERS))
+    bed.run("backup", "run").expect()
+    after, volume = int(sql(TRANSFERS)), kubectl("get pvc/data-cache-0 -o jsonpath={.spec.volumeName}")
+    bed.ssh("cp1", f"{bank}/helm uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
+    bed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
+    kubectl(f"delete namespace {bank}")
+    wait_for_backup(continuous)
+    too_late = continuous.run("restore", "-n", bank, "--yes", "--json").expect(3, "application was removed first")
+    command = ("restore", "-n", bank, "--to", too_late.out.partition("pass --to ")[2].partition('"')[0], "--yes")
+
+    [config] = continuous.directory.glob(f"volumes/{volume}*/config")
+    intact = config.read_bytes()
+    config.write_bytes(bytes(len(intact)))
+    try:
+        damaged = continuous.run(*command)
+    finally:
+        config.write_bytes(intact)
+    bed.note(damaged.text)
+    assert damaged.code != 0
+    assert "stays Pending" in damaged.text
+    kubectl("rollout status statefulset/postgres --timeout=180s")
+    kubectl("exec postgres-0 -- pg_amcheck -U postgres --all --install-missing --heapallindexed")
+    assert before < int(sql(TRANSFERS)) < after
+    assert len(sql(TOTALS).split()) == 1
+    binding = ("--object", f"clusterrolebindings.rbac.authorization.k8s.io/{bank}")
+    bed.note(continuous.run(*command).expect(0, "2 of 2 workloads ready", " ".join(binding)).text)
+    kubectl("exec cache-0 -- cmp /bin/sh /data/entries")
+    assert "STATUS: deployed" in bed.ssh("cp1", f"{bank}/helm status bank -n {bank}")
+
+    kubectl("scale statefulset/cache --replicas=2")
+    kubectl("rollout status statefulset/cache --timeout=120s")
+    overwrite = (*command, *binding, "--object", "statefulset/cache", "--overwrite")
+    bed.note(continuous.run(*overwrite).expect(0, "Skipped to avoid data loss", "claims of cache-1", "2/2").text)
+    kubectl(f"get clusterrolebinding/{bank} pvc/data-cache-1")
+    continuous.run(*overwrite, "--allow-data-loss").expect(0, "1/1")
+    kubectl("wait pvc/data-cache-1 --for=delete --timeout=60s")
