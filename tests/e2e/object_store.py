@@ -1,42 +1,25 @@
-"""A real object store on this machine: versitygw, an S3 server backed by a directory, built from its Go module."""
+"""An object store on this machine: rclone's S3 server, backed by a directory that tests can inspect and damage."""
 
-import os
 import subprocess
 import time
 import urllib.error
 import urllib.request
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.artifacts.go.toolchain import find_go
+from kbootstrap.artifacts.obtain import get_artifacts
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
-
-MODULE = "github.com/versity/versitygw/cmd/versitygw"
-VERSION = "v1.8.0"
-GO = "1.25.0"
-"""The minimum Go version in its go.mod; Go fetches a newer toolchain itself where that is allowed."""
-BUILD_SECONDS = 1800
-"""The build timeout: it takes 780 s on two CPUs at a load of 60. The result is cached."""
+from tests.e2e.versions import lab_release
 
 ACCESS_KEY, SECRET_KEY = "backup-robot", "not-a-secret-outside-of-tests"
 
 
 def program() -> Path:
-    """Return the server binary, building it on first use."""
-    directory = default_cache().root / "test-tools" / f"versitygw-{VERSION}"
-    if not (directory / "versitygw").exists():
-        directory.mkdir(parents=True, exist_ok=True)
-        environment = {**os.environ, "GOBIN": str(directory), "GOFLAGS": "-buildvcs=false", "CGO_ENABLED": "0"}
-        subprocess.run(
-            [find_go(GO).path, "install", f"{MODULE}@{VERSION}"],
-            env=environment,
-            check=True,
-            timeout=BUILD_SECONDS,
-            cwd=directory,
-        )
-    return directory / "versitygw"
+    """Return the hosts' rclone: that of Debian 12 has no S3 server."""
+    ref = lab_release().ref("rclone")
+    return get_artifacts([ref], SourceSettings(), default_cache())[ref].path
 
 
 def bucket_target(store: "ObjectStore", bucket: str, directory: Path) -> dict[str, Any]:
@@ -68,18 +51,14 @@ class ObjectStore:
 
     def start(self) -> None:
         """Start the server and wait until it responds."""
-        environment = {**os.environ, "ROOT_ACCESS_KEY": ACCESS_KEY, "ROOT_SECRET_KEY": SECRET_KEY}
+        options = [f"--addr={self.address}:{self.port}", f"--auth-key={ACCESS_KEY},{SECRET_KEY}", "--dir-cache-time=1s"]
         self._process = subprocess.Popen(
-            [str(program()), "--port", f"{self.address}:{self.port}", "posix", str(self.directory)],
-            env=environment,
+            [program(), "serve", "s3", "--config=", *options, self.directory],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-        # As if it were on another machine: it takes no CPU time from the hosts (man 7 sched, autogroup).
-        with suppress(OSError):  # where the kernel has no such groups
-            Path(f"/proc/{self._process.pid}/autogroup").write_text("19")
-        for _ in range(100):
+        for _ in range(600):
             try:
                 urllib.request.urlopen(self.url, timeout=1)
             except urllib.error.HTTPError:
