@@ -92,6 +92,7 @@ binaries: lab-packages $(VENV)/.installed
 	@chrt --idle 0 $(FETCH) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
+	@$(FETCH) restic
 	@GOGC=400 $(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the journeys and end-to-end suites, with their last passes

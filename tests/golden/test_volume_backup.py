@@ -9,6 +9,7 @@ from kbootstrap.components.binaries import RESTIC
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.sections.backup import Backup
+from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.workflows.planning.binaries import binaries_of
 from tests.golden import contexts
@@ -72,3 +73,16 @@ def test_continuous_backups_without_a_schedule_back_up_volumes_daily() -> None:
     timer = UNIT_DIRECTORY / volume_backup.TIMER
     assert b"OnCalendar=daily" in files(schedule=None, continuous=True, upload="all")[timer].content
     assert timer not in files(schedule=None, continuous=False)
+
+
+def test_only_a_change_of_recipients_starts_a_backup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(volume_backup, "STATE", tmp_path)
+    started = []
+    for letter in "qqpp":
+        backup = {**SECTION, "volumes": True, "recipients": ["age1" + 58 * letter]}
+        cluster = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, {"backup": backup, "addons": {"local-path": {}}})
+        step = volume_backup.volume_backup(contexts.ctx(cluster, "w1"))[-1]
+        assert isinstance(step, Command)
+        output = run("sh", "-c", f'systemctl() {{ echo "$@"; }}; {step.unless} || {{ {step.script}; }}')
+        started.append(volume_backup.SERVICE in output)
+    assert started == [False, False, True, False]

@@ -155,7 +155,18 @@ def _schedule(wanted: Backup) -> list[Step]:
         File(unit_path(SERVICE), service),
         File(unit_path(TIMER), render_file("volumes/volume-backup.timer.j2", schedule=schedule)),
         Unit(TIMER, (unit_path(TIMER), unit_path(SERVICE))),
+        _back_up_for_new_recipients(wanted),
     ]
+
+
+def _back_up_for_new_recipients(wanted: Backup) -> Step:
+    """Start a backup after a change of recipients: only a run gives the new keys the repositories' passwords."""
+    record, recipients = STATE / "recipients", shlex.quote(" ".join(sorted(wanted.recipients)))
+    return Command(
+        "record the recipients, and back up the volumes if they have changed",
+        f"[ ! -e {record} ] || systemctl restart --no-block {SERVICE}\necho {recipients} >{record}",
+        unless=f"grep -qsxF {recipients} {record}",
+    )
 
 
 def _remove_schedule() -> list[Step]:
