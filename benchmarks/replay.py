@@ -67,7 +67,7 @@ def measure(rounds: int, log: Callable[[str], None], copies: float = 1.0) -> Day
         length = due // len(segment_lines(0, 0, [*islice(rewrites, WRITES)])) + 2  # it follows the round that is over
         log(f"replay: {length * WRITES:,} changes after a snapshot of {len(factory.database) / 1e6:.0f} MB")
         day = Day(length * WRITES, len(factory.database), _write_day(factory, length, rewrites), copies, {})
-        worst = ("--to", (MADE + timedelta(seconds=length * ROUND_SECONDS)).isoformat())
+        worst = ("--to", (MADE + timedelta(seconds=length * ROUND_SECONDS - 1)).isoformat())
 
         def record(case: str, *selection: str) -> None:
             day.openings.setdefault(case, []).append(_open(factory, selection, cached=case == AGAIN))

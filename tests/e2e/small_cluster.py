@@ -111,7 +111,7 @@ class SmallCluster:
 
 def segment_lines(number: int, after: int, writes: Sequence[tuple[bytes, bytes | None]]) -> bytes:
     """Return what a recorder gets from etcdctl in its round `number` after a backup. None deletes a key."""
-    lines, arrival = [], int(MADE.timestamp() + (number + 1) * ROUND_SECONDS) * 1000
+    lines, arrival = [], int(MADE.timestamp() + number * ROUND_SECONDS + 1) * 1000
     for revision, (key, value) in enumerate(writes, after + 1):
         entry = {"key": base64.b64encode(key).decode(), "create_revision": 2, "mod_revision": revision, "version": 2}
         event = {"kv": entry | {"value": base64.b64encode(value).decode()}} if value else {"type": 1, "kv": entry}
