@@ -103,7 +103,7 @@ def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_an
     shop.shell("echo later >/data/table")
     shop.kubectl("delete pvc data --wait=false")
     bed.run("backup", "run", "--limit", node).expect(0, f"{claim}: backed up; the claim is being deleted")
-    bed.run("backup", "list").expect(0, "restorable from", f"{claim}: the claim is being deleted")
+    bed.run("backup", "list").expect(0, "RESTORABLE FROM", f"{claim}: the claim is being deleted")
 
     pack = max(continuous.directory.glob(f"volumes/{volume}.*/data/*/*"), key=lambda file: file.stat().st_size)
     with pack.open("r+b") as file:
