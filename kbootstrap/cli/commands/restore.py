@@ -2,7 +2,9 @@
 
 import json
 from collections.abc import Callable
+from contextlib import nullcontext, redirect_stdout
 from datetime import timedelta
+from io import StringIO
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -155,7 +157,9 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verif
         screen.print("The unfinished operation has ended. This run has not replaced etcd's data.")
     if not verify:
         return 0
-    code = verify_repair(cluster, screen.run, json_=screen.json_)
+    report = StringIO()  # scripts expect it on the last line of the JSON
+    with redirect_stdout(report) if screen.json_ else nullcontext():
+        code = verify_repair(cluster, screen.run, json_=screen.json_)
     try:  # only now: at first, the workloads' status is the backup's
         with screen.progress("workloads") as emit:
             workloads = restored_workloads(cluster, emit)
@@ -164,6 +168,7 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verif
     else:
         show_workloads(workloads, screen)
         screen.show_result("Workloads", cluster, "", workloads=workloads_value(workloads))
+    typer.echo(report.getvalue(), nl=False)
     return code
 
 
