@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from tests.e2e import postgresql
 from tests.e2e.applications import APPLICATION, AtNodes
 from tests.e2e.conftest import wait_until
@@ -103,6 +104,7 @@ spec:
     - metadata: {name: data}
       spec: {storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {requests: {storage: 9Mi}}}
 """
+HELM = f"helm --kubeconfig={ADMIN_CONF}"
 TRANSFERS = "select count(*) from pgbench_history"
 TOTALS = (
     "select sum(delta) from pgbench_history union select sum(abalance) from pgbench_accounts"
@@ -234,7 +236,7 @@ def bank(continuous: Continuous) -> Iterator[str]:
         "chart/templates/postgres.yaml": postgresql.documented_manifest().encode(),
         "chart/templates/others.yaml": RELEASE.replace("NAME", name).replace("IMAGE", postgresql.IMAGE).encode(),
     }
-    install = f"{name}/helm install bank {name}/chart -n {name} --create-namespace --wait"
+    install = f"{name}/{HELM} install bank {name}/chart -n {name} --create-namespace --wait"
     send("cp1", f"mkdir {name} && tar -xC {name} && {install}", layer(files))
     yield name
     bed.ssh("cp1", f"rm -r {name}; kubectl delete ns,pc,clusterrolebinding {name} --wait=false --ignore-not-found")
@@ -257,7 +259,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     before = int(sql(TRANSFERS))
     bed.run("backup", "run").expect()
     after, volume = int(sql(TRANSFERS)), kubectl("get pvc/data-cache-0 -o jsonpath={.spec.volumeName}")
-    bed.ssh("cp1", f"{bank}/helm uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
+    bed.ssh("cp1", f"{bank}/{HELM} uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
     bed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
     kubectl(f"delete namespace {bank}")
     wait_for_backup(continuous)
@@ -281,7 +283,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     binding = ("--object", f"clusterrolebindings.rbac.authorization.k8s.io/{bank}")
     bed.note(continuous.run(*command).expect(0, "2 of 2 workloads ready", " ".join(binding)).text)
     kubectl("exec cache-0 -- cmp /bin/sh /data/entries")
-    assert "STATUS: deployed" in bed.ssh("cp1", f"{bank}/helm status bank -n {bank}")
+    assert "STATUS: deployed" in bed.ssh("cp1", f"{bank}/{HELM} status bank -n {bank}")
 
     kubectl("scale statefulset/cache --replicas=2")
     kubectl("rollout status statefulset/cache --timeout=120s")
