@@ -320,7 +320,8 @@ def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
     recording.stop()
     for directory in (recording.target, recording.world.directory):
         shutil.rmtree(directory)
-    loader = jinja2.FunctionLoader(lambda name: released_file(f"templates/{name}"))
+    # Without its low priority, which would starve the recorder in the same session.
+    loader = jinja2.FunctionLoader(lambda name: released_file(f"templates/{name}").replace("echo 10", "echo 0"))
     released = jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
     for name, file in (("etcd-backup.sh.j2", "etcd-backup"), ("retention.awk.j2", "retention.awk")):
         (tmp_path / file).write_text(released.get_template(f"backup/{name}").render(asdict(recording.world.program)))

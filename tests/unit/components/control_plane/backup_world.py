@@ -177,7 +177,7 @@ def make_world(tmp_path: Path) -> World:
     for name, text in {"etcdctl": ETCDCTL, "etcdutl": ETCDUTL, "age": AGE, "rclone": RCLONE}.items():
         (bin_ / name).write_text(text)
         (bin_ / name).chmod(0o755)
-    for name in ("logger", "renice", "ionice"):
+    for name in ("logger", "renice", "ionice", "tee"):  # a low priority would starve the tests
         (bin_ / name).symlink_to("/bin/true")
     for member in ("cp1", "cp2", "cp3"):
         (tmp_path / member).mkdir()
