@@ -9,7 +9,7 @@ import pytest
 from kbootstrap.workflows.backups.serving import placement
 from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
 from kbootstrap.workflows.operation.record import RECORD
-from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_secret, running, secrets
+from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets
 from tests.simulated.connection import SimulatedConnection
 from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
 
@@ -51,8 +51,8 @@ def backup_host(sim):
     return next(host for host in CONTROL_PLANES if any(n.startswith(host) and n.endswith(".age") for n in sim.state()))
 
 
-def copy_backups(sim, directory):
-    for host in map(sim.__getitem__, HOSTS):
+def copy_backups(sim, directory, hosts=HOSTS):
+    for host in map(sim.__getitem__, hosts):
         for path, entry in host.disk.items():
             if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
                 content = SimulatedConnection(host.name, host).run(f"cat {path}").stdout
@@ -375,3 +375,15 @@ def test_an_undo_leaves_out_a_member_that_joined_later(sim):
     for command in sim.run(f"{UNDO} --json").json["error"]["commands"]:
         sim.ok(f"{shlex.join(command)} -y")
     assert_settled(sim)
+
+
+def test_the_backup_of_a_dedicated_etcd_host_restores_with_the_private_key_alone(tmp_path):
+    sim = bare(("cp1", "w1"))
+    sim.inventory = sim.inventory.replace("[worker]", "[etcd]")
+    sim.ok("up")
+    sim.ok("plan")
+    add_application(sim)
+    copy_backups(sim, tmp_path, ["w1"])
+    sim.swap("cp1", "w1")
+    sim.ok(f"{RESTORE} --from {tmp_path}")
+    assert secrets(sim) == {"saved"}

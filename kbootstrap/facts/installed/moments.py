@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.backups import BackupCopy
-from kbootstrap.facts.installed.changes import DAMAGED
+from kbootstrap.facts.installed.changes import DAMAGED, Segment, parse_segment
 from kbootstrap.render.renderer import render_file
 
 _SECONDS = 300
@@ -35,6 +35,12 @@ def query_moments(
         output = getattr(error, "stderr", None) or getattr(error, "strerror", None)
         raise CommandFailed("awk cannot index the backups", output=output, hint="install mawk or gawk") from None
     return [line.split() for line in result.stdout.splitlines()]
+
+
+def unbroken_chains(segments: Iterable[str], **variables: object) -> list[Segment]:
+    """Return the chains among the names of segments, each as one segment, oldest first."""
+    names = sorted(query_moments("chains", (), segments, "segment", **variables))
+    return [chain for (name,) in names if (chain := parse_segment(name))]
 
 
 def _snapshot_line(copy: BackupCopy) -> str:

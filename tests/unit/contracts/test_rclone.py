@@ -14,10 +14,15 @@ import pytest
 
 from kbootstrap.components.control_plane.backup import rclone_config, script_variables
 from kbootstrap.errors import CommandFailed
+from kbootstrap.facts.installed.backups import BackupListing
+from kbootstrap.facts.installed.changes import RecordedChanges
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.workflows.backups.archives.targets import TargetDirectory, target_sources
+from kbootstrap.workflows.backups.listing import list_from_here
+from kbootstrap.workflows.status.backups import summarize
 from tests.golden.contexts import cluster, ctx, host
 from tests.unit.components.control_plane.backup_world import World, make_world
+from tests.unit.components.control_plane.test_backup_segments import OTHER, History
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.seaweed import SECRET
 from tests.unit.transport.conftest import Server
@@ -137,3 +142,17 @@ def test_images_are_backed_up_and_restored(tmp_path: Path) -> None:
     assert world.run("fetch-images", "vault")[0] == 0
     assert (storage / "docker/blobs/aa/data").read_text() == "before"
     assert newer.read_text() == "newer"
+
+
+def test_this_machine_lists_a_target_for_a_bare_host(tmp_path: Path) -> None:
+    history = History(tmp_path / "prod/demo")
+    history.segment(1, 2)
+    history.segment(1.9, 3, "cp2")
+    made, target = history.snapshot(1.5), {"type": "alias", "path": "prod", "options": {"remote": str(tmp_path)}}
+    of = cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": target}}})
+    listing, changes = list_from_here(of, BackupListing(), RecordedChanges(), print)
+    found = summarize({"cp1": listing}, "cp1", [], history.start, {"cp1": changes})
+    assert found.recovery_point.id == made
+    assert [(one.first_revision, one.last_revision, one.locations) for one in found.windows] == [(15, 30, ("vault",))]
+    successor = summarize({"cp1": listing}, "cp1", [], history.start, {"cp1": replace(changes, owner=OTHER)})
+    assert (successor.backups, successor.windows, successor.other_clusters) == ((), (), found.backups)

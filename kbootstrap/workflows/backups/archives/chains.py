@@ -8,8 +8,8 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from kbootstrap.facts.installed.backups import BackupCopy
-from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment, parse_segment
-from kbootstrap.facts.installed.moments import query_moments
+from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
+from kbootstrap.facts.installed.moments import query_moments, unbroken_chains
 from kbootstrap.workflows.backups.archives.manifest import Listing
 from kbootstrap.workflows.backups.archives.moments import Moment, describe_time
 
@@ -96,8 +96,7 @@ class ChainIndex:
 
 def describe_gaps(segments: Collection[Segment], since: datetime) -> Iterator[str]:
     """Describe the periods that no chain has, from a time on."""
-    names = query_moments("chains", (), (segment.name for segment in segments), lenient=1)
-    chains = [chain for (name,) in sorted(names) if (chain := parse_segment(name))]
+    chains = unbroken_chains((segment.name for segment in segments), lenient=1)
     for one, following in zip(accumulate(chains, partial(max, key=_until)), chains[1:], strict=False):
         if max(one.until, since - timedelta(minutes=1)) < following.since:
             is_same = one.cluster_id == following.cluster_id and one.last < following.after
