@@ -50,7 +50,7 @@ def test_a_backup_and_its_check_results(directory: Path) -> None:
     (directory / f"{ID}.verified.json").write_text('{"ok": false, "at": "2026-11-21T08:00:00Z", "error": "flipped"}\n')
     (copy,) = read(directory).locations["local"]
     assert (copy.id, copy.host, copy.revision, copy.keys, copy.bytes, copy.complete) == (ID, "cp1", 42, 7, 4, True)
-    assert copy.proven
+    assert copy.rehearsed.ok
     assert not copy.usable
     assert copy.verified is not None
     assert copy.verified.error == "flipped"

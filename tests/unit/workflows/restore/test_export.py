@@ -3,16 +3,16 @@
 import json
 from pathlib import Path, PurePosixPath
 
-import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
+from kbootstrap.steps.sealed import seal
 from kbootstrap.workflows.backups.archives.archive import open_archive
 from kbootstrap.workflows.backups.archives.errors import BackupDamaged, WrongCluster, WrongKey
-from kbootstrap.workflows.backups.archives.export import KIND, METADATA, _tar, _write_private, read_exported_keys
+from kbootstrap.workflows.backups.archives.export import KIND, METADATA, _write_private, read_exported_keys
 from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, BackupFactory, tar_of
 
 Members = dict[str, bytes]
@@ -36,7 +36,7 @@ def members(factory: BackupFactory, **note: object) -> Members:
 
 def written(factory: BackupFactory, content: Members) -> Path:
     path = factory.directory / "keys.tar.age"
-    _write_private(path, pyrage.encrypt(_tar(content), [factory.key.to_public()]))
+    _write_private(path, seal(content, [str(factory.key.to_public())]))
     return path
 
 
