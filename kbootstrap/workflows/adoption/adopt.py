@@ -193,7 +193,8 @@ def _require_backup(run: Run) -> None:
     """Raise PreflightFailed without a recent backup that was rehearsed. A dry run, often days ahead, only warns."""
     found = list_backups(run.cluster, ignore) if run.cluster.settings.backup.on or not run.dry_run else None
     if not found or not any(
-        one.proven and one.valid and found.seen_at - one.created < BACKUP_AGE for one in found.backups
+        one.rehearsed and one.rehearsed.ok and one.valid and found.seen_at - one.created < BACKUP_AGE
+        for one in found.backups
     ):
         message = "there is no rehearsed backup of the last 24 hours"
         hint = Advice("{}, then {}", "backup run", "backup rehearse --identity backup.key")
