@@ -108,7 +108,7 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
         return
     if point is None:
         yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
-    elif not any(one.proven for one in status.backups.backups):
+    elif not any(one.rehearsed and one.rehearsed.ok for one in status.backups.backups):
         yield Problem.of(
             "backups", "backup-unrehearsed", "none was rehearsed", Advice("{}", "backup rehearse --identity backup.key")
         )
