@@ -52,7 +52,7 @@ class History:
         bed, done, node = self.continuous.bed, threading.Event(), self.shop.pod("spec.nodeName")
         volume = self.shop.kubectl("get pvc data --output=jsonpath={.spec.volumeName}")
         path = bed.kubectl(f"get pv {volume} --output=jsonpath={{.spec..path}}")
-        bed.ssh(node, f"systemd-run sh -c 'while sleep 2; do date +%s >>{path}/clock; done'")
+        bed.ssh(node, f"systemd-run sh -c 'while sleep 2; do date +%s >>{path}/.clock; done'")
 
         def write():
             for name in map("s{}".format, count()):
@@ -207,6 +207,6 @@ def test_a_moment_is_restored_onto_bare_hosts_with_its_volume(history, number):
     restored = bed.run("restore", *history.options(moment), "--yes", "--no-verify").expect()
     history.require_ledger(moment, restored, bed.kubectl(" ".join(SECRETS)))
     history.shop.require_restored()
-    offset = int(history.shop.shell("tail -n 1 /data/clock")) - moment
+    offset = int(history.shop.shell("tail -n 1 /data/.clock")) - moment
     bed.note(f"restored in {restored.seconds:.0f} s, with the volume of {offset:+.0f} s")
     assert abs(offset) < 3 * 60 * PERIOD_MINUTES, "a run may fail while the API or the target is down"
