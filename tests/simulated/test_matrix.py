@@ -24,7 +24,7 @@ from tests.simulated.matrix.meeting import Broken, Meeting
 
 SIZE = os.environ.get("KBOOTSTRAP_MATRIX", "2")
 SEED = int(os.environ.get("KBOOTSTRAP_MATRIX_SEED", "0"))
-UNRECORDED_PHASES = ("health",)
+UNRECORDED_PHASES = ("health", "workloads")
 ONCE_BROKEN = [
     ("install", "packages", "cp1", "resume --abandon"),
     ("reboot", "workers", "cp2", "adopt"),
