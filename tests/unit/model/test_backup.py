@@ -26,7 +26,8 @@ def test_typical_section(desk: InventoryLoader) -> None:
     backup = cluster.settings.backup
     assert backup.on
     assert backup.targets["offsite"].secrets["secret_access_key"].file == desk.directory / "key"
-    assert dict(backup.keep) == {"last": 3, "hourly": 0, "daily": 7, "weekly": 4, "monthly": 6, "changes_hours": 48}
+    assert backup.keep.periods == {"last": 3, "hourly": 0, "daily": 7, "weekly": 4, "monthly": 6}
+    assert (backup.keep.changes_hours, backup.keep.changes_gib, backup.keep.protected_days) == (48, 8, 14)
     assert cluster.inventory == text
 
 
