@@ -86,10 +86,11 @@ unit: $(VENV)/.installed ## Run all unit and golden tests
 simulated: $(VENV)/.installed ## Run and interrupt every operation on simulated hosts (no root needed)
 	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/simulated
 
+# Tests that run beside the builds come first. At idle priority, though, Go's TLS handshakes can time out.
 binaries: lab-packages $(VENV)/.installed
-	@chrt --idle 0 $(FETCH)  # what runs beside it comes first
-	@chrt --idle 0 $(FETCH) --kubernetes $(NEWER)
-	@chrt --idle 0 $(FETCH) helm crane age
+	@nice $(FETCH)
+	@nice $(FETCH) --kubernetes $(NEWER)
+	@nice $(FETCH) helm crane age
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@$(FETCH) restic

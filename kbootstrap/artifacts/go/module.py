@@ -11,6 +11,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from tenacity import retry, retry_if_exception, stop_after_attempt, wait_exponential
+
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.errors import ArtifactError
@@ -19,8 +21,14 @@ _MINIMUM_GO = "1.21.0"
 """The minimum Go for reading modules: the first that understands toolchain lines in go.mod."""
 _NEWER_GO = re.compile(r"requires go \S+ ([\d.]+)")
 """Go refuses even to download a module that requires a later version of Go."""
+_TRANSIENT = re.compile(r"(handshake|i/o) timeout|connection reset|unexpected EOF|stream error|: 50[234] ")
+"""Network errors that may pass. Go does not retry a download, and a build needs hundreds."""
 _UNPUBLISHED = "v0.0.0"
 """The version that Kubernetes requires of its staging modules; they are published as v0.MINOR.PATCH."""
+
+
+def _is_transient(error: BaseException) -> bool:
+    return isinstance(error, ArtifactError) and bool(_TRANSIENT.search(error.output or ""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +42,7 @@ class GoCommand:
     subject: str
     hint: str | None = None
 
+    @retry(retry=retry_if_exception(_is_transient), stop=stop_after_attempt(4), wait=wait_exponential(2), reraise=True)
     def run(self, *argv: str, on_line: Callable[[str], None] = lambda _line: None) -> str:
         """Standard output of `go ARGV`; `on_line` gets each line of standard error. Raises ArtifactError."""
         return run_tool(

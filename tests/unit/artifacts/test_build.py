@@ -15,7 +15,7 @@ import pytest
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
-from kbootstrap.artifacts.go.module import GoModule, Replacement, copy_patched, wrapper_go_mod
+from kbootstrap.artifacts.go.module import GoCommand, GoModule, Replacement, copy_patched, wrapper_go_mod
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.artifacts.http.failures import RequestError, Unavailable
 from kbootstrap.artifacts.http.registry import RegistryClient
@@ -53,6 +53,15 @@ def test_commands_of_a_project_are_built_together_and_once(go: FakeGo, cache: Ca
     assert Progress("kubernetes 1.36.4", 10, 10, "steps") in events
     assert get_artifacts([KUBECTL, KUBELET], BUILD, cache) == found
     assert len(go.calls("build")) == 1
+
+
+@pytest.mark.parametrize(("output", "attempts"), [("net/http: TLS handshake timeout", 4), ("m.zip: 403 Forbidden", 1)])
+def test_a_timeout_is_retried_and_a_refusal_is_not(go, cache, monkeypatch, output, attempts):
+    monkeypatch.setattr(GoCommand.run.retry, "sleep", lambda _: None)
+    go.configure(fails=output)
+    with pytest.raises(ArtifactError):
+        get_artifacts([KUBELET], BUILD, cache)
+    assert len(go.calls("build")) == attempts
 
 
 def test_build_flags_and_environment(go: FakeGo, cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
