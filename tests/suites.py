@@ -305,7 +305,13 @@ SUITES = {
     "total-loss": Suite(
         "All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=(*VOLUMES, *BACKUPS)
     ),
-    "recover": Suite("Recovery from a surviving etcd member", 20, "recover recover_dedicated", artifacts=JOURNEY),
+    "recover": Suite(
+        "Recovery from a surviving etcd member; dedicated etcd",
+        30,
+        "recover recover_dedicated backup_dedicated",
+        versions=(NEWER,),
+        artifacts=(*JOURNEY, *BACKUPS),
+    ),
     "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=JOURNEY),
     "addons": Suite(
         "Add-ons, Helm charts, tenants, network policies, autoscaling",
@@ -450,7 +456,7 @@ JOURNEYS = {
     "journey-backups": Journey(
         "Applications, volumes and the whole cluster come back from the backups of bad days",
         45,
-        "objects volumes|continuous|bad_day|drills_total_loss|control_machine backup_history",
+        "objects|backup_dedicated volumes|continuous|bad_day|drills_total_loss|control_machine backup_history",
         artifacts=(*JOURNEY, *BACKUPS),
         packages=("postgresql",),
     ),

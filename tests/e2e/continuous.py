@@ -26,6 +26,11 @@ class Continuous:
         """The cluster's directory in the object store."""
         return self.store.directory / "backups/prod" / self.bed.spec.name
 
+    @property
+    def members(self) -> list[str]:
+        """The hosts that run etcd."""
+        return [name for name, host in self.bed.spec.hosts.items() if "etcd" in host.roles] or self.bed.control_planes
+
     def run(self, *arguments: str) -> Outcome:
         """Run a command that needs the private key."""
         return self.bed.run(*arguments, "--identity", str(self.identity))
@@ -36,13 +41,15 @@ class Continuous:
 
     def revision(self) -> int:
         """etcd's current revision."""
-        return json.loads(self.bed.ssh("cp1", "etcdctl get / --write-out=json"))["header"]["revision"]
+        return json.loads(self.bed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]["revision"]
 
     def has(self, revision: int) -> bool:
         """Whether the object store has a snapshot and changes up to a revision, of the running etcd cluster."""
-        header = json.loads(self.bed.ssh("cp1", "etcdctl get / --write-out=json"))["header"]
+        header = json.loads(self.bed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]
         cluster = f"{header['cluster_id']:x}"
-        snapshots = (json.loads(file.read_text()) for file in self.directory.glob("*Z-cp?.json"))
+        snapshots = (
+            json.loads(file.read_text()) for host in self.members for file in self.directory.glob(f"*Z-{host}.json")
+        )
         segments = (file.name.split("-") for file in self.directory.glob(f"changes/*/*-{cluster}-*.age"))
         return any(one["cluster_id"] == cluster for one in snapshots) and any(int(x[3]) > revision for x in segments)
 

@@ -1,0 +1,94 @@
+"""Continuous backups on dedicated etcd hosts, through an undone recovery, a reverted upgrade and a reinstallation."""
+
+import json
+import re
+from ipaddress import IPv4Network
+
+import pytest
+
+from kbootstrap.lab.lab import Lab
+from kbootstrap.lab.spec import standard
+from tests.e2e.conftest import PREFIX, wait_until
+from tests.e2e.continuous import continuous_cluster
+from tests.e2e.test_recover import cluster_id, write
+from tests.e2e.versions import DEFAULT, NEWER
+
+CONFIRMED = ("--yes", "--no-verify")
+
+
+@pytest.fixture(scope="module")
+def cluster(new_bed):
+    spec = standard(name=f"{PREFIX}apart", subnet=IPv4Network("198.18.141.0/24"), control_planes=1, workers=0, etcd=3)
+    with continuous_cluster(new_bed(spec)) as found:
+        yield found
+
+
+def await_backup(cluster):
+    revision = cluster.revision()
+    wait_until(lambda: cluster.has(revision), seconds=180, what="the present is at the target")
+    return revision
+
+
+def test_a_taken_node_port_and_a_terminating_namespace_are_named(cluster):
+    bed, service = cluster.bed, "create service nodeport web --tcp=80 --node-port=30080"
+    await_backup(cluster)
+    bed.kubectl("create namespace shop")
+    bed.kubectl(f"{service} --namespace=shop")
+    restore = ("restore", "--namespace", "shop", "--to", f"rev:{await_backup(cluster)}", "--yes")
+    cluster.run(*restore).expect()
+    patch = "patch service web --namespace=shop --type=merge --patch='{}'".format
+    bed.kubectl(patch(json.dumps({"metadata": {"finalizers": ["example.com/held"]}})))
+    bed.kubectl("delete namespace shop --wait=false")
+    cluster.run(*restore).expect(5, "being deleted")
+    bed.kubectl(patch(json.dumps({"metadata": {"finalizers": None}})))
+    wait_until(lambda: "shop" not in bed.kubectl("get namespaces"), seconds=90, what="the namespace is gone")
+    bed.kubectl(service)
+    cluster.run(*restore).expect(0, "30080")
+    bed.kubectl("get service web --namespace=shop")
+
+
+def test_a_recovery_is_undone_when_the_lost_hosts_return_with_newer_data(cluster):
+    bed = cluster.bed
+    survivor, first, second = cluster.members
+    former = cluster_id(bed, survivor)
+    bed.ssh(survivor, "systemctl stop etcd")
+    newer = write(bed, "cp1")
+    with bed.without_power(first), bed.without_power(second):
+        bed.ssh(survivor, "systemctl start --no-block etcd")
+        bed.run("recover", *CONFIRMED, "--without", first, "--without", second).expect()
+        assert bed.kubectl(f"get {newer} --ignore-not-found") == ""
+    bed.run("restore", "--undo", "--yes").expect()
+    assert {cluster_id(bed, host) for host in cluster.members} == {former}
+    bed.kubectl(f"get {newer}")
+    bed.run("up").expect()
+
+
+def test_one_command_returns_to_the_data_and_version_before_an_upgrade(cluster):
+    bed = cluster.bed
+    written = write(bed, "cp1")
+    bed.run("upgrade", "--to", NEWER, "--no-probes", "--no-verify").expect(0, f"restore before-{NEWER}")
+    bed.kubectl(f"delete {written}")
+    bed.run("restore", f"before-{NEWER}", *CONFIRMED).expect()
+    bed.kubectl(f"get {written}")
+    assert f"Server Version: v{DEFAULT}" in bed.kubectl("version")
+    bed.require_converged()
+
+
+def test_a_new_cluster_of_the_same_name_neither_prunes_nor_hides_the_old_backups(cluster):
+    bed = cluster.bed
+    await_backup(cluster)
+    written = write(bed, "cp1")
+    await_backup(cluster)
+    bed.lab.down()
+    old = {*cluster.directory.glob("*Z-etcd?.json"), *cluster.directory.glob("changes/*/*.age")}
+    Lab.up(bed.spec)
+    bed.change({"backup": {"keep": {"last": 1, "daily": 0, "weekly": 0, "monthly": 0}}})
+    bed.run("up").expect()
+    bed.run("backup", "run").expect()
+    assert all(file.exists() for file in old)
+    asked = cluster.run("restore", "--from", "offsite", "--dry-run").expect(9, "several clusters")
+    restore = ("restore", *re.findall(r" keys, .*: (.*)", asked.text)[0].split(), "--from", "offsite", *CONFIRMED)
+    cluster.run(*restore).expect(5, "`kbootstrap reset")
+    bed.run("reset", "--yes").expect()
+    cluster.run(*restore).expect()
+    bed.kubectl(f"get {written}")
