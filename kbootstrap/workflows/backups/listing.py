@@ -7,7 +7,7 @@ from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.backups import BackupListing, Location
+from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import DAMAGED, RecordedChanges, parse_segment
 from kbootstrap.facts.installed.moments import unbroken_chains
 from kbootstrap.model.cluster import Cluster
@@ -62,7 +62,7 @@ def list_from_here(
     with target_sources(cluster, emit) as targets:
         for target in targets:
             try:
-                copies = Location(target.files("", recursive=False), dict(target.records())).copies()
+                copies = target.location().copies()
                 names = [name for name in target.segments() if parse_segment(name.removesuffix(DAMAGED))]
             except CommandFailed as error:
                 emit(Note(f"{error.message}; the list has what it held before", level="warning"))

@@ -22,7 +22,7 @@ from kbootstrap.workflows.backups.volumes.checks import verify_volumes
 from kbootstrap.workflows.backups.volumes.pruning import prune_volumes
 from kbootstrap.workflows.backups.volumes.runs import back_up_volumes
 from kbootstrap.workflows.hosts import backup_program
-from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES
+from kbootstrap.workflows.hosts.backup_program import BACKUPS
 from kbootstrap.workflows.hosts.leaders import leads_etcd
 from kbootstrap.workflows.hosts.parallel import on_all, raise_failures
 from kbootstrap.workflows.operation.proposal import Proposal, action
@@ -157,7 +157,7 @@ class PruneBackups:
 
         def prune() -> None:
             self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
-            self.dropped += _prune_append_only(run, next(iter(members.values())))
+            self.dropped += _prune_append_only(run)
             self.dropped += prune_volumes(run, dry_run=run.dry_run)
 
         if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
@@ -165,15 +165,14 @@ class PruneBackups:
         return Proposal([action(run, "prune", "delete expired backups", prune, reported=False)])
 
 
-def _prune_append_only(run: Run, member: Connection) -> list[tuple[str, str]]:
+def _prune_append_only(run: Run) -> list[tuple[str, str]]:
     settings, dropped = run.cluster.settings.backup, []
     for name, wanted in settings.targets.items():
         if wanted.append_only and not wanted.prune_account:
             run.emit(Note(f"the target {name} is append-only and has no `prune_account`, so it is not pruned"))
     with target_sources(run.cluster, run.emit, pruning=True) as targets:
         for target in targets:
-            owner = read_facts(member, (CHANGES,))[CHANGES].owner or ""
-            expired = prune_target(target, owner, settings.keep, datetime.now(UTC), dry_run=run.dry_run)
+            expired = prune_target(target, run.identity.id, settings.keep, datetime.now(UTC), dry_run=run.dry_run)
             dropped += [(target.name, name) for name in expired]
     return dropped
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -84,7 +84,4 @@ def _name_in_backup(cluster: Cluster, wanted: str, sources: Sequence[Source]) ->
 
 def _under_name(sources: Sequence[Source], name: str) -> list[Source]:
     """Point the targets at the directory of a cluster name."""
-    return [
-        replace(one, path=f"{one.path.rpartition('/')[0]}/{name}") if isinstance(one, TargetDirectory) else one
-        for one in sources
-    ]
+    return [one.of_cluster(name) if isinstance(one, TargetDirectory) else one for one in sources]

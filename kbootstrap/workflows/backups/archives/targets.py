@@ -7,12 +7,13 @@ import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kbootstrap.components.control_plane.backup import rclone_config, remote_path
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.facts.installed.backups import Location
 from kbootstrap.facts.installed.changes import CHANGES, parse_segment
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
@@ -39,6 +40,15 @@ class TargetDirectory:
     host_keys: Path | None = None
     """The known_hosts file of an SFTP server."""
     append_only: bool = False
+
+    def of_cluster(self, name: str) -> "TargetDirectory":
+        """Return the directory of another cluster name at the same target."""
+        return replace(self, path=f"{self.path.rpartition('/')[0]}/{name}")
+
+    def location(self) -> Location:
+        """Read the sizes and records of the snapshots."""
+        records = dict(self.records())  # first: a record is uploaded after its archive
+        return Location(self.files("", recursive=False), records)
 
     def names(self) -> Sequence[str]:
         """List the file names; empty if the directory does not exist."""

@@ -49,7 +49,8 @@ def rehearse_volumes(
             backup, remark = finder.choose(volume.name, None)
             if backup is None:
                 return None, f"no backup: {remark}"
-            _read_snapshot(restic(), finder.directory(backup.target, backup.cluster), backup, selection.identity)
+            target = finder.remotes[backup.target].of_cluster(backup.cluster)
+            _read_snapshot(restic(), target, backup, selection.identity)
         except (ArtifactError, CommandFailed) as error:
             return None, f"not checked: {error.message}"
         except BackupUnusable as error:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
@@ -111,12 +111,6 @@ class BackupFinder:
         }
         return backup, "; ".join(text for text, applies in remarks.items() if applies)
 
-    def directory(self, target: str, name: str) -> TargetDirectory:
-        """The directory of a cluster name at a remote target."""
-        return replace(
-            self.remotes[target], path=remote_path(target, self.cluster.settings.backup.targets[target], name)
-        )
-
     def _decryptable(self, backups: Sequence[VolumeBackup]) -> list[VolumeBackup]:
         failures = {}
         for place, repository in {(one.target, one.repository.name): one.repository for one in backups}.items():
@@ -148,7 +142,7 @@ class BackupFinder:
     def _read(self, target: str, name: str, pattern: str, host: Connection | None) -> str:
         settings = self.cluster.settings.backup.targets[target]
         if target in self.remotes:
-            return self.directory(target, name).concatenate(SUBDIRECTORY, pattern)
+            return self.remotes[target].of_cluster(name).concatenate(SUBDIRECTORY, pattern)
         if settings.type != "local" or host is None:
             raise CommandFailed(f"backup target {target} cannot be read from this machine", hint="install rclone")
         directory = quote(f"{remote_path(target, settings, name).partition(':')[2]}/{SUBDIRECTORY}")

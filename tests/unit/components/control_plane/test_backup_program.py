@@ -31,7 +31,9 @@ UID = "02e2cad7-be3b-42c2-ae44-0e16c65e0d90"
 @pytest.mark.parametrize(("identity", "uid"), [(json.dumps({"id": UID}), UID), ('{"id": "?"}', ""), ("{", "")])
 def test_a_backup_has_the_cluster_id_unless_that_is_damaged(world: World, identity: str, uid: str) -> None:
     (world.root / "identity.json").write_text(identity)
-    assert json.loads((world.directory / f"{world.made()}.json").read_text())["cluster_uid"] == uid
+    assert ("identity.json is damaged, so nothing was pruned" in world.run("run")[2]) == (not uid)
+    [backup] = world.backups(world.remote("offsite"))
+    assert json.loads((world.directory / f"{backup}.json").read_text())["cluster_uid"] == uid
 
 
 def test_a_backup_has_metadata(world: World) -> None:
@@ -236,6 +238,9 @@ def test_a_clock_that_was_set_back(world: World) -> None:
     code, _, errors = world.run("run")
     assert code == 1
     assert f"the clock was set back: {future} is newer" in errors
+    replace(world, program=replace(world.program, spare=1 << 60)).write()
+    for command in (["run"], ["prune", "all"]):
+        assert "the clock was set back" in world.run(*command)[2]
     assert len(world.backups()) == 3
 
 

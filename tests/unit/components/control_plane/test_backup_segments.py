@@ -120,6 +120,26 @@ def test_pruning_breaks_no_offered_moment(tmp_path, seed):
     assert after and len(history.copies()) < count / 4
 
 
+def test_a_damaged_identity_prunes_no_backup_of_a_predecessor(tmp_path):
+    world = host_of(tmp_path, "?")
+    history = History(world.directory, uid="")
+    names = [history.snapshot(step) for step in (1, 2, 3)]
+    assert world.run("prune", "local")[0] == 1
+    assert world.backups() == names
+
+
+def test_changes_that_expire_before_their_upload_are_a_gap(tmp_path):
+    world = host_of(tmp_path, OWN)
+    history = History(world.directory)
+    queued = world.directory / "changes/.queues/offsite" / parse_segment(history.segment(1, 2)).path
+    queued.parent.mkdir(parents=True)
+    queued.touch()
+    (world.directory / "changes/.state").mkdir()
+    history.snapshot(3)
+    assert world.run("prune", "local")[0] == 0
+    assert "before they reached the target offsite" in world.run("show-changes")[1]
+
+
 def test_a_new_key_needs_its_snapshot_and_a_takeover_none(tmp_path):
     world = host_of(tmp_path, OWN)
     history = History(world.directory)
