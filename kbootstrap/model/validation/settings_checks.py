@@ -102,7 +102,7 @@ def check_backups(cluster: Cluster) -> Iterator[Problem]:
     if backup.volumes and settings_of(cluster.settings.addons, "local-path") is None:
         message = "only volumes of the add-on local-path are backed up, and it is not enabled"
         yield Problem.at(("backup", "volumes"), message, "addons: {local-path: {}}")
-    if backup.on and not any(host.is_control_plane for host in cluster.etcd_members):
+    if backup.on and cluster.settings.managed_by and not any(host.is_control_plane for host in cluster.etcd_members):
         message = "dedicated etcd hosts do not have the cluster's CAs: back those up yourself"
         yield Problem.at(("backup",), message, "see docs/how-to/backups.md", warning=True)
 

@@ -2,9 +2,11 @@
 
 import os
 import shutil
+from dataclasses import replace
 
 import pytest
 
+from kbootstrap.model.validation.settings_checks import check_backups
 from kbootstrap.workflows.planning.artifacts import read_inventory_files
 from tests.unit.model.inventories import BASE, InventoryLoader
 
@@ -123,10 +125,13 @@ def test_backups_without_targets_get_a_warning(desk: InventoryLoader) -> None:
     assert "lost together with the hosts" in desk.warning(section(recipients=f"[{KEY}]"))
 
 
-def test_etcd_hosts_without_the_cas_get_a_warning(desk: InventoryLoader) -> None:
+def test_only_dedicated_etcd_hosts_of_another_tool_lack_the_cas(desk: InventoryLoader) -> None:
     etcd = "".join(f"  e{n}: {{address: 198.18.0.8{n}, roles: [etcd]}}\n" for n in range(1, 4))
     backup = f"backup: {{recipients: [{KEY}], targets: {{a: {{type: local, path: /srv}}}}}}\n"
-    assert "do not have the cluster's CAs" in desk.warning(BASE + etcd + backup)
+    cluster = desk.load(BASE + etcd + backup)
+    assert list(check_backups(cluster)) == []
+    [problem] = check_backups(replace(cluster, settings=cluster.settings.model_copy(update={"managed_by": "kubeadm"})))
+    assert "do not have the cluster's CAs" in problem.message
 
 
 def test_secret_file_must_exist_and_be_private(desk: InventoryLoader) -> None:
