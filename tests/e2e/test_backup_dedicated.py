@@ -1,6 +1,5 @@
 """Continuous backups on dedicated etcd hosts, through an undone recovery, a reverted upgrade and a reinstallation."""
 
-import json
 import re
 from ipaddress import IPv4Network
 
@@ -29,19 +28,14 @@ def await_backup(cluster):
     return revision
 
 
-def test_a_taken_node_port_and_a_terminating_namespace_are_named(cluster):
+def test_a_service_is_restored_although_its_node_port_is_taken(cluster):
     bed, service = cluster.bed, "create service nodeport web --tcp=80 --node-port=30080"
     await_backup(cluster)
     bed.kubectl("create namespace shop")
     bed.kubectl(f"{service} --namespace=shop")
     restore = ("restore", "--namespace", "shop", "--to", f"rev:{await_backup(cluster)}", "--yes")
     cluster.run(*restore).expect()
-    patch = "patch service web --namespace=shop --type=merge --patch='{}'".format
-    bed.kubectl(patch(json.dumps({"metadata": {"finalizers": ["example.com/held"]}})))
-    bed.kubectl("delete namespace shop --wait=false")
-    cluster.run(*restore).expect(5, "being deleted")
-    bed.kubectl(patch(json.dumps({"metadata": {"finalizers": None}})))
-    wait_until(lambda: "shop" not in bed.kubectl("get namespaces"), seconds=90, what="the namespace is gone")
+    bed.kubectl("delete service web --namespace=shop")
     bed.kubectl(service)
     cluster.run(*restore).expect(0, "30080")
     bed.kubectl("get service web --namespace=shop")

@@ -24,7 +24,7 @@ from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.access.store import sync_records
-from kbootstrap.workflows.backups.restore.steps import FINISHED
+from kbootstrap.workflows.backups.restore.steps import FINISHED, UNDONE
 from kbootstrap.workflows.converge.apply import apply_late_plan
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import VERSIONS
@@ -65,7 +65,7 @@ def start_stages(
     def finish() -> None:
         with suppress(CommandFailed):  # if the API is too busy, its controllers deal with them
             delete_nodes(cluster, hosts, without, emit)
-        restart_system_workloads(cluster, hosts, emit, dns=not is_bare)
+        restart_system_workloads(cluster, hosts, emit, dns=not is_bare, undone=end == UNDONE)
         on_all(hosts, lambda _name, host: host.run(end).require("cannot record the end of the restore"))
 
     leaders = action(run, "leaders", "start the API servers and elect new leaders", elect, reported=False)
@@ -115,12 +115,12 @@ def delete_leader_leases(
 
 
 def restart_system_workloads(
-    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, dns: bool = True
+    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, dns: bool = True, undone: bool = False
 ) -> None:
     """Restart CoreDNS and the add-ons that serve aggregated APIs. Raises CheckFailed if they do not become ready.
 
     CoreDNS caches API objects. The add-ons' status is as old as etcd's data, so only a new rollout shows when their
-    APIs are available.
+    APIs are available. If a restore was `undone`, all add-ons restart: their watches wait for a revision that is gone.
     """
     first = cluster.first_control_plane
     context = CheckContext(cluster, first, tuple(host for host in cluster.hosts if host.name not in cluster.away))
@@ -134,7 +134,7 @@ def restart_system_workloads(
 
     if dns:
         restart("dns", dns_ready(context), [("kube-system", "deployment/coredns")])
-    addons = [addon for _name, addon, *_ in enabled_addons(cluster.settings.addons) if addon.apis]
+    addons = [addon for _name, addon, *_ in enabled_addons(cluster.settings.addons) if addon.apis or undone]
     if addons:
         workloads = [(addon.namespace, workload) for addon in addons for workload in addon.ready]
-        restart("apis", addons_ready(context, only_apis=True), workloads)
+        restart("apis", addons_ready(context, only_apis=not undone), workloads)

@@ -34,7 +34,7 @@ from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
 
 STALE_WATCH_WARNING = (
-    "pods that watch the API (operators, ingress controllers, metrics) may receive no updates until they"
+    "your own pods that watch the API (operators, ingress controllers) may receive no updates until they"
     " restart: kubectl --namespace=NAMESPACE rollout restart deployment,daemonset,statefulset"
 )
 """Such clients have seen revisions newer than the current one and wait for later ones. The API server accepts such a

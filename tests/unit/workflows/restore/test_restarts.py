@@ -11,19 +11,20 @@ from tests.unit.workflows.looks import cluster
 
 
 @pytest.mark.parametrize(
-    ("addons", "dns", "restarted"),
+    ("addons", "options", "restarted"),
     [
-        ({"local-path": {}}, True, ["deployment/coredns"]),
-        ({"local-path": {}}, False, []),
-        ({"local-path": {}, "metrics-server": {}}, True, ["deployment/coredns", "deployments/metrics-server"]),
-        ({"local-path": {}, "metrics-server": {}}, False, ["deployments/metrics-server"]),
+        ({"local-path": {}}, {}, ["deployment/coredns"]),
+        ({"local-path": {}}, {"dns": False}, []),
+        ({"local-path": {}, "metrics-server": {}}, {}, ["deployment/coredns", "deployments/metrics-server"]),
+        ({"local-path": {}, "metrics-server": {}}, {"dns": False}, ["deployments/metrics-server"]),
+        ({"local-path": {}}, {"undone": True}, ["deployment/coredns", "deployments/local-path-provisioner"]),
     ],
 )
-def test_only_coredns_and_aggregated_apis_are_restarted_and_awaited(addons, dns, restarted) -> None:
+def test_only_stale_workloads_are_restarted_and_awaited(addons, options, restarted) -> None:
     host = FakeConnection("cp1")
     host.expect(re.compile(".*", re.DOTALL))
     settings = Settings.model_validate({"addons": addons})
-    restart_system_workloads(cluster(settings), {"cp1": host}, lambda _event: None, dns=dns)
+    restart_system_workloads(cluster(settings), {"cp1": host}, lambda _event: None, **options)
     commands = "\n".join(ran.command for ran in host.ran)
     assert re.findall(r"rollout restart '?([\w/-]+)", commands) == restarted
     assert re.findall(r"rollout status (\S+)", commands) == restarted
