@@ -179,6 +179,19 @@ phases:
     guards: [no-new-failures]
     gates: [kubelet-healthy, node-ready]
 
+  - phase: node-monitor         # shorten the nodes' grace period, once all kubelets renew their leases often enough
+    hosts: control-plane
+    components: [node-monitor]
+    after_all: [controllers, nodes]
+    rolling: true
+    last: controllers-leader
+    gates: [controllers-healthy, leaders-elected]
+
+  - phase: watchers             # of the apiservers, on nodes without a proxy
+    components: [apiserver-watch]
+    after: [packages]
+    after_all: [nodes]
+
   - phase: reports              # send metrics and logs to the add-ons that collect them
     components: [monitoring-agents]
     after: [packages]
@@ -252,7 +265,7 @@ phases:
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
     after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network, node-disks,
-                firewall-cleanup]
+                firewall-cleanup, node-monitor, watchers]
     always: true
 
   - phase: addons               # the inventory's add-ons

@@ -19,13 +19,14 @@ from kbootstrap.components.control_plane.backup import backup
 from kbootstrap.components.control_plane.defrag import scheduled_defrag
 from kbootstrap.components.control_plane.joining import member
 from kbootstrap.components.control_plane.kube_apiserver import kube_apiserver, token_issuer
-from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager
+from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager, node_monitor
 from kbootstrap.components.control_plane.kube_scheduler import kube_scheduler
 from kbootstrap.components.control_plane.leaving import failed_member, former_member
 from kbootstrap.components.control_plane.pki import key_files
 from kbootstrap.components.control_plane.snapshot import snapshot
 from kbootstrap.components.disks import disks, etcd_disk, node_disks
 from kbootstrap.components.endpoint.edge import edge
+from kbootstrap.components.endpoint.health import node_watch
 from kbootstrap.components.endpoint.keepalived import keepalived
 from kbootstrap.components.endpoint.lvs import lvs, vip_cleanup
 from kbootstrap.components.endpoint.nginx import nginx
@@ -70,10 +71,12 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "kube-apiserver": kube_apiserver,
         "token-issuer": token_issuer,
         "kube-controller-manager": kube_controller_manager,
+        "node-monitor": node_monitor,
         "kube-scheduler": kube_scheduler,
         "edge": edge,
         "nginx": nginx,
         "apiserver-upstreams": apiserver_upstreams,
+        "apiserver-watch": node_watch,
         "keepalived": keepalived,
         "lvs": lvs,
         "registry": registry,

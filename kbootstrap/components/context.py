@@ -41,6 +41,7 @@ class HostContext:
     - `leaving`: the hosts that have lost the etcd role.
     - `images`: for the cluster's own registry, if nodes cannot pull them from elsewhere.
     - `reserves`: whether the cluster's nodes reserve resources for the system by default.
+    - `fast_failover`: whether the cluster has the fast failover timing.
     """
 
     cluster: Cluster
@@ -61,6 +62,7 @@ class HostContext:
     leaving: Leaving = NOBODY_LEAVING
     images: tuple[PublishedImage, ...] = ()
     reserves: bool = False
+    fast_failover: bool = False
     pulls: frozenset[str] = frozenset()
     chart_images: tuple[str, ...] | None = ()
     installed_copy: Callable[[Host, PurePosixPath, str], bytes | None] = lambda _host, _path, _section: None

@@ -15,6 +15,7 @@ from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.facts.kubernetes.objects import object_path
+from kbootstrap.facts.network.dns import LOCAL_DNS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.render.renderer import render, render_file
@@ -22,6 +23,8 @@ from kbootstrap.steps.step import Step
 
 DNS_REPLICAS = 2
 DNS_PORT = 1053
+DNS_WORKLOADS = "deployment,daemonset --selector=k8s-app=kube-dns"
+"""kubectl's arguments for all of CoreDNS in kube-system."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +38,8 @@ class CoreDns:
     api_address: IPv4Address | None
     """Set only during a Service CIDR migration, because pods keep the API address that they started with."""
     address6: IPv6Address | None = None
+    local: str = ""
+    """The name of the DaemonSet, if each node has a pod for its own clients. The Deployment is then their fallback."""
     port: int = DNS_PORT
     health_port: int = 8080
     ready_port: int = 8181
@@ -108,5 +113,6 @@ def _coredns(ctx: HostContext) -> Manifests:
         replicas=min(DNS_REPLICAS, len(cluster.nodes)),
         api_address=cluster.service_addresses[0] if cluster.settings.network.former_services else None,
         address6=cluster.dns_address6,
+        local=LOCAL_DNS if ctx.fast_failover and len(cluster.nodes) > 1 else "",
     )
     return Manifests.from_yaml("coredns", render("addons/coredns.yaml.j2", context))

@@ -15,7 +15,7 @@ from kbootstrap.components.control_plane import etcd_tools
 from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.node.reservations import MARKER
+from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
 from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
@@ -243,9 +243,7 @@ def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
         changes_bytes=keep.changes_gib * 2**30,
         append_only=tuple(name for name, target in wanted.targets.items() if target.append_only),
         changes_hours=keep.changes_hours,
-        keys=tuple(
-            str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *([MARKER.path] if ctx.reserves else []))
-        ),
+        keys=tuple(str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(one.path for one in MARKERS))),
         metrics=shlex.quote(str(wanted.metrics)),
         upload=wanted.upload,
         bandwidth=wanted.bandwidth,

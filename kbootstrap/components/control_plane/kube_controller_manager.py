@@ -8,6 +8,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
 from kbootstrap.components.control_plane.pki import has_bundle
+from kbootstrap.components.failover import GRACE_FLAG, node_timing
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.service import (
     CRITICAL_POD_OOM_SCORE,
@@ -47,11 +48,44 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
 
     Healthy when `curl -k https://127.0.0.1:10257/healthz` on the host returns ok and the kube-system lease is renewed.
     """
+    return [
+        CONTROLLER_MANAGER.activate(ctx),
+        kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
+        *flag_files(ctx, "kube_controller_manager").around(_service(ctx, _transitional_grace(ctx))),
+        *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
+    ]
+
+
+def node_monitor(ctx: HostContext) -> list[Step]:
+    """Restart the controller-manager with a shorter grace period, once every kubelet renews its lease often enough.
+
+    Healthy when `systemctl cat kube-controller-manager` shows the new node-monitor-grace-period.
+    """
+    return _service(ctx, _grace(ctx)) if ctx.limit is None and _transitional_grace(ctx) != _grace(ctx) else []
+
+
+def _grace(ctx: HostContext) -> int | None:
+    """The seconds of silence after which a node is NotReady; None for upstream's default."""
+    timing = node_timing(ctx.cluster) if ctx.fast_failover else None
+    return timing.grace_seconds if timing else None
+
+
+def _transitional_grace(ctx: HostContext) -> int | None:
+    """The longer of the wanted and the installed grace period."""
+    wanted, installed = _grace(ctx), ctx.facts.get(FLAGS, {})
+    if wanted is None or not installed or GRACE_FLAG in ctx.settings.kube_controller_manager.extra_args:
+        return wanted
+    seconds = installed.get(GRACE_FLAG, ("",))[-1].removesuffix("s")
+    return max(wanted, int(seconds)) if seconds.isdecimal() else None
+
+
+def _service(ctx: HostContext, grace: int | None) -> list[Step]:
     settings = ctx.cluster.settings
     service = Service(
         description="Kubernetes controller manager",
         documentation="https://kubernetes.io/docs/reference/command-line-tools-reference/kube-controller-manager/",
-        command=(str(CONTROLLER_MANAGER.path()), *_arguments(ctx)),
+        command=(str(CONTROLLER_MANAGER.path()), *_arguments(ctx, grace)),
         limit_nofile=settings.systemd.limit_nofile,
         after=(APISERVER_UNIT,),
         environment=HTTP2_PING,
@@ -68,14 +102,7 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
         paths.FRONT_PROXY_CA_CERTIFICATE,
         paths.SERVICE_ACCOUNT_PRIVATE,
     )
-    files = flag_files(ctx, "kube_controller_manager")
-    return [
-        CONTROLLER_MANAGER.activate(ctx),
-        kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
-        File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
-        *files.around(service.steps(UNIT, *inputs, *files.paths)),
-        *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
-    ]
+    return service.steps(UNIT, *inputs, *flag_files(ctx, "kube_controller_manager").paths)
 
 
 def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
@@ -83,7 +110,7 @@ def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
     return render_file("kube-controller-manager/release-lease.sh.j2", kubectl=kubectl, kubeconfig=config)
 
 
-def _arguments(ctx: HostContext) -> tuple[str, ...]:
+def _arguments(ctx: HostContext, grace: int | None) -> tuple[str, ...]:
     cluster = ctx.cluster
     network = cluster.settings.network
     masks = {"node-cidr-mask-size-ipv4": network.node_prefix, "node-cidr-mask-size-ipv6": network.node_prefix6}
@@ -102,6 +129,7 @@ def _arguments(ctx: HostContext) -> tuple[str, ...]:
             "cluster-signing-cert-file": paths.CA_SIGNER if has_bundle(ctx) else paths.CA_CERTIFICATE,
             "cluster-signing-key-file": paths.CA_KEY,
             "service-account-private-key-file": paths.SERVICE_ACCOUNT_PRIVATE,
+            **({GRACE_FLAG: f"{grace}s", "node-monitor-period": "1s"} if grace else {}),
             **TLS_FLAGS,
             "profiling": False,
         },

@@ -1,5 +1,6 @@
 """The cluster's CAs and keys on every control-plane host, and the CA certificates on all other hosts."""
 
+from kbootstrap.components import failover
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.reservations import MARKER
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -8,7 +9,7 @@ from kbootstrap.pki.encryption import Encryption
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.pki.rotation import first_stage
-from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.step import Step
 
 SECRET_MODE = 0o600
@@ -38,8 +39,9 @@ def key_files(ctx: HostContext) -> list[Step]:
             File(paths.CA_CERTIFICATE, ctx.pki.kubernetes.certificate, secret=True),
             File(paths.ETCD_CA_CERTIFICATE, ctx.pki.etcd.certificate, secret=True),
         ]
-    # The marker comes first: once a host has keys, the cluster is no longer new.
-    return [*directories, *([MARKER] if ctx.reserves else []), *files]
+    timing = failover.MARKER if ctx.fast_failover else Absent(failover.MARKER.path)
+    # The markers come first: once a host has keys, the cluster is no longer new.
+    return [*directories, *([MARKER] if ctx.reserves else []), timing, *files]
 
 
 def has_bundle(ctx: HostContext) -> bool:

@@ -6,13 +6,15 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.failover import steers
 from kbootstrap.components.host.system import CONFIG_DIR
-from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
+from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service, unit_path
 from kbootstrap.model.cluster import Cluster, has_proxy
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
+from kbootstrap.steps.unit import RetiredUnit
 
 UNIT = "kube-endpoint-watch.service"
 SCRIPT = LIBEXEC / "kube-endpoint"
@@ -21,6 +23,14 @@ SERVERS = CONFIG_DIR / "nginx-apiservers.conf"
 DIRECTORY = PurePosixPath("/run/kube-endpoint")
 """Health state, marker files and the current upstream list. Created by the script, and cleared by a reboot."""
 UPSTREAM_LIST = DIRECTORY / "apiservers.conf"
+
+NODE_UNIT = "kube-service-watch.service"
+"""The watcher of a node without a proxy. It has its own files, as both exist while the endpoint's mode changes."""
+NODE_DIRECTORY = PurePosixPath("/run/kube-service")
+_NODE_SCRIPT = LIBEXEC / "kube-service"
+_NODE_SERVERS = CONFIG_DIR / "service-apiservers.conf"
+TABLE = "kbootstrap-api-service"
+"""The nftables table that routes the `kubernetes` Service. It exists only while an apiserver is excluded."""
 
 MAX_CHECKS_PER_SECOND = 30
 """Health checks per second that one apiserver gets from all proxies together: 3% of a core (1 ms per handshake and
@@ -63,6 +73,9 @@ class EndpointScript:
     directory: PurePosixPath = DIRECTORY
     list: PurePosixPath = UPSTREAM_LIST
     ca: PurePosixPath = paths.CA_CERTIFICATE
+    services: tuple[str, ...] = ()
+    """The addresses of the `kubernetes` Service, if the script routes it too."""
+    table: str = TABLE
     check_timeout: int = 1
     certain: int = 4
     failures: int = 2
@@ -95,16 +108,25 @@ class Servers:
     fail_timeout: str = "2s"
 
 
-def script_file(nginx: tuple[str, ...], pidfile: PurePosixPath, user: str) -> File:
+def script_file(ctx: HostContext, nginx: tuple[str, ...], pidfile: PurePosixPath, user: str) -> File:
     """Write the `kube-endpoint` apiserver health-check script, for an nginx that is run with the command `nginx`."""
-    return File(SCRIPT, render("nginx/kube-endpoint.sh.j2", EndpointScript(nginx, pidfile, user)), 0o755)
+    return _script(SCRIPT, EndpointScript(nginx, pidfile, user, services=_services(ctx)))
 
 
-def servers(cluster: Cluster) -> File:
+def _script(path: PurePosixPath, variables: EndpointScript) -> File:
+    return File(path, render("nginx/kube-endpoint.sh.j2", variables), 0o755)
+
+
+def _services(ctx: HostContext) -> tuple[str, ...]:
+    is_wanted = ctx.fast_failover and ctx.host.is_node and steers(ctx.cluster)
+    return tuple(map(str, ctx.cluster.service_addresses)) if is_wanted else ()
+
+
+def servers(cluster: Cluster, path: PurePosixPath = SERVERS) -> File:
     """Write the file that lists all apiservers, for nginx and for the `kube-endpoint` health checker."""
     port = cluster.settings.endpoint.port
     addresses = tuple(f"{host.address}:{port}" for host in cluster.control_planes)
-    return File(SERVERS, render("nginx/servers.conf.j2", Servers(addresses)))
+    return File(path, render("nginx/servers.conf.j2", Servers(addresses)))
 
 
 def watch(ctx: HostContext) -> list[Step]:
@@ -112,10 +134,30 @@ def watch(ctx: HostContext) -> list[Step]:
 
     Healthy when `/opt/kbootstrap/libexec/kube-endpoint show` has a line with `in` for every apiserver.
     """
-    service = Service(
-        description="Health of the Kubernetes API servers, for the proxy to them",
+    return _watcher(SCRIPT, interval(ctx.cluster), "the proxy to them").steps(UNIT, SCRIPT, SERVERS)
+
+
+def node_watch(ctx: HostContext) -> list[Step]:
+    """With the fast timing, health-check the apiservers for the `kubernetes` Service on a node without a proxy.
+
+    Healthy when `/opt/kbootstrap/libexec/kube-service show` has a line with `in` for every apiserver.
+    """
+    if has_proxy(ctx.cluster, ctx.host) or not (services := _services(ctx)):
+        return [RetiredUnit(unit_path(NODE_UNIT), (_NODE_SCRIPT, _NODE_SERVERS, NODE_DIRECTORY))]
+    unused = NODE_DIRECTORY / "unused"
+    service = _watcher(_NODE_SCRIPT, node_interval(ctx.cluster), "their Service")
+    return [
+        _script(_NODE_SCRIPT, EndpointScript((), unused, "", _NODE_SERVERS, NODE_DIRECTORY, unused, services=services)),
+        servers(ctx.cluster, _NODE_SERVERS),
+        *service.steps(NODE_UNIT, _NODE_SCRIPT, _NODE_SERVERS),
+    ]
+
+
+def _watcher(script: PurePosixPath, seconds: int, purpose: str) -> Service:
+    return Service(
+        description=f"Health of the Kubernetes API servers, for {purpose}",
         documentation="https://kubernetes.io/docs/reference/using-api/health-checks/",
-        command=(str(SCRIPT), "watch", str(interval(ctx.cluster))),
+        command=(str(script), "watch", str(seconds)),
         limit_nofile=1024,
         stop_seconds=5,
         oom_score=NODE_OOM_SCORE,
@@ -123,7 +165,11 @@ def watch(ctx: HostContext) -> list[Step]:
         # (sock_diag(7)) and writes to /run, which `strict` forbids.
         options={"Nice": "-5", **STRICT_SANDBOX, "CapabilityBoundingSet": "CAP_NET_ADMIN", "ProtectSystem": "full"},
     )
-    return service.steps(UNIT, SCRIPT, SERVERS)
+
+
+def node_interval(cluster: Cluster) -> int:
+    """Seconds between the apiserver health checks of a node without a proxy."""
+    return ceil(len(cluster.nodes) / MAX_CHECKS_PER_SECOND)
 
 
 def interval(cluster: Cluster) -> int:

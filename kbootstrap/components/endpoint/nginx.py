@@ -99,7 +99,7 @@ def nginx(ctx: HostContext) -> list[Step]:
     servers = endpoint.servers(ctx.cluster)
     return [
         # The unit comes before the configuration: after a reboot between the two, the old configuration needs no list.
-        endpoint.script_file(command, RUNTIME / "nginx.pid", config.user),
+        endpoint.script_file(ctx, command, RUNTIME / "nginx.pid", config.user),
         servers,
         service.file(UNIT),
         File(CONFIG, render("nginx/nginx.conf.j2", config)),

@@ -6,6 +6,7 @@ from typing import Any
 from kbootstrap.components.binaries import KUBELET
 from kbootstrap.components.certificates import certificate, key_pair, kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.failover import LEASE_KEY, node_timing
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
@@ -104,6 +105,7 @@ def _service(ctx: HostContext) -> list[Step]:
 
 def _config(ctx: HostContext) -> dict[str, Any]:
     cluster, reserved = ctx.cluster, reservations(ctx)
+    timing = node_timing(cluster) if ctx.fast_failover else None
     return {
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -130,6 +132,7 @@ def _config(ctx: HostContext) -> dict[str, Any]:
         "shutdownGracePeriodCriticalPods": f"{SHUTDOWN_CRITICAL_SECONDS}s",
         "registerWithTaints": [_taint(taint) for taint in taints(ctx.host)],
         **({"systemReserved": reserved} if reserved else {}),
+        **({LEASE_KEY: timing.lease_seconds} if timing else {}),
     }
 
 

@@ -4,21 +4,17 @@ Clusters that kbootstrap 0.4 or earlier created reserve nothing by default, on n
 allocatable could evict their pods. All others have a marker file, which is part of their backups.
 """
 
-from collections.abc import Mapping
-
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.service import UNIT_DIRECTORY
-from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
-from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.cluster import Host
 from kbootstrap.model.sections.settings import Kubelet
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 
 MARKER = File(STATE_DIR / "reservations", b"The nodes of this cluster reserve resources for the system by default.\n")
-MARKER_STATE = PathState(MARKER.path)
 
 _WEIGHT = File(UNIT_DIRECTORY / "system.slice.d/10-kbootstrap.conf", b"[Slice]\nCPUWeight=1000\n")
 """Ten times systemd's default, and about the weight that the kubelet gives all pods on a host with 25 CPUs. The low
@@ -42,12 +38,6 @@ _CONTROL_PLANE_MILLICORES = 250
 _CONTROL_PLANE_MIB = 1024
 """etcd and the control plane are systemd units, so no pod requests resources for them."""
 _FLAGS = frozenset(("system-reserved", "kube-reserved", "reserved-cpus", "reserved-memory"))
-
-
-def has_marker(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
-    """Whether the hosts show that an existing cluster reserves resources by default."""
-    keepers = {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
-    return any(seen[name].get(MARKER_STATE, ABSENT).exists for name in keepers & seen.keys())
 
 
 def reservations(ctx: HostContext) -> dict[str, str]:

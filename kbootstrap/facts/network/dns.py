@@ -14,6 +14,8 @@ from kbootstrap.model.values.families import IpAddress
 
 TIMEOUT_SECONDS = 2
 NOERROR = 0
+LOCAL_DNS = "coredns-local"
+"""The DaemonSet of CoreDNS. A node reaches its own pod through the Service, and does not query those of the others."""
 
 _ENDPOINTS = (
     "/apis/discovery.k8s.io/v1/namespaces/kube-system/endpointslices"
@@ -127,7 +129,8 @@ class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
 slices=$(
 {request_script([_ENDPOINTS], kubeconfig=self.kubeconfig, seconds=TIMEOUT_SECONDS)})
 printf '%s\\n' "$slices"
-pods=$(printf '%s\\n' "$slices" | grep -o '"addresses":."{address}".,"conditions":{{"ready":true' | cut -d'"' -f4)
+pods=$(printf '%s\\n' "$slices" | sed 's/"addresses"/\\n&/g' | grep -v '"name":"{LOCAL_DNS}-' |
+  grep -o '"addresses":."{address}".,"conditions":{{"ready":true' | cut -d'"' -f4)
 [ -n "$pods" ] || exit 0
 {_query_script(self.name, self.service, self.pod_port)}"""
 

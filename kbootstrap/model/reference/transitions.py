@@ -76,6 +76,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "kubelets restart, node by node; pods keep running": """
                 kubelet kubelet.reserve kubelet.config kubelet.extra_args kubelet.files kubelet.secret_files
             """,
+            "kubelets and controller-managers restart, one at a time; pods keep running": "failover failover.timing",
             "kube-proxy restarts, node by node; connections stay open": "kube_proxy kube_proxy.config",
             "node by node; each refuses new connections to Services for up to a second": "kube_proxy.mode",
             "containerd restarts, node by node; pods keep running": """

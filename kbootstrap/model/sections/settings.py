@@ -331,6 +331,16 @@ class Timeouts(Section):
         return max(1.0, self.scale)
 
 
+class Failover(Section):
+    """How soon pods stop depending on a host that has failed."""
+
+    timing: Literal["fast", "upstream"] | None = Field(
+        None,
+        description="fast: DNS on every node, short node leases, and health checks for the `kubernetes` Service; "
+        "default: fast for a new cluster, otherwise unchanged",
+    )
+
+
 class Upgrades(Section):
     """How `upgrade` and other rolling operations proceed through the hosts."""
 
@@ -372,6 +382,7 @@ class Tuning(Section):
     systemd: Systemd = Systemd()
     host: HostPreparation = HostPreparation()
     timeouts: Timeouts = Timeouts()
+    failover: Failover = Failover()
     upgrades: Upgrades = Upgrades()
     hooks: Hooks = Hooks()
     backup: Backup = Backup()

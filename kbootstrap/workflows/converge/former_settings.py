@@ -1,8 +1,11 @@
-"""Former network settings that a cluster keeps during a migration, and when they can be removed."""
+"""Former settings that a cluster keeps, during a migration or from an earlier release, and how to move on."""
 
 from collections.abc import Iterator, Mapping
 
+from kbootstrap.components import failover
+from kbootstrap.components.control_plane.kube_controller_manager import FLAGS
 from kbootstrap.components.node.cni_migration import USES_FLANNEL
+from kbootstrap.components.node.markers import markers_of
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
@@ -10,7 +13,11 @@ from kbootstrap.workflows.converge.unknown_hosts import api_nodes
 
 
 def report_former_settings(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Emit a note for each `former_*` setting in the inventory: its effect, and the next step of the migration."""
+    """Emit a note for each former setting: its effect, and the next step of the migration."""
+    exists, timing = any(facts.get(FLAGS, {}) for facts in seen.values()), cluster.settings.failover.timing
+    if exists and not timing and len(cluster.nodes) > 1 and failover.MARKER not in markers_of(cluster, seen):
+        effect = "after a host fails, pods see errors from DNS and Services for up to a minute"
+        emit(Note(f"{effect}: `failover: {{timing: fast}}` shortens that, and `timing: upstream` hides this note"))
     for key, text in (*_manual_migrations(cluster), *_node_migrations(cluster, seen)):
         emit(Note(f"{text} remove `{key}` from the inventory"))
 

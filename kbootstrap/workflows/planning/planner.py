@@ -11,16 +11,19 @@ from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components import failover
 from kbootstrap.components.binaries import CRANE, HELM
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.control_plane import kube_controller_manager
 from kbootstrap.components.host.apparmor import APPARMOR_FACTS
+from kbootstrap.components.node import reservations
 from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.node.flannel import pod_cidr_fact
-from kbootstrap.components.node.reservations import MARKER_STATE, has_marker
+from kbootstrap.components.node.markers import MARKER_FACTS, MARKERS, markers_of
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -123,9 +126,9 @@ def gather_initial_facts(
         host = cluster.host(name)
         before = time.time()
         common: tuple[Fact[Any], ...] = (Identity(), InstalledPackages(), RECORDED_ORDER, *pki_facts(host))
-        common += (MARKER_STATE, DropIns()) if host.is_node else (MARKER_STATE,)
+        common += (*MARKER_FACTS, DropIns()) if host.is_node else MARKER_FACTS
         common += APPARMOR_FACTS if host.is_node else ()
-        common += (RELEASES,) if host.is_control_plane else ()
+        common += (RELEASES, kube_controller_manager.FLAGS) if host.is_control_plane else ()
         common += (pod_cidr_fact(host),) if host.is_node and cluster.settings.network.former_pods else ()
         facts = read_facts(connection, (*common, *(more or {}).get(name, ())))
         after = time.time()
@@ -203,7 +206,7 @@ def _build_plan(
     facts = {name: look.facts for name, look in looks.items()}
     cluster, playbook = in_recorded_order(cluster, facts), with_batch_settings(playbook, cluster.settings.upgrades)
     existing = pki or gather_pki(cluster, facts, now)
-    reserves = existing is None or has_marker(cluster, facts)
+    markers, timing = markers_of(cluster, facts) if existing else MARKERS, cluster.settings.failover.timing
     pki = with_supplied_cas(pki, cluster) if pki else _cluster_pki(cluster, facts, existing, now, emit)
     has_images = cluster.settings.registry.on and cluster.settings.artifacts.source == "cache"
     components = {name for phase in playbook.phases for name in phase.components}
@@ -252,7 +255,8 @@ def _build_plan(
             limit=limit,
             joining=joining,
             leaving=leaving,
-            reserves=reserves,
+            reserves=reservations.MARKER in markers,
+            fast_failover=timing == "fast" if timing else failover.MARKER in markers,
             images=artifacts.images,
         )
         for name in connections

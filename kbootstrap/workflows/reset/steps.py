@@ -176,7 +176,15 @@ def network(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     ]
 
 
-_NFT_NAMES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", MASQUERADE_TABLE, HANDOVER_TABLE)
+_NFT_NAMES = (
+    "kube-proxy",
+    "flannel-ipv4",
+    "flannel-ipv6",
+    "cni_hostport",
+    MASQUERADE_TABLE,
+    HANDOVER_TABLE,
+    endpoint.TABLE,
+)
 _CHAINS = f"KUBE-|FLANNEL-|CNI-|{cilium.CHAINS}"
 """The name prefixes of all chains of kube-proxy, kubelet, flannel, Cilium and the CNI plugins."""
 _SETS = "(inet6:)?KUBE-|cilium_"
@@ -220,6 +228,7 @@ def state(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         PurePosixPath("/var/lib/cni"),
         PurePosixPath("/run/containerd"),
         endpoint.DIRECTORY,
+        endpoint.NODE_DIRECTORY,
         edge.LOGS,
         flannel.SUBNET_FILE.parent,
         PurePosixPath("/var/log/pods"),

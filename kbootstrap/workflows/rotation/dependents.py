@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
 
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.node.kubelet import POD_TOKENS
 from kbootstrap.errors import CommandFailed
@@ -74,8 +75,8 @@ def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
 
 
 def restart_dns(hosts: Hosts) -> None:
-    """Replace the pods of CoreDNS one at a time, so that they read the cluster's CA again."""
-    restart = kubectl("--namespace=kube-system rollout restart deployment/coredns")
+    """Replace the pods of CoreDNS, so that they read the cluster's CA again."""
+    restart = kubectl(f"--namespace=kube-system rollout restart {DNS_WORKLOADS}")
     hosts.output(hosts.control_plane, restart, "CoreDNS cannot be restarted")
 
 

@@ -14,7 +14,8 @@ from kbootstrap.components.cluster.runtime_classes import runtime_classes
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.containerd import CONFIG, containerd
 from kbootstrap.components.node.drop_ins import DropIns, TomlFile
-from kbootstrap.components.node.reservations import MARKER_STATE, RESET_CPU_WEIGHT, cpu_weight, has_marker, reservations
+from kbootstrap.components.node.markers import markers_of
+from kbootstrap.components.node.reservations import MARKER, RESET_CPU_WEIGHT, cpu_weight, reservations
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
@@ -167,6 +168,6 @@ def test_the_cpu_weight_is_raised_where_the_control_plane_has_reservations(name,
 def test_an_older_cluster_reserves_only_on_request() -> None:
     assert reserved("w1", 2, 4, is_new=False) == {}
     assert reserved("w1", 2, 4, is_new=False, reserve=True) == reserved("w1", 2, 4)
-    marked, bare = Facts({MARKER_STATE: PathStat("file")}), Facts({MARKER_STATE: ABSENT})
-    assert not has_marker(TOPOLOGIES["vip"], {"cp1": bare, "w1": marked})
-    assert has_marker(TOPOLOGIES["vip"], {"cp1": bare, "cp2": marked})
+    marked, bare = Facts({PathState(MARKER.path): PathStat("file")}), Facts({PathState(MARKER.path): ABSENT})
+    assert not markers_of(TOPOLOGIES["vip"], {"cp1": bare, "w1": marked})
+    assert MARKER in markers_of(TOPOLOGIES["vip"], {"cp1": bare, "cp2": marked})

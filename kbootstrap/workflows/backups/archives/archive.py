@@ -17,7 +17,7 @@ from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.components.control_plane.backup import SEALED_KEYS
-from kbootstrap.components.node.reservations import MARKER
+from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.errors import CommandFailed
 from kbootstrap.pki.encryption import parse_encryption
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
@@ -25,6 +25,7 @@ from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.pki.rotation import with_retired_keys
 from kbootstrap.pki.rotation_record import newest_record
 from kbootstrap.private import private_dir
+from kbootstrap.steps.file import File
 from kbootstrap.workflows.backups.archives.age import decrypt
 from kbootstrap.workflows.backups.archives.errors import (
     BackupDamaged,
@@ -51,8 +52,8 @@ class Archive:
     directory: Path
     keys: Mapping[PurePosixPath, bytes] = field(repr=False)
     """The cluster's key files, by path on a control-plane host. A dedicated etcd host may not have all of them."""
-    reserves: bool = False
-    """Whether the cluster's nodes reserve resources for the system by default."""
+    markers: tuple[File, ...] = ()
+    """The files from which the cluster takes its defaults."""
 
     @property
     def database(self) -> Path:
@@ -135,7 +136,8 @@ def open_archive(
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
         keys = _with_export(select_keys(members), extra_keys, listing.manifest.made)
-        yield Archive(listing.manifest, unpacked, keys, str(MARKER.path.relative_to("/")) in members)
+        markers = tuple(one for one in MARKERS if str(one.path.relative_to("/")) in members)
+        yield Archive(listing.manifest, unpacked, keys, markers)
 
 
 def _unpack(tar: Path, unpacked: Path, listing: Listing) -> None:

@@ -10,7 +10,7 @@ from datetime import UTC, datetime
 from itertools import pairwise
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.components.node.reservations import MARKER, has_marker
+from kbootstrap.components.node.markers import MARKERS, markers_of
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import (
     Advice,
@@ -174,8 +174,8 @@ class Restore:
         self.loss = estimate_loss(self.manifest, seen, cluster, datetime.now(UTC))
 
         *stages, unfence = send_stage(run, backup.prepared), *data_stages(run, "restore", looks, pki, record)
-        if backup.archive.reserves != has_marker(cluster, seen):
-            stages.append(_reservations_stage(run, backup.archive))
+        if backup.archive.markers != markers_of(cluster, seen):
+            stages.append(_markers_stage(run, backup.archive))
         stages = [*([delivery_stage(run, looks, pki)] if version else []), *stages, *suspension]
         stages = [
             *_with_volumes(run, stages, volumes, self.selection),
@@ -224,16 +224,17 @@ def _with_volumes(
     return [*stages, set_up, copy]
 
 
-def _reservations_stage(run: Run, archive: Archive) -> Stage:
-    """Return the stage that records on the hosts whether the cluster of the backup reserves resources by default."""
+def _markers_stage(run: Run, archive: Archive) -> Stage:
+    """Return the stage that gives the hosts the defaults of the cluster in the backup."""
 
     def record(_name: str, host: Connection) -> None:
-        if archive.reserves:
-            host.put(MARKER.content, str(MARKER.path), mode=MARKER.mode)
-        else:
-            host.run(f"rm -f {MARKER.path}").require(f"cannot remove {MARKER.path}")
+        for marker in MARKERS:
+            if marker in archive.markers:
+                host.put(marker.content, str(marker.path), mode=marker.mode)
+            else:
+                host.run(f"rm -f {marker.path}").require(f"cannot remove {marker.path}")
 
-    return action(run, "reservations", "use the backup's default reservations", lambda: on_all(run.connections, record))
+    return action(run, "reservations", "use the backup's defaults", lambda: on_all(run.connections, record))
 
 
 def _has_data(connection: Connection) -> bool:

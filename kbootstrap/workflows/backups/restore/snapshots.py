@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 
 from kbootstrap.components.control_plane.snapshot import DIRECTORY
-from kbootstrap.components.node.reservations import MARKER
+from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.errors import Advice, InvalidInput
 from kbootstrap.events import Note
@@ -82,8 +82,8 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "files": {},
         }
     )
-    reserves = source.connection.run(f"[ -e {MARKER.path} ]").ok
-    return Archive(manifest, directory, select_keys(read_members(directory / "keys")), reserves)
+    markers = tuple(one for one in MARKERS if source.connection.run(f"[ -e {one.path} ]").ok)
+    return Archive(manifest, directory, select_keys(read_members(directory / "keys")), markers)
 
 
 def _version_before(host: Connection, name: str, made: datetime) -> str:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from kbootstrap.checks.catalogue import CheckContext, addons_ready, dns_ready
 from kbootstrap.checks.check import Check
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.engine.plan import Plan
@@ -128,12 +129,12 @@ def restart_system_workloads(
     def restart(phase: str, check: Check, workloads: Sequence[tuple[str, str]]) -> None:
         with reported_phase(emit, phase, first.name):
             for namespace, workload in workloads:
-                command = kubectl(f"--namespace={quote(namespace)} rollout restart {quote(workload)}")
+                command = kubectl(f"--namespace={quote(namespace)} rollout restart {workload}")
                 connections[first.name].run(command).require(f"{workload} cannot be restarted")
             wait_for_check(check, first.name, connections, cluster.settings.timeouts.scale)
 
     if dns:
-        restart("dns", dns_ready(context), [("kube-system", "deployment/coredns")])
+        restart("dns", dns_ready(context), [("kube-system", DNS_WORKLOADS)])
     addons = [addon for _name, addon, *_ in enabled_addons(cluster.settings.addons) if addon.apis or undone]
     if addons:
         workloads = [(addon.namespace, workload) for addon in addons for workload in addon.ready]

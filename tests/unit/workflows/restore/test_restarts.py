@@ -4,6 +4,7 @@ import re
 
 import pytest
 
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.backups.restore.start import restart_system_workloads
 from tests.fakes import FakeConnection
@@ -25,6 +26,6 @@ def test_only_stale_workloads_are_restarted_and_awaited(addons, options, restart
     host.expect(re.compile(".*", re.DOTALL))
     settings = Settings.model_validate({"addons": addons})
     restart_system_workloads(cluster(settings), {"cp1": host}, lambda _event: None, **options)
-    commands = "\n".join(ran.command for ran in host.ran)
+    commands = "\n".join(ran.command for ran in host.ran).replace(DNS_WORKLOADS, "deployment/coredns")
     assert re.findall(r"rollout restart '?([\w/-]+)", commands) == restarted
     assert re.findall(r"rollout status (\S+)", commands) == restarted
