@@ -18,7 +18,7 @@ from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apise
 from kbootstrap.components.control_plane import kube_controller_manager as manager
 from kbootstrap.components.endpoint import edge, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
-from kbootstrap.components.monitoring import logs, metrics
+from kbootstrap.components.monitoring import logs, metrics, watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.facts.installed.health import Health
@@ -56,6 +56,8 @@ class Daemon:
     """The one-shot units that it starts."""
     stops_for_restore: bool = False
     """Whether it caches API objects, or would back up a half-restored cluster."""
+    optional: bool = False
+    """Whether it is expected only where its unit file exists, as a cluster may be healthy without it."""
 
 
 def _certificates(*stems: PurePosixPath) -> tuple[PurePosixPath, ...]:
@@ -149,6 +151,12 @@ DAEMONS = (
     ),
     Daemon(nginx.UNIT, has_proxy, files=(nginx.CONFIG, endpoint.SERVERS)),
     Daemon(endpoint.UNIT, has_proxy),
+    Daemon(
+        endpoint.NODE_UNIT,
+        lambda cluster, host: host.is_node and not has_proxy(cluster, host),
+        files=None,
+        optional=True,
+    ),
     Daemon(registry.UNIT, has_registry, binaries=(binaries.REGISTRY,), files=(registry.DIRECTORY,)),  # images stay
     Daemon(replication.FREE_SPACE_UNIT, has_registry, files=(replication.PROGRAM,)),
     Daemon(replication.UNIT, has_registry, binaries=(binaries.SYNCTHING,)),
@@ -210,6 +218,7 @@ DAEMONS = (
         binaries=(binaries.VMAGENT,),
         files=(metrics.CONFIG, metrics.UNSENT),
     ),
+    Daemon(watchdog.UNIT, lambda _cluster, _host: True, optional=True),
 )
 """Every daemon of any release, in start order. Keep an obsolete one here, running on no host, so that it is removed."""
 

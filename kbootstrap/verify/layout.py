@@ -155,7 +155,7 @@ def real_servers(cluster: Cluster, host: Host) -> tuple[RealServer, ...]:
 
 def units(cluster: Cluster, host: Host) -> tuple[str, ...]:
     """Return the systemd units that must be active and enabled on the host, without the `.service` suffix."""
-    return tuple(daemon.unit.removesuffix(".service") for daemon in daemons(cluster, host))
+    return tuple(daemon.unit.removesuffix(".service") for daemon in daemons(cluster, host) if not daemon.optional)
 
 
 def binaries(cluster: Cluster, host: Host) -> tuple[str, ...]:

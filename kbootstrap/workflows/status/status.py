@@ -480,7 +480,8 @@ def _daemon_states(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | N
 
 def _stopped_units(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[StoppedUnit]:
     for name, facts in seen.items():
-        for unit in expected_units(cluster, cluster.host(name)):
-            state = facts[layout_of(cluster).state(unit)]
-            if state.active != "active":
-                yield StoppedUnit(name, unit, f"{state.active} ({state.sub})" if state.loaded else "not installed")
+        for daemon in daemons(cluster, cluster.host(name)):
+            state = facts[layout_of(cluster).state(daemon.unit)]
+            if state.active != "active" and (state.loaded or not daemon.optional):
+                how = f"{state.active} ({state.sub})" if state.loaded else "not installed"
+                yield StoppedUnit(name, daemon.unit, how)
