@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass
 
 from kbootstrap.components.cluster.core_addons import core_objects
-from kbootstrap.components.footprint import expected_units
+from kbootstrap.components.daemons import daemons
 from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.model.load import load_inventory
 from tests.e2e import applications
@@ -67,7 +67,8 @@ def damage_unit(bed: Bed, choose: random.Random) -> Damage:
     cluster = load_inventory(bed.inventory)
     host = choose.choice(cluster.hosts)
     verb = choose.choice(("stop", "disable", "disable --now", "mask --runtime --now"))
-    return Damage(host.name, f"systemctl {verb} {choose.choice(expected_units(cluster, host))}")
+    units = [daemon.unit for daemon in daemons(cluster, host) if not daemon.optional]
+    return Damage(host.name, f"systemctl {verb} {choose.choice(units)}")
 
 
 def damage_network(bed: Bed, choose: random.Random) -> Damage:

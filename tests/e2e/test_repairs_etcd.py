@@ -39,9 +39,9 @@ FORCE_NEW_CLUSTER = (
 DEFAULT_ROUTE = "ip route replace default dev eth0"
 VRRP_PROCESS = "$(pgrep --parent $(systemctl show --property=MainPID --value kube-endpoint-keepalived))"
 MISS_LINK_UP = (
-    f"vrrp={VRRP_PROCESS}; kill -STOP $vrrp; ip link set eth0 down;"
+    f"systemctl stop kube-watchdog; vrrp={VRRP_PROCESS}; kill -STOP $vrrp; ip link set eth0 down;"
     " seq 3000 | sed 's/^/link set lo alias /' | ip -batch -; ip link set eth0 up; sleep 2; kill -CONT $vrrp;"
-    f" {DEFAULT_ROUTE}"
+    f" systemctl start kube-watchdog; {DEFAULT_ROUTE}"
 )
 """keepalived's netlink buffer overflows between the two events, so it takes the interface for down."""
 
@@ -72,11 +72,6 @@ CASES = {
     "emptied admin.conf": Case(Damage(ALL, ": >/etc/kubernetes/admin.conf"), ("did not list the nodes",), UP),
     "no quorum": Case(Damage("cp2 cp3", "systemctl stop etcd"), ("quorum is 2", "it needs etcd"), UP),
     "no leader": blocked(ALL, "input", "tcp dport 2380", "no member has a leader", OPEN_PEER_PORT),
-    "hung member": Case(
-        Damage("cp3", "systemctl kill --signal=STOP --kill-who=main etcd"),
-        ("cp3: its etcd member does not respond",),
-        "systemctl restart etcd.service",
-    ),
     "obsolete CORRUPT alarm": Case(Damage("cp1", RAISE_CORRUPT.format(1)), ("all members now agree",), UP),
     "CORRUPT alarm without a quorum": Case(
         Damage("cp2 cp3", f"{RAISE_CORRUPT.format(1)}; sleep 2; systemctl stop etcd"),

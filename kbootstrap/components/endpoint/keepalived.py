@@ -29,6 +29,7 @@ PROGRAM = "/usr/sbin/keepalived"
 CONFIG = CONFIG_DIR / "keepalived.conf"
 ENDPOINT_VIP = VirtualAddress(CONFIG, "kube_endpoint")
 VRRP_STATES = VrrpStates(UNIT)
+ALIVE_CHECK = "proxy_alive"
 ALIVE_SCRIPT = LIBEXEC / "endpoint-alive"
 USEFUL_SCRIPT = LIBEXEC / "endpoint-useful"
 OTHERS_SCRIPT = LIBEXEC / "endpoint-others"
@@ -315,7 +316,7 @@ def _tracking_scripts(ctx: HostContext) -> Iterator[TrackingScript]:
     seconds = ceil(scale)
     if _liveness_ports(ctx):
         why = "The local proxy is gone: give the VIP up at once. Slow is not gone."
-        yield TrackingScript("proxy_alive", why, f"{ALIVE_SCRIPT} {seconds}", seconds, ceil(4 * scale), fall=1, rise=2)
+        yield TrackingScript(ALIVE_CHECK, why, f"{ALIVE_SCRIPT} {seconds}", seconds, ceil(4 * scale), fall=1, rise=2)
     if ctx.host.is_load_balancer:
         why = "No host of the cluster answers: this one is cut off, perhaps in one direction only."
         yield TrackingScript(

@@ -28,6 +28,7 @@ from kbootstrap.workflows.operation.request import Kind
 from kbootstrap.workflows.status.advice import RESTORE_FILES
 from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags, lost_hosts_advice
 from kbootstrap.workflows.status.foreign_diagnosis import unready_daemon_sets, with_working_advice
+from kbootstrap.workflows.status.hang_diagnosis import hung_units
 from kbootstrap.workflows.status.host_diagnosis import (
     broken_hosts,
     drifted_files,
@@ -154,6 +155,8 @@ def _endpoint(status: Status, _: Settings) -> Iterator[Problem]:
         return
     for host, why in endpoint.failed.items():
         advice = RESTORE_FILES if status.has_damaged_files(host) else "check its network, and its proxy if any"
+        if status.is_hung(host, nginx.UNIT):
+            advice = status.restart_advice(host, nginx.UNIT)
         yield Problem.of(host, "endpoint-unreachable", f"cannot reach the API endpoint: {why}", advice)
 
 
@@ -190,13 +193,20 @@ def _holder_problems(status: Status, vip: str, holders: Sequence[str]) -> Iterat
         )
         yield Problem.of(vip, "vip-unheld", "no host holds the VIP", advice)
     if len(holders) > 1:
-        yield Problem.of(
-            vip,
-            "vip-split",
-            f"more than one host holds the VIP: {', '.join(holders)}",
-            "VRRP (IP protocol 112) is blocked between them: check firewalls, and that no other cluster in this"
-            " network has the same keepalived: {router_id: …}. If it was added by hand: `ip address delete`",
-        )
+        what = f"more than one host holds the VIP: {', '.join(holders)}"
+        yield Problem.of(vip, "vip-split", what, _split_advice(status, holders))
+
+
+def _split_advice(status: Status, holders: Sequence[str]) -> str:
+    """Return the advice for a VIP on several hosts. A keepalived that hangs or was killed cannot remove it."""
+    for host in holders:
+        runtime = status.host_runtimes.get(host)
+        if runtime and (runtime.vrrp is None or status.is_hung(host, keepalived.UNIT)):
+            return f"keepalived does not respond on {host}; there: systemctl restart {keepalived.UNIT}"
+    return (
+        "VRRP (IP protocol 112) is blocked between them: check firewalls, and that no other cluster in this"
+        " network has the same keepalived: {router_id: …}. If it was added by hand: `ip address delete`"
+    )
 
 
 def _forwarding(status: Status, _: Settings) -> Iterator[Problem]:
@@ -424,7 +434,17 @@ def _interrupted_drill(status: Status, _: Settings) -> Iterator[Problem]:
         yield Problem.of("runs", "drill-interrupted", what, "the next drill cleans up after it")
 
 
-_DEGRADING = (_unreachable, _endpoint, _vip, _forwarding, diagnose_etcd, stopped_units, unhealthy_units, _nodes)
+_DEGRADING = (
+    _unreachable,
+    hung_units,
+    _endpoint,
+    _vip,
+    _forwarding,
+    diagnose_etcd,
+    stopped_units,
+    unhealthy_units,
+    _nodes,
+)
 """Sources of problems that impair the cluster's service or reduce its redundancy."""
 
 _MAINTENANCE = (

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.endpoint import keepalived
+from kbootstrap.components.endpoint import edge, keepalived, nginx
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
@@ -117,7 +117,12 @@ def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Pr
     what = "keepalived is in FAULT and cannot take over the VIP"
     if not failing_scripts:
         return Problem.of(host, "vrrp-fault", what, status.restart_advice(host, keepalived.UNIT))
-    advice = "it recovers automatically once its proxy reaches a ready apiserver and the host reaches its peers"
+    if hung := [unit for unit in (nginx.UNIT, edge.UNIT) if status.is_hung(host, unit)]:
+        advice = status.restart_advice(host, hung[0])
+    elif keepalived.ALIVE_CHECK in failing_scripts:
+        advice = f"its nginx does not respond: on the host, restart {nginx.UNIT}, or {edge.UNIT} if it has that"
+    else:
+        advice = "it recovers automatically once its proxy reaches a ready apiserver and the host reaches its peers"
     return Problem.of(host, "vrrp-fault", f"{what}: its check {', '.join(failing_scripts)} fails", advice)
 
 

@@ -13,6 +13,7 @@ from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
 from kbootstrap.errors import Problem
@@ -25,6 +26,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiView
 from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, api_service_name
 from kbootstrap.facts.network.vrrp import VrrpStatus
+from kbootstrap.facts.system.hangs import Hangs
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host
@@ -63,6 +65,7 @@ class HostRuntime:
     """The API's response at its IPv6 VIP, on a host that may hold that VIP."""
     versions: frozenset[Version] = frozenset()
     """The installed Kubernetes versions of a control-plane host."""
+    hangs: Hangs = field(default_factory=Hangs)
 
     @property
     def fault_messages(self) -> tuple[str, ...]:
@@ -83,6 +86,7 @@ class Runtime:
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host in addition to the basic facts of `status`."""
     yield RecentRestarts(expected_units(cluster, host))
+    yield HANGS
     yield _DRIFTED
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
@@ -124,6 +128,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             versions=frozenset(one.linked for one in facts.get(VERSIONS, {}).values()),
+            hangs=facts[HANGS],
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
             issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},

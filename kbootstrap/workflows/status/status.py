@@ -235,6 +235,10 @@ class Status:
             return False
         return restarts.looping or "auto-restart" in state
 
+    def is_hung(self, host: str, unit: str) -> bool:
+        """Whether a unit is known to hang now."""
+        return host in self.host_runtimes and unit in self.host_runtimes[host].hangs.current
+
     def restart_advice(self, host: str, unit: str) -> str:
         """Return the advice for a running but unhealthy unit: restart it, or restore its host's files if damaged."""
         if self.has_damaged_files(host):
@@ -482,6 +486,7 @@ def _stopped_units(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[Stop
     for name, facts in seen.items():
         for daemon in daemons(cluster, cluster.host(name)):
             state = facts[layout_of(cluster).state(daemon.unit)]
-            if state.active != "active" and (state.loaded or not daemon.optional):
+            is_expected = not daemon.optional or state.loaded or state.enabled.startswith("masked")
+            if is_expected and state.active != "active":
                 how = f"{state.active} ({state.sub})" if state.loaded else "not installed"
                 yield StoppedUnit(name, daemon.unit, how)

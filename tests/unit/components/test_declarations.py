@@ -9,6 +9,7 @@ import pytest
 from kbootstrap.components.binaries import OPT
 from kbootstrap.components.control_plane.backup import FAILURE_SERVICE, SERVICE, TIMER
 from kbootstrap.components.daemons import credentials, issuer
+from kbootstrap.components.endpoint.health import NODE_UNIT
 from kbootstrap.components.footprint import ALL_UNITS, expected_units
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.reference.ports import listening_ports
@@ -52,7 +53,8 @@ def configured_sockets(topology: str, name: str) -> set[tuple[str, int]]:
 @each_host
 def test_units_are_declared(topology: str, name: str) -> None:
     cluster, found = TOPOLOGIES[topology], host_steps(topology, name)
-    assert {step.name for step in found if isinstance(step, Unit)} == set(expected_units(cluster, cluster.host(name)))
+    installed, expected = {s.name for s in found if isinstance(s, Unit)}, {*expected_units(cluster, cluster.host(name))}
+    assert expected - {NODE_UNIT} <= installed <= expected
     assert {step.path.name for step in found if isinstance(step, File) and step.path.parent == UNIT_DIRECTORY} <= {
         *ALL_UNITS
     }

@@ -23,9 +23,11 @@ def test_the_name_alone_installs_it(desk):
         "198.18.0.100",
     )
     assert expected_units(cluster, cluster.host("w1")) == (
+        "kube-service-watch.service",
         "containerd.service",
         "kubelet.service",
         "kube-proxy.service",
+        "kube-watchdog.service",
     )
     assert cluster.enforces_policies and not desk.notes
 

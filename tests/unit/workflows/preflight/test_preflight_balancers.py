@@ -127,7 +127,13 @@ def test_only_hosts_that_may_hold_a_virtual_ip_listen() -> None:
 
 def test_what_runs_on_a_load_balancer() -> None:
     names = {unit.removesuffix(".service") for unit in expected_units(CLUSTER, BALANCERS[0])}
-    assert names == {"kube-endpoint-nginx", "kube-endpoint-watch", "kube-endpoint-keepalived", "kube-edge-nginx"}
+    assert names == {
+        "kube-endpoint-nginx",
+        "kube-endpoint-watch",
+        "kube-endpoint-keepalived",
+        "kube-edge-nginx",
+        "kube-watchdog",
+    }
     assert {"nginx", "keepalived", "logrotate"} <= set(wanted_packages(CLUSTER, BALANCERS[0]))
     assert not {"nginx", "keepalived"} & set(wanted_packages(CLUSTER, CLUSTER.host("cp1")))
 

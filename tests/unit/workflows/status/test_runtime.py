@@ -21,6 +21,7 @@ from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
 from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.hangs import Hangs, HungUnits
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.sysctls import SysctlValue
@@ -47,6 +48,8 @@ def good(host, fact):
     match fact:
         case RecentRestarts() | DriftedFiles() | VersionsInUse():
             return {}
+        case HungUnits():
+            return Hangs()
         case Succeeds():
             return True
         case SysctlValue():
