@@ -170,6 +170,10 @@ class Lab:
         state = self._state()
         return any(state.accelerator_of(host.vm) != KVM for host in state.spec.hosts.values() if host.vm)
 
+    def is_on(self, host: str) -> bool:
+        """Whether a host has power."""
+        return self._host(self._state(), host).is_on()
+
     def power_off(self, host: str) -> None:
         """Power a host off. Does nothing if it is already off."""
         target = self._host(self._state(), host)

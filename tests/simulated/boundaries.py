@@ -26,7 +26,7 @@ from kbootstrap.probes import process
 from kbootstrap.transport import ssh
 from kbootstrap.workflows.backups.objects import readiness
 from kbootstrap.workflows.backups.serving import apiserver, on_host, placement
-from kbootstrap.workflows.hosts import access
+from kbootstrap.workflows.hosts import access, power
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
 from tests.simulated.world.host import binary
@@ -96,6 +96,14 @@ def simulated_boundaries(world, scheduler, after_phase):
             for host in hosts
         }
 
+    def bmc(argv, **_):
+        """`bmc off|status|fail HOST`; any other verb does nothing."""
+        verb, name = argv[1:3]
+        if verb == "off":
+            world.hosts[name].power_off()
+        state = "on" if world.hosts[name].is_on or name in world.partitioned else "off"
+        return subprocess.CompletedProcess(argv, int(verb == "fail"), f"Chassis Power is {state}\n", "")
+
     def local_scratch(directory):
         here = world.hosts.get(CONTROL_MACHINE) or world.add_host(CONTROL_MACHINE, "198.18.0.1")
         here.disk.make_directories(str(directory))
@@ -125,6 +133,7 @@ def simulated_boundaries(world, scheduler, after_phase):
             # `verify` and the probes would use the network from other processes.
             (verify.run_verification, "__code__", (lambda *_, **__: True).__code__),
             (process, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": _refuse})),
+            (power, "subprocess", SimpleNamespace(**vars(subprocess) | {"run": bmc})),
             (apiserver.Api, "request", _request),
             (obtain._Run, "cached", _cached_artifacts),
             (ArtifactDelivery, "__call__", lambda *_: ""),

@@ -9,6 +9,7 @@ from tests.simulated.simulation import INVENTORY, Simulation
 OLD, NEW = "1.36.8", "1.37.3"
 HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
 KEY_FILE = "backup.key"
+POWER = "power: {turn_off: 'bmc off {host}', turn_on: 'bmc on {host}', status: 'bmc status {host}'}\n"
 KEY = pyrage.x25519.Identity.generate()
 
 

@@ -15,7 +15,7 @@ RESUMED = ContextVar("RESUMED", default="")
 
 LOCAL_OPTIONS = frozenset(
     {"--inventory", "--json", "--verbose", "--quiet", "--debug", "--no-color", "--dry-run", "--report", "--out"}
-    | {"--yes", "--plan", "--allow-data-loss"}
+    | {"--yes", "--plan", "--allow-data-loss", "--powered-off"}
 )
 """Options that belong to one machine or terminal, and approvals, which hold only for the plan that their user saw."""
 

@@ -26,7 +26,7 @@ DEFAULT_NAME = "lab"
 
 def register(app: typer.Typer) -> None:
     lab = typer.Typer(name="lab", help="Manage test hosts on this machine.", no_args_is_help=True)
-    for command in (up, down, status, power_off, power_on, reinstall):
+    for command in (up, down, status, power_off, power_on, power_status, reinstall):
         add_command(lab, command)
     app.add_typer(lab)
 
@@ -130,6 +130,11 @@ def power_on(host: Host, name: Name = DEFAULT_NAME) -> None:
     lab = _lab(name)
     lab.power_on(host)
     lab.wait_ssh([host])
+
+
+def power_status(host: Host, name: Name = DEFAULT_NAME) -> None:
+    """Print whether a host is on or off."""
+    typer.echo("on" if _lab(name).is_on(host) else "off")
 
 
 def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:

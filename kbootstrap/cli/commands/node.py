@@ -20,14 +20,16 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.nodes.assessment import NodeAssessment
     from kbootstrap.workflows.nodes.departure import Departure
+    from kbootstrap.workflows.operation.proposal import Proposal
 
 Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A host name, as in the inventory.")]
 
 
 def register(app: typer.Typer) -> None:
-    node = typer.Typer(name="node", help="Drain, resume, replace or remove hosts.", no_args_is_help=True)
+    node = typer.Typer(name="node", help="Drain, fence, resume, replace or remove hosts.", no_args_is_help=True)
     add_command(node, drain, exits=(CHANGES_PENDING, *CHANGE_EXITS))
+    add_command(node, fence, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, expand_options(resume), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, expand_options(replace), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, remove, exits=(CHANGES_PENDING, *CHANGE_EXITS))
@@ -61,6 +63,39 @@ def drain(
     return code
 
 
+def fence(
+    name: Name,
+    inventory: options.Inventory = options.DEFAULT_INVENTORY,
+    powered_off: Annotated[
+        bool,
+        typer.Option("--powered-off", help="You have made sure that the host is off. If it is not, pods run twice."),
+    ] = False,
+    yes: options.Yes = False,
+    dry_run: options.DryRun = False,
+    verbose: options.Verbose = False,
+    json_: options.Json = False,
+) -> int:
+    """Power off a failed host, so that its pods start elsewhere.
+
+    Once the host is confirmed to be off, its node has the out-of-service taint until `node resume`.
+    """
+    from kbootstrap.workflows.hosts.gather import with_short_timeout  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.fence import Fence  # noqa: PLC0415
+
+    cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
+    screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
+
+    def show(_run: object, proposal: "Proposal") -> None:
+        steps = "; ".join(change.title for task in proposal.plan.tasks for change in task.changes)
+        screen.print(f"[bold]{name}[/] ({cluster.host(name).address}): {steps}.")
+        screen.print(f"Pods: {', '.join(operation.pods) or 'none'}.")
+
+    code = screen.report(screen.operate(f"node fence {name}", cluster, operation, yes=yes, show=show))
+    if not dry_run:
+        screen.print(f"[bold]{name}[/] is fenced. After you power it on, run `kbootstrap node resume {name}`.")
+    return code
+
+
 def resume(
     source: BundleOptions,
     name: Name,
@@ -70,13 +105,13 @@ def resume(
     yes: options.IgnoredYes = False,
     json_: options.Json = False,
 ) -> int:
-    """Return a drained host to service.
+    """Return a drained or fenced host to service.
 
     The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
     """
     from kbootstrap.workflows.nodes.resume import Resume  # noqa: PLC0415 - heavy; not for --help
 
-    cluster = source.apply_to(options.load(inventory))
+    cluster = source.apply_to(options.load(inventory, foreign=True))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     code = screen.report(screen.operate(f"node resume {name}", cluster, Resume(name), yes=True))
     if not dry_run:

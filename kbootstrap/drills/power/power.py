@@ -2,7 +2,6 @@
 
 import json
 import os
-import shlex
 import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,11 +12,10 @@ from pathlib import Path
 
 from kbootstrap.drills.power.watchdog import DISARM, READY, SWITCH_SECONDS
 from kbootstrap.errors import CommandFailed
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.workflows.hosts.power import expand_command, run_power_command
 
 WATCHDOG = (sys.executable, "-P", "-m", "kbootstrap.drills.power.watchdog")
-KBOOTSTRAP = (sys.executable, "-P", "-m", "kbootstrap.cli.main")
-"""The expansion of `kbootstrap` in a power command: this installation, regardless of PATH."""
 
 SCOPE = ("systemd-run", "--scope", "--quiet", "--collect")
 """Runs the watchdog in its own scope, because systemd kills all processes of a service when it stops."""
@@ -92,32 +90,6 @@ def power_of(cluster: Cluster) -> Power | None:
     )
 
 
-def expand_command(template: str, host: Host) -> tuple[str, ...]:
-    """Expand a command template into the argument list for a host. No shell is involved."""
-    expanded = (
-        word.replace("{host}", host.name).replace("{address}", str(host.address)) for word in shlex.split(template)
-    )
-    first, *rest = expanded
-    return (*(KBOOTSTRAP if first == "kbootstrap" else (first,)), *rest)
-
-
 def _run_all(commands: Sequence[Sequence[str]]) -> None:
     with ThreadPoolExecutor(max_workers=max(1, len(commands))) as pool:
-        list(pool.map(_run, commands))
-
-
-def _run(argv: Sequence[str]) -> None:
-    title = shlex.join(argv)
-    try:
-        done = subprocess.run(
-            argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=SWITCH_SECONDS, check=False
-        )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise CommandFailed(f"the inventory's power command failed: {error}", command=title) from error
-    if done.returncode != 0:
-        raise CommandFailed(
-            "the inventory's power command failed",
-            command=title,
-            output=f"{done.stdout}{done.stderr}".strip(),
-            hint="the commands in the inventory's power: {turn_off: …, turn_on: …} run on this machine",
-        )
+        list(pool.map(lambda argv: run_power_command(argv, SWITCH_SECONDS), commands))

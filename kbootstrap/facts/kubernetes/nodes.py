@@ -9,6 +9,7 @@ from typing import Any
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
+from kbootstrap.model.cluster import Taint
 
 STATUS_TIMEOUT = 3
 LIST_TIMEOUT = 30
@@ -16,6 +17,9 @@ LIST_TIMEOUT = 30
 
 CORDONED = "kbootstrap.io/cordoned"
 """Annotation that names the run that cordoned a node. A cordon without it was not set by kbootstrap."""
+
+OUT_OF_SERVICE = Taint("node.kubernetes.io/out-of-service", "nodeshutdown", "NoExecute")
+"""Tells Kubernetes that a node is off, so that its pods may be deleted and its volumes detached by force."""
 
 FLANNEL_LEASE = "flannel.alpha.coreos.com/backend-data"
 
@@ -46,6 +50,12 @@ class NodeState:
     pressures: tuple[str, ...] = ()
     """The conditions in PRESSURES that the node reports."""
     pod_cidr6: IPv6Network | None = None
+    taints: tuple[Taint, ...] = ()
+
+    @property
+    def is_fenced(self) -> bool:
+        """Whether the node has the out-of-service taint, with any value."""
+        return any((one.key, one.effect) == (OUT_OF_SERVICE.key, OUT_OF_SERVICE.effect) for one in self.taints)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +109,7 @@ class ApiState(CommandFact[ApiView | None]):
         if not {"NodeList", "LeaseList"} <= found.keys():
             return None
         return ApiView(
-            nodes=tuple(map(_parse_node, items(found["NodeList"]))),
+            nodes=tuple(map(parse_node, items(found["NodeList"]))),
             leases=tuple(map(_parse_lease, items(found["LeaseList"]))),
             unavailable_services=_unavailable_services(found.get("APIServiceList", {})),
             dns=replicas(found["Deployment"]) if "Deployment" in found else None,
@@ -121,7 +131,8 @@ def _unavailable_services(response: Mapping[str, Any]) -> tuple[ApiService, ...]
     return tuple(filter(None, map(_unavailable_service, items(response))))
 
 
-def _parse_node(node: Mapping[str, Any]) -> NodeState:
+def parse_node(node: Mapping[str, Any]) -> NodeState:
+    """Read the state of a Node object."""
     status = node["status"]
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     ready: Mapping[str, str] = conditions.get("Ready", {})
@@ -137,6 +148,7 @@ def _parse_node(node: Mapping[str, Any]) -> NodeState:
         has_flannel_lease=FLANNEL_LEASE in node["metadata"].get("annotations", {}),
         pressures=tuple(name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"),
         pod_cidr6=next((IPv6Network(cidr) for cidr in node["spec"].get("podCIDRs", ()) if ":" in cidr), None),
+        taints=tuple(Taint(one["key"], one.get("value", ""), one["effect"]) for one in node["spec"].get("taints", ())),
     )
 
 

@@ -20,6 +20,7 @@ from kbootstrap.errors import Advice, InvalidInput, KbootstrapError, PreflightFa
 from kbootstrap.events import ChangeMade, Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.maintenance import Maintenance
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
 from kbootstrap.steps.step import Change
@@ -30,6 +31,7 @@ from kbootstrap.workflows.guards.lvs import out_of_lvs
 from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
 from kbootstrap.workflows.hosts.maintenance import record_maintenance
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.operation.proposal import Proposal, Stage
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
@@ -73,10 +75,8 @@ class Drain:
         if not read_facts(ctx.connection, (IS_MANAGED,))[IS_MANAGED]:
             hint = Advice("{} installs it", "up")
             raise PreflightFailed(f"{name} is not installed; nothing was changed", hint=hint, code="node-not-installed")
-        if problems := [*_redundancy_problems(ctx)]:
-            message = f"the cluster cannot do without {name}; nothing was changed"
-            raise PreflightFailed(message, problems, code="node-needed")
-        _warn(ctx)
+        require_redundancy(ctx)
+        warn_of_absence(ctx)
 
         def record() -> None:
             record_maintenance(cluster, run.connections, Maintenance(name, run.owner.who, run.owner.since))
@@ -99,20 +99,40 @@ def steps_stage(ctx: GuardContext, phase: str, steps: Mapping[str, Callable[[], 
     return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (task,)), apply)
 
 
+def require_redundancy(ctx: GuardContext) -> None:
+    """Raise PreflightFailed if etcd's quorum, the API or a virtual IP depends on the host."""
+    if problems := [*_redundancy_problems(ctx)]:
+        message = f"the cluster cannot do without {ctx.host.name}; nothing was changed"
+        raise PreflightFailed(message, problems, code="node-needed")
+
+
 def _redundancy_problems(ctx: GuardContext) -> Iterator[Problem]:
     """Report what the cluster would lose with the host. Other hosts in maintenance count as lost."""
     cluster, host = ctx.cluster, ctx.host
     if host.is_etcd:
-        voters = [member for member in members(cluster, read_members(cluster, ctx.connections)) if not member.learner]
-        left, needed = len(_successors(ctx, voters)), quorum(len(voters) or len(cluster.etcd_members))
+        left, needed = _votes(ctx)
         if left < needed:
             yield _lack(f"etcd needs {needed} members for its quorum, and would have {left}", cluster.etcd_members)
     apiservers = (other for other in cluster.control_planes if other != host and other.name in ctx.connections)
     if host.is_control_plane and not any(is_apiserver_ready(replace(ctx, host=other)) for other in apiservers):
         yield _lack("no other apiserver is ready", cluster.control_planes)
+    if cluster.settings.managed_by and cluster.endpoint_host == str(host.address):
+        yield Problem("its address is the API endpoint", hint="put a load balancer in front of the apiservers")
     holders = ctx.connections_to(other for other in cluster.vip_hosts if other != host)
     if host in cluster.vip_hosts and not any_can_take_vip(holders):
         yield _lack("no other host can take over the virtual IPs", cluster.vip_hosts)
+
+
+def _votes(ctx: GuardContext) -> tuple[int, int]:
+    """Return the number of healthy etcd voters on other hosts, and the quorum."""
+    cluster = ctx.cluster
+    if cluster.settings.managed_by:
+        fact = layout_of(cluster).etcd_status
+        others = ctx.connections_to(host for host in cluster.etcd_members if host != ctx.host)
+        states = on_all(others, lambda _name, host: read_facts(host, (fact,))[fact]).values()
+        return sum(bool(one and one.leader and not one.learner) for one in states), quorum(len(cluster.etcd_members))
+    voters = [member for member in members(cluster, read_members(cluster, ctx.connections)) if not member.learner]
+    return len(_successors(ctx, voters)), quorum(len(voters) or len(cluster.etcd_members))
 
 
 def _lack(what: str, peers: tuple[Host, ...]) -> Problem:
@@ -124,7 +144,8 @@ def _successors(ctx: GuardContext, current: list[Member]) -> list[Member]:
     return [member for member in current if member.is_healthy_voter and member.host != ctx.host.name]
 
 
-def _warn(ctx: GuardContext) -> None:
+def warn_of_absence(ctx: GuardContext) -> None:
+    """Warn of what stops working while the host is out of service."""
     cluster, host = ctx.cluster, ctx.host
     if host.is_worker and all(
         other == host or other.name in cluster.away for other in cluster.nodes if other.is_worker

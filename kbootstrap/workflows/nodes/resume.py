@@ -1,4 +1,4 @@
-"""`node resume`: return a drained host to service.
+"""`node resume`: return a drained or fenced host to service.
 
 The inventory is applied to the host first, because other runs have skipped it: its daemons must not start with an
 outdated configuration or version.
@@ -22,8 +22,9 @@ from kbootstrap.workflows.guards.drain import uncordon_drained
 from kbootstrap.workflows.guards.lvs import return_to_lvs
 from kbootstrap.workflows.hosts.maintenance import end_maintenance, record_maintenance
 from kbootstrap.workflows.nodes.drain import named_host, steps_stage
+from kbootstrap.workflows.nodes.out_of_service import may_be_fenced, remove_taint
 from kbootstrap.workflows.operation.admission import way_on
-from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.proposal import Proposal, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
 
@@ -52,19 +53,25 @@ class Resume:
             if one.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in one.hosts:
                 message = f"{one.description}; nothing was changed"
                 raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-unfinished")
+        ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
+        title = "remove the out-of-service taint once its former pods are gone"
+        untaint = [action(run, "untaint", title, partial(remove_taint, ctx), host=name)] if may_be_fenced(ctx) else []
+        if not (entry or untaint):
+            run.emit(Note("is not in maintenance, and not fenced", name))
+        if cluster.settings.managed_by:
+            return Proposal(untaint)
         goal = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
         catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, goal, run.emit))
-        ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
         last = steps_stage(ctx, PHASE, dict(_steps(ctx)))
         if entry is None:
-            run.emit(Note("is not in maintenance", name))
-            return Proposal([catch_up, last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))])
+            last = last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))
+            return Proposal([catch_up, *untaint, last])
 
         def apply(plan: Plan) -> None:
             record_maintenance(cluster, run.connections, replace(entry, resuming=True))
             catch_up.apply(plan)
 
-        return Proposal([replace(catch_up, apply=apply), last])
+        return Proposal([replace(catch_up, apply=apply), *untaint, last])
 
 
 def resume_playbook() -> Playbook:

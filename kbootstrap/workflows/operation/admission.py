@@ -9,7 +9,7 @@ from kbootstrap.workflows.operation.request import Kind, Request, request_of
 
 RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
 DEPARTURES = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
-REPAIRS = frozenset({Kind.UP, *DEPARTURES, *RESTORES})
+REPAIRS = frozenset({Kind.UP, Kind.NODE_FENCE, *DEPARTURES, *RESTORES})
 ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
 
 _NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
@@ -27,7 +27,8 @@ _BLOCKS: Mapping[Kind, AbstractSet[Kind]] = {
 _TAKES_OVER: Mapping[Kind, AbstractSet[Kind]] = {
     Kind.UP: {Kind.NODE_DRAIN, Kind.RESET_HOSTS, Kind.BACKUP_SETUP, Kind.RENEW_SCHEDULED, Kind.PLAYBOOK},
     Kind.NODE_DRAIN: {Kind.NODE_RESUME},
-    Kind.NODE_RESUME: {Kind.NODE_DRAIN},
+    Kind.NODE_FENCE: {Kind.NODE_DRAIN, Kind.NODE_RESUME},
+    Kind.NODE_RESUME: {Kind.NODE_DRAIN, Kind.NODE_FENCE},
     **dict.fromkeys((*DEPARTURES, Kind.RESET, Kind.RESET_HOSTS), frozenset(Kind)),
     **dict.fromkeys(RESTORES, RESTORES | {Kind.UP, Kind.RESET, Kind.RESET_HOSTS, Kind.RESTORE_OBJECTS, Kind.ETCD}),
     **dict.fromkeys(_ADOPTIONS, _ADOPTIONS),

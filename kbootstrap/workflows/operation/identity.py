@@ -33,7 +33,7 @@ def identify_hosts(run: Run, required: Collection[str]) -> None:
     request = run.request
     found = identify(run.cluster, run.records, request.renamed_from)
     leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
-    required = {*required, *(request.hosts if request.kind == Kind.NODE_REPLACE else ())}
+    required = {*required, *(request.hosts if request.kind in (Kind.NODE_REPLACE, Kind.NODE_FENCE) else ())}
     if found.is_other_cluster or any(
         name in required or (problem.code == WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
         for name, problem in found.mismatches.items()

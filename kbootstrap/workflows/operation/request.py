@@ -21,6 +21,7 @@ class Kind(StrEnum):
     PATCH = "patch"
     REBOOT = "reboot"
     NODE_DRAIN = "node drain"
+    NODE_FENCE = "node fence"
     NODE_RESUME = "node resume"
     NODE_REMOVE = "node remove"
     NODE_REPLACE = "node replace"

@@ -6,7 +6,7 @@ from itertools import count, cycle, islice, product
 from typing import NamedTuple
 
 from tests.simulated import kubeadm
-from tests.simulated.clusters import HOSTS, NEW, address, bare, inventory, running
+from tests.simulated.clusters import HOSTS, NEW, POWER, address, bare, inventory, running
 from tests.simulated.matrix.operator import unattended
 
 VOLUME = "/var/lib/kubelet/pods/volume"
@@ -18,7 +18,7 @@ def _grown():
     """A cluster that got w2 today, and whose hosts cp2 and w1 have an update."""
     sim = running(HOSTS[:-1])
     sim.world.add_host("w2", address("w2"))
-    sim.inventory = inventory()
+    sim.inventory = inventory() + POWER
     sim.ok("up")
     sim["cp2"].updates = sim["w1"].updates = ("libc6",)
     for host, path in product(("cp2", "cp3"), [path for path in sim["cp1"].disk if "Z-cp1." in path]):
@@ -54,6 +54,7 @@ OPERATIONS = {
     "patch": ("patch --limit cp2 --limit w1", _grown),
     "drain": ("node drain cp1", _grown),
     "undrain": ("node resume cp1", _after("node drain cp1")),
+    "fence": ("node fence w1", _grown),
     "remove": ("node remove w1", _grown),
     "replace": ("node replace cp2 --force", _grown),
     "rotate": ("rotate all", _grown),

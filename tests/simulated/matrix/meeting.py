@@ -6,7 +6,7 @@ from contextlib import suppress
 import yaml
 
 from kbootstrap.facts.system.paths import STATE_DIR
-from tests.simulated.clusters import HOSTS, NEW, OLD, add_secret, inventory, secrets
+from tests.simulated.clusters import HOSTS, NEW, OLD, POWER, add_secret, inventory, secrets
 from tests.simulated.matrix.cells import FOREIGN, OPERATIONS, VOLUME, YESTERDAY, before, interrupted, stops
 from tests.simulated.matrix.operator import advice, has_option, parses, provide_machines, unattended
 from tests.simulated.world.apiserver import is_ready
@@ -44,7 +44,7 @@ class Meeting:
         if cell.circumstance == FOREIGN:
             return self._with_foreign_inventory(start)
         if cell.circumstance == YESTERDAY:
-            sim.inventory = inventory(HOSTS[:-1])
+            sim.inventory = inventory(HOSTS[:-1]) + POWER
         outcome = self.run(sim, cell.command)
         if outcome.code not in (*REFUSALS, UNREACHABLE):
             self.requested.append(cell.command)
@@ -125,7 +125,7 @@ class Meeting:
         if "reset" in requested or self.cell.operation == "install":
             return
         self.require(not (lost := self._due_secrets(start) - secrets(sim)), f"no object is lost unasked: {lost}")
-        wiped = {word for line in requested if re.match("node re(move|place)", line) for word in line.split()}
+        wiped = {word for line in requested if re.match("node (remove|replace|fence)", line) for word in line.split()}
         for name, host in start.world.hosts.items():
             if host.is_on and name not in wiped:
                 is_kept = sim[name].disk.find(VOLUME) == original[name].disk.find(VOLUME)

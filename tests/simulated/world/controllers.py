@@ -121,6 +121,20 @@ def _manage_nodes(api, manager, kubelets):
             api.patch("nodes", "", name, {"spec": {"podCIDR": cidr, "podCIDRs": [cidr]}})
         if name not in kubelets:
             api.patch("nodes", "", name, {"status": _conditions("Unknown")})
+        if any(taint["effect"] == "NoExecute" for taint in node["spec"].get("taints", ())):
+            _evict_pods(api, name, has_kubelet=name in kubelets)
+
+
+def _evict_pods(api, node, has_kubelet):
+    """Without a kubelet, pods stay terminating: the garbage collector is not simulated."""
+    for pod in api.list("pods", fields=f"spec.nodeName={node}"):
+        if pod["spec"].get("tolerations"):
+            continue
+        if has_kubelet:
+            api.delete(pod)
+        else:
+            terminating = {"deletionTimestamp": timestamp(0), "deletionGracePeriodSeconds": 30}
+            api.patch("pods", pod["metadata"]["namespace"], pod["metadata"]["name"], {"metadata": terminating})
 
 
 def _lease_subnet(api, host, flanneld):
@@ -143,7 +157,7 @@ def _count_disruptions(api, metadata, spec):
 
 
 def _deploy(api, deployment, kubelets, can_schedule):
-    """Keep a Deployment's pods on ready nodes, spread evenly. Any toleration tolerates every taint."""
+    """Keep a Deployment's pods on ready nodes, spread evenly. Any toleration tolerates every NoSchedule taint."""
     namespace, name, spec = deployment["metadata"]["namespace"], deployment["metadata"]["name"], deployment["spec"]
     template, wanted = spec["template"], spec.get("replicas", 1)
     revision = digest(compact(template))[:8]
@@ -153,6 +167,7 @@ def _deploy(api, deployment, kubelets, can_schedule):
         for node, own in nodes.items()
         if can_schedule
         and not own.get("unschedulable")
+        and all(taint["effect"] != "NoExecute" for taint in own.get("taints", ()))
         and ("tolerations" in template["spec"] or not own.get("taints"))
     ]
     placed = dict.fromkeys(f"{name}-{revision}-{number}" for number in range(wanted))

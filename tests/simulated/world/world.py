@@ -32,6 +32,8 @@ class World:
         self.is_settled, self._is_settling = True, False
         self.apiservers = {}
         """Which are ready, as far as it was tested since etcd last settled."""
+        self.partitioned = ()
+        """The lost hosts that still have power, according to their BMC."""
         self.run_other_task = None
         """While a command runs: lets one of its concurrent tasks run, and returns whether there was one."""
 

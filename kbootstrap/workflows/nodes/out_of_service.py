@@ -1,0 +1,103 @@
+"""Set and remove a node's out-of-service taint. The taint is the only record of a fence."""
+
+import json
+import shlex
+from collections.abc import Sequence
+
+from kbootstrap.components.cluster.kubectl import REQUEST_TIMEOUT
+from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
+from kbootstrap.facts.curl import CURL
+from kbootstrap.facts.kubernetes.api import with_credentials
+from kbootstrap.facts.kubernetes.fencing import BoundPod, NodeDetail, NodeDetails
+from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.hosts.gather import gather_facts_over
+
+API_SECONDS = 90.0
+"""The timeout for each step. etcd and the controller-manager may first have to elect new leaders."""
+PAUSE_SECONDS = 1.0
+
+
+def read_node(ctx: GuardContext) -> tuple[Connection, NodeDetail]:
+    """Return the first control-plane host that reaches the API, and the node's details. Raises CheckFailed."""
+    fact = NodeDetails(ctx.host.name)
+    for name, api in ctx.connections_to(ctx.cluster.control_planes).items():
+        seen = gather_facts_over(ctx.cluster, {name: api}, lambda _host: (fact,)).seen
+        if seen and (detail := seen[name][fact]):
+            return api, detail
+    raise CheckFailed(
+        f"no control-plane host can read the node {ctx.host.name} from the API",
+        hint=Advice("{} shows why", "status"),
+        code="endpoint-down",
+    )
+
+
+def may_be_fenced(ctx: GuardContext) -> bool:
+    """Whether the host's node has the taint, or the API cannot tell."""
+    try:
+        node = read_node(ctx)[1].node if ctx.host.is_node else None
+    except CheckFailed:
+        return True
+    return node is not None and node.is_fenced
+
+
+def set_taint(ctx: GuardContext) -> None:
+    """Taint the node. Its host must be off."""
+    ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)(_taint, ctx, wanted=True)
+
+
+def remove_taint(ctx: GuardContext) -> None:
+    """Remove the taint once the pods that it evicts are gone: their volumes may have been detached."""
+    wait_for_pods(ctx, force=False)
+    ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)(_taint, ctx, wanted=False)
+
+
+def _taint(ctx: GuardContext, *, wanted: bool) -> None:
+    api, detail = read_node(ctx)
+    if detail.node and detail.node.is_fenced != wanted:
+        change = str(OUT_OF_SERVICE) if wanted else f"{OUT_OF_SERVICE.key}:{OUT_OF_SERVICE.effect}-"
+        kubectl = f"{layout_of(ctx.cluster).kubectl} --request-timeout={REQUEST_TIMEOUT * ctx.scale:g}s"
+        api.run(f"{kubectl} taint node {ctx.host.name} {change}").require("the node's taints cannot be changed")
+
+
+def wait_for_pods(ctx: GuardContext, *, force: bool) -> None:
+    """Wait until the pods that the taint evicts are gone. Raises CheckFailed.
+
+    `force` deletes those that are terminating. So does the pod garbage collector, but only every 20 s, and only once
+    the node is NotReady, which can take another 55 s.
+    """
+    retrying = ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)
+    _, first = retrying(read_node, ctx)
+    # A controller that sets `nodeName` replaces its pods on the same node without end.
+    former = {pod.uid for pod in first.pods if first.node and first.node.is_fenced}
+
+    def require_gone() -> None:
+        api, detail = read_node(ctx)
+        if left := [pod for pod in detail.pods if pod.uid in former and pod.must_leave]:
+            terminating = [pod for pod in left if force and pod.grace_seconds]
+            raise CheckFailed(
+                f"pods are still on the node: {', '.join(map(str, left))}",
+                host=ctx.host.name,
+                output=api.run_script(_delete_script(terminating)).errors if terminating else None,
+                hint="check that a controller-manager leads, and that no admission webhook rejects their deletion",
+            )
+
+    retrying(require_gone)
+
+
+def _delete_script(pods: Sequence[BoundPod]) -> str:
+    """Return a script that force-deletes pods by UID. kubectl deletes by name, which a running successor may have."""
+    curl = (
+        f"{CURL} --fail --show-error --output /dev/null --max-time {REQUEST_TIMEOUT} --request DELETE"
+        f" --cacert {CA_CERTIFICATE} --cert /dev/fd/3 --header 'Content-Type: application/json'"
+    )
+
+    def delete(pod: BoundPod) -> str:
+        options = shlex.quote(json.dumps({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid}}))
+        path = shlex.quote(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
+        return f'{curl} --data-binary {options} "$server"{path}'
+
+    return with_credentials("\n".join(map(delete, pods)))
