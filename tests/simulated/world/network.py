@@ -108,6 +108,12 @@ def kube_endpoint(shell, verb, address="", _seconds=""):
     return 0
 
 
+@program("kube-service", table=INSTALLED)
+def kube_service(*_):
+    """Services are not simulated."""
+    return 0
+
+
 @program("endpoint-alive", table=INSTALLED)
 def endpoint_alive(shell, *_):
     return PROXY in shell.host.units
