@@ -27,6 +27,7 @@ from kbootstrap.workflows.operation.admission import way_on
 from kbootstrap.workflows.operation.request import Kind
 from kbootstrap.workflows.status.advice import RESTORE_FILES
 from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags, lost_hosts_advice
+from kbootstrap.workflows.status.fencing import diagnose_fencing
 from kbootstrap.workflows.status.foreign_diagnosis import unready_daemon_sets, with_working_advice
 from kbootstrap.workflows.status.hang_diagnosis import hung_units
 from kbootstrap.workflows.status.host_diagnosis import (
@@ -49,7 +50,11 @@ _REVERT = Advice("{} reverts changes to its objects; otherwise: ", "up")
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
     """All problems, most important first. Empty for a healthy cluster."""
     outdated = [problem for problem in status.inventory_problems if problem.fatal]
-    found = [*failures(status, settings), *_collect(_MAINTENANCE, status, settings)]
+    found = [
+        *failures(status, settings),
+        *diagnose_fencing(status, settings),
+        *_collect(_MAINTENANCE, status, settings),
+    ]
     return with_operations(status, [*outdated, *(_older_version(status) if found else ()), *found])
 
 

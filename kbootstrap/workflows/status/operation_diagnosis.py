@@ -71,7 +71,7 @@ def _needs_in_service(status: Status, host: str) -> bool:
 
 def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
     newest, names = status.unfinished[-1], [one.where for one in unreachable]
-    does_without = newest.kind in RESTORES or "--gone" in newest.arguments
+    does_without = newest.kind in (*RESTORES, Kind.NODE_FENCE) or "--gone" in newest.arguments
     if not names or (does_without and {*names} <= {*newest.arguments}):
         return
     text = f"first bring back {', '.join(names)}; if lost permanently: "
