@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from benchmarks import replay
+from benchmarks import failover, replay
 from benchmarks.contest import Outcome
 from benchmarks.continuous import Windows, rows
 from benchmarks.costs import Costs
@@ -20,6 +20,7 @@ def with_tables(
     costs: Mapping[str, Sequence[Costs]],
     backups: Windows | None = None,
     day: replay.Day | None = None,
+    drills: Sequence[failover.Round] = (),
 ) -> str:
     """Return the page with the measured tables between its markers. Raises ValueError if a marker is missing."""
     for name, found in costs.items():
@@ -28,6 +29,8 @@ def with_tables(
         page = _replace_table(page, "continuous", rows(backups))
     if day:
         page = _replace_table(page, "replay", replay.rows(day))
+    if drills:
+        page = _replace_table(page, "failover", failover.rows(drills))
     for marker, found_outcomes in grouped(outcomes, _marker).items():
         page = _replace_table(page, marker, _ratios(found_outcomes))
     return page

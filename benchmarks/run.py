@@ -13,7 +13,7 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import continuous, fanout, many, micro, noop, replay, scale, sshd, up
+from benchmarks import continuous, failover, fanout, many, micro, noop, replay, scale, sshd, up
 from benchmarks.bed import made_bed
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
@@ -43,6 +43,7 @@ class Name(StrEnum):
     SSHD = "sshd"
     CONTINUOUS = "continuous"
     REPLAY = "replay"
+    FAILOVER = "failover"
 
 
 ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3, Name.SCALE: 3}
@@ -82,6 +83,7 @@ def main(
     backups = continuous.measure(rounds or continuous.ROUNDS, log) if Name.CONTINUOUS in names else {}
     copies = (backups[continuous.ON][0].copies if backups else None) or 1.0
     day = replay.measure(rounds or replay.ROUNDS, log, copies) if Name.REPLAY in names else None
+    drills = failover.measure(rounds or failover.ROUNDS, log) if Name.FAILOVER in names else []
     console = Console()
     show(system, outcomes, console)
     for name, found in costs.items():
@@ -90,11 +92,16 @@ def main(
         console.print(_table("continuous backups", *continuous.rows(backups)))
     if day:
         console.print(_table("a day of changes", *replay.rows(day)))
+    if drills:
+        console.print(_table("outages seen from a pod", *failover.rows(drills)))
     if page:
-        PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, backups, day), encoding="utf-8")
+        PAGE.write_text(
+            with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, backups, day, drills), encoding="utf-8"
+        )
     if json_ is not None:
         json_.write_text(
-            as_json(system, outcomes, {**costs, **backups, **({"replay": [day]} if day else {})}) + "\n",
+            as_json(system, outcomes, {**costs, **backups, **({"replay": [day]} if day else {}), "failover": drills})
+            + "\n",
             encoding="utf-8",
         )
 

@@ -148,8 +148,9 @@ class KubeadmLayout(Layout):
         manifest, parked = self._manifests(unit)
         return f"if [ -e {manifest} ]; then mv {manifest} {parked}; else {super().stop(unit)}; fi"
 
-    def kill(self, unit: str) -> str:
-        return f'{FUNCTIONS}for process in $({find_processes(_pod(unit))}); do kill -KILL "${{process#/proc/}}"; done'
+    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> str:
+        processes = find_processes(_pod(unit))
+        return f'{FUNCTIONS}for process in $({processes}); do kill -{signal} "${{process#/proc/}}"; done'
 
     def start(self, unit: str) -> str:
         manifest, parked = self._manifests(unit)

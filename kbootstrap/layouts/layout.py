@@ -54,9 +54,9 @@ class Layout:
         """Return shell code that begins to stop a daemon gracefully, and keeps it stopped."""
         return f"systemctl stop --no-block {unit}"
 
-    def kill(self, unit: str) -> str:
-        """Return shell code that kills a daemon; its supervisor restarts it."""
-        return f"systemctl kill --signal=KILL {unit}"
+    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> str:
+        """Return shell code that signals the processes of a daemon. If they end, its supervisor restarts it."""
+        return f"systemctl kill --signal={signal}{' --kill-who=main' if main_only else ''} {unit}"
 
     def start(self, unit: str) -> str:
         """Return shell code that starts a daemon without waiting, unless it is running."""

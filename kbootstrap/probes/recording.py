@@ -2,14 +2,14 @@
 
 import threading
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from kbootstrap.events import Event, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.probes.ledger import ReadBack
-from kbootstrap.probes.samples import Samples, read_samples
+from kbootstrap.probes.samples import Samples, Track, read_samples, relayed_tracks
 from kbootstrap.probes.throttle import MIN_RATE
 
 
@@ -63,6 +63,8 @@ class Observation:
     """The minimum number of application replicas that must always be ready."""
     unclear: str = ""
     """Why failures may be caused by load on the hosts or on this machine; empty otherwise."""
+    budgets: Mapping[str, float] = field(default_factory=dict)
+    """The longest outage that the inventory allows each probe of a URL, in seconds."""
 
 
 @dataclass(slots=True)
@@ -83,6 +85,9 @@ class Recording:
     file: Path | None = None
     started: datetime = field(default_factory=lambda: datetime.now(UTC))
     began: float = field(default_factory=time.monotonic)
+    from_pods: list["Recording"] = field(default_factory=list)
+    """The recordings of the probers that send from a pod, one after another."""
+    budgets: Mapping[str, float] = field(default_factory=dict)
     _spans: list[Span] = field(default_factory=list)
     _running: dict[tuple[str, str], float] = field(default_factory=dict)
     _marks: list[Annotation] = field(default_factory=list)
@@ -121,6 +126,10 @@ class Recording:
         with self.file.open(encoding="utf-8") as lines:
             return read_samples(self.probes, lines)
 
+    def pod_tracks(self) -> list[Track]:
+        """Return the requests from pods so far, which `samples` does not include."""
+        return relayed_tracks((one.samples() for one in self.from_pods), self.began, self._ended or time.monotonic())
+
     def begin(self, file: Path, limit: float, send_limit: Callable[[float], None]) -> None:
         """Record that the prober has started, sends up to `limit` requests a second per probe, and writes to `file`."""
         self.file, self.started, self.began = file, datetime.now(UTC), time.monotonic()
@@ -148,15 +157,17 @@ class Recording:
             running = [Span(phase, host, since, now) for (phase, host), since in self._running.items()]
             spans = sorted([*self._spans, *running], key=lambda span: span.began)
             marks = tuple(self._marks)
+        samples = self.samples()
         return Observation(
             self.started,
             self.began,
             now,
-            self.samples(),
+            replace(samples, tracks=[*samples.tracks, *self.pod_tracks()]),
             tuple(spans),
             marks,
             self.account,
             self.ledgers,
             self.replicas_wanted,
             self.unclear,
+            self.budgets,
         )

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
 from kbootstrap.probes.http.exchange import Outcome
+from kbootstrap.probes.kinds import RELAY
 
 REPLICAS = "ready"
 SEEN = "seen"
@@ -128,6 +129,30 @@ def sample_lines(samples: Samples) -> Iterator[str]:
         (LIMIT, samples.limits),
     ):
         yield from (event_line(kind, at, value) for at, value in events)
+
+
+def relayed_tracks(runs: Iterable[Samples], since: float, until: float) -> list[Track]:
+    """Join the requests that consecutive probers sent through a relay in this period.
+
+    A failure counts only if the relay itself responded throughout it, and afterward.
+    """
+    joined: dict[str, Track] = {}
+    for run in runs:
+        tracks = {track.name: track for track in run.tracks}
+        relay = tracks.pop(RELAY)
+        alive = max(relay.began, default=0.0)
+        gaps = [(one.began, one.began + one.seconds) for one in relay.failures if one.began < alive]
+        for name, track in tracks.items():
+            requests = [(began, seconds, "") for began, seconds in zip(track.began, track.seconds, strict=True)]
+            for one in track.failures:
+                ended = one.began + one.seconds
+                if ended <= alive and not any(start <= ended and one.began <= end for start, end in gaps):
+                    requests.append((one.began, one.seconds, one.reason))
+            whole = joined.setdefault(name, Track(name))
+            for began, seconds, error in sorted(requests):
+                if since <= began <= until:
+                    _add(whole, whole.requests, began, seconds, error)
+    return [track for track in joined.values() if track.requests]
 
 
 def _add(

@@ -63,7 +63,7 @@ def report(bed: Bed, outcome: Outcome, name: str) -> dict[str, Any]:
 def require_unnoticed(found: dict[str, Any], *more: str) -> None:
     """Assert no failed request, lost write or violated disruption budget; `more` names additional probes."""
     assert found["unnoticed"], json.dumps({key: found[key] for key in ("problems", "remarks")}, indent=2)
-    assert [probe["name"] for probe in found["probes"]] == [*PROBED, *more]
+    assert [probe["name"] for probe in found["probes"]] == [*PROBED, *more, "pod-dns", "pod-service", "pod-api"]
     assert sum(probe["requests"] for probe in found["probes"]) > 1000 * len(PROBED) / 5
     assert all(ledger["good"] and ledger["acknowledged"] > 0 for ledger in found["ledgers"])
 

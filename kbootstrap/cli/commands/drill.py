@@ -131,8 +131,8 @@ def run(opts: DrillFlags, names: Names) -> int:
 def suite(opts: DrillFlags, without: Without = None) -> int:
     """Run all drills that this cluster supports.
 
-    The `verify` tests run before and after them. `quorum-loss-recover` and `total-loss-restore` are never included:
-    use `drill run`.
+    The `verify` tests run before and after them. The hangs, `quorum-loss-recover` and `total-loss-restore` are never
+    included: use `drill run`.
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills  # noqa: PLC0415 - heavy; not for --help
 

@@ -7,6 +7,8 @@ import typer
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.commands.upgrade import show_report
+from kbootstrap.errors import CheckFailed
 from kbootstrap.formats import to_value
 
 
@@ -23,6 +25,7 @@ def patch(
     reboot: Annotated[
         bool, typer.Option("--reboot/--no-reboot", help="Reboot a host if its updates require it.")
     ] = True,
+    probes: Annotated[bool, typer.Option("--probes/--no-probes", help="Measure the impact on a pod.")] = True,
     batch: options.Batch = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
@@ -34,15 +37,26 @@ def patch(
     """Install operating system updates, one host at a time.
 
     Each host is drained first. After a failure, run it again to resume.
+
+    Exits with 7 if a URL in the inventory's `drills.urls` failed for longer than its budget.
     """
+    from kbootstrap.engine.journal import state_dir  # noqa: PLC0415
+    from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
     from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.workflows.upgrade.patch import Patch  # noqa: PLC0415
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
-    operation, allowed = Patch(tuple(limit or ()), security_only, reboot), AllowedLosses(force, delete_emptydir_data)
+    operation = Patch(tuple(limit or ()), security_only, reboot, probes=probes)
+    allowed = AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     outcome = screen.operate(f"patch {cluster.name}", cluster, operation, allowed=allowed)
+    within_budget = True
+    if operation.recording and operation.recording.from_pods:
+        facts = (("cluster", cluster.name), ("run", operation.run_id))
+        report = Report.of(f"Patching of {cluster.name}", facts, operation.recording.observation())
+        show_report(report, state_dir(cluster.name) / f"{operation.run_id}.html", screen.console, json_=json_)
+        within_budget = report.summary.unnoticed
     code = screen.report(outcome, updates=to_value(operation.updates))
     if not (reboot or dry_run or json_):
         screen.print("Reboots were deferred: `kbootstrap reboot --only-needed` reboots the hosts that need one.")
-    return code
+    return code if within_budget else CheckFailed.exit_code

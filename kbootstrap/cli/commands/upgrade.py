@@ -130,7 +130,7 @@ def upgrade(
     if operation.recording is not None:
         seen = _report(cluster, operation, operation.recording.observation(), failure)
         unnoticed = seen.summary.unnoticed
-        _show_report(seen, report or state_dir(cluster.name) / f"{operation.run_id}.html", console, json_=json_)
+        show_report(seen, report or state_dir(cluster.name) / f"{operation.run_id}.html", console, json_=json_)
     if operation.snapshot:
         Output(stderr=True).print(
             f"To return to the data and the version from before the upgrade, and lose all writes since:"
@@ -187,8 +187,8 @@ def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: K
     return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)
 
 
-def _show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
-    """Write the report on an upgrade's client impact to `file` as HTML and beside it as JSON; print its summary."""
+def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
+    """Write the report on a rollout's client impact to `file` as HTML and beside it as JSON; print its summary."""
     from kbootstrap.probes.reports.page import html  # noqa: PLC0415 - heavy; not for --help
     from kbootstrap.probes.reports.report import as_json, terminal  # noqa: PLC0415
 

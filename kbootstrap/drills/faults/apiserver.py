@@ -36,5 +36,6 @@ KILL = Drill(
     title="An apiserver is killed",
     budget=lambda _cluster: (outage("requests", 1, *READS, *WRITES),),
     prepare=lambda ctx: kill_fault(UNIT, _select_target(ctx), layout=ctx.layout),
+    limits_pods=True,
     needs=several_control_planes,
 )

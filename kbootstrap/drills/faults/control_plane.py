@@ -24,7 +24,7 @@ times out, after 5 s plus two election timeouts (etcd's `ReqTimeout`).
 """
 
 
-def _select_target(ctx: DrillContext) -> Host:
+def select_target(ctx: DrillContext) -> Host:
     """Select a control-plane host that the API endpoint does not depend on, preferably the etcd leader."""
     cluster = ctx.cluster
     endpoint = {host.name for host in cluster.hosts if str(host.address) == cluster.endpoint_host}
@@ -53,15 +53,17 @@ POWER_OFF = Drill(
     name="control-plane-power-off",
     title="A control-plane host without the VIP loses power",
     budget=_budget,
-    prepare=lambda ctx: power_off_fault(ctx, _select_target(ctx).name, seconds=FAULT_SECONDS),
+    prepare=lambda ctx: power_off_fault(ctx, select_target(ctx).name, seconds=FAULT_SECONDS),
     needs=lambda cluster: power(cluster) or _needs(cluster),
     cuts_power=True,
+    limits_pods=True,
 )
 
 PARTITION = Drill(
     name="control-plane-partition",
     title="A control-plane host without the VIP is partitioned from the network",
     budget=_budget,
-    prepare=lambda ctx: partition_fault(ctx, _select_target(ctx), "both"),
+    prepare=lambda ctx: partition_fault(ctx, select_target(ctx), "both"),
     needs=_needs,
+    limits_pods=True,
 )

@@ -45,4 +45,5 @@ ETCD = Drill(
     budget=lambda _cluster: (outage("writes", 2, *WRITES), outage("reads", 2, *READS)),
     prepare=lambda ctx: kill_fault(etcd.UNIT, ctx.etcd_leader, 10.0, ctx.layout),
     needs=quorum_to_spare,
+    limits_pods=True,
 )

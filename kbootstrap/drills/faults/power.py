@@ -3,6 +3,7 @@
 import json
 from typing import Any
 
+from kbootstrap.components.failover import GRACE_FLAG, UPSTREAM_GRACE_SECONDS
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
 from kbootstrap.drills.model.errors import NotPossible
@@ -23,8 +24,6 @@ nohup sh -c 'sleep 0.2; echo b >/proc/sysrq-trigger' >/dev/null 2>&1 &"""
 """Script that crashes a host like a power failure. The host reboots on its own."""
 
 RESCHEDULED = "pods rescheduled"
-UNREADY_SECONDS = 50
-"""kube-controller-manager's default node-monitor-grace-period: a node without heartbeats for this long is not Ready."""
 TOLERATION_SECONDS = 300
 """How long pods tolerate an unreachable node (the apiserver's default)."""
 START_SECONDS = 30
@@ -49,6 +48,7 @@ VIP_HOLDER = Drill(
     budget=_holder_budget,
     prepare=lambda ctx: power_off_fault(ctx, ctx.replaceable_holder().name, seconds=15.0),
     needs=lambda cluster: power(cluster) or holder_to_spare(cluster),
+    limits_pods=True,
     cuts_power=True,
 )
 
@@ -69,7 +69,7 @@ def reschedule_seconds(cluster: Cluster) -> float:
     """Return the seconds from the loss of a worker until its pods must be ready elsewhere, as configured."""
     settings = cluster.settings
     tolerated = settings.kube_apiserver.extra_args.get("default-unreachable-toleration-seconds", TOLERATION_SECONDS)
-    unready = settings.kube_controller_manager.extra_args.get("node-monitor-grace-period", f"{UNREADY_SECONDS}s")
+    unready = settings.kube_controller_manager.extra_args.get(GRACE_FLAG, f"{UPSTREAM_GRACE_SECONDS}s")
     return float(tolerated) + float(str(unready).removesuffix("s")) + START_SECONDS
 
 
@@ -104,5 +104,6 @@ WORKER = Drill(
     prepare=_power_off_worker,
     conditions=lambda cluster: (Condition(RESCHEDULED, reschedule_seconds(cluster) + START_SECONDS, _rescheduled),),
     needs=lambda cluster: power(cluster) or several_workers(cluster),
+    limits_pods=True,
     cuts_power=True,
 )

@@ -31,6 +31,8 @@ class Fault:
     before: Callable[[DrillContext], None] | None = None
     before_seconds: float = 90.0
     recover: Callable[[DrillContext], None] | None = None
+    expected: tuple["Condition", ...] = ()
+    """Conditions that depend on what the target hosts have installed. Each one's timeout is also its budget."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,8 @@ class Drill:
     """The alert that the add-on `monitoring` must raise; None if the fault ends before anybody should be paged."""
     in_suite: bool = True
     """Whether `drill suite`, and so a schedule, includes the drill. Otherwise it runs only when it is named."""
+    limits_pods: bool = False
+    """Whether the outages that a pod sees have the budgets of `pod_budgets`. Otherwise they are only reported."""
     write_rate: float = 0.0
     """Writes per second that go to etcd even while the other probes slow down; 0 lets them all slow down."""
     address_pool: Callable[[Cluster], str] = lambda _cluster: ""

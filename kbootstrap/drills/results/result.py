@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 
+from kbootstrap.probes.kinds import is_from_pod
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Observation
 
@@ -136,7 +137,8 @@ class DrillResult:
     def outage(self) -> float | None:
         """The longest outage in seconds of the probes that the drill's budget limits; if none, of the API probes.
 
+        Probes from a pod are not included.
         None if nothing was measured; infinite if the outage did not end during the observation.
         """
-        felt = [one.seconds for one in self.measured if one.limit.probes]
+        felt = [one.seconds for one in self.measured if not all(map(is_from_pod, one.limit.probes))]
         return max((math.inf if seconds is None else seconds for seconds in felt), default=self.felt)

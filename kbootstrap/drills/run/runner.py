@@ -10,7 +10,7 @@ from pathlib import Path
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import DrillRefused, NotPossible
-from kbootstrap.drills.model.measure import READS, WRITES, last_outage_end
+from kbootstrap.drills.model.measure import READS, WRITES, last_outage_end, met_within
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.power.power import power_of
 from kbootstrap.drills.results.result import DrillResult, EventKind, Verdict
@@ -19,6 +19,7 @@ from kbootstrap.drills.run.guards import require_permission, require_quorum, req
 from kbootstrap.drills.run.injection import inject_and_undo, max_fault_seconds
 from kbootstrap.drills.run.interrupts import interruptible
 from kbootstrap.drills.run.monitor import EventParser, monitoring
+from kbootstrap.drills.run.pod_view import pod_view
 from kbootstrap.drills.run.readers import member_readers
 from kbootstrap.drills.run.state import DrillState, describe_settings, evaluate
 from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, check_health, wait_until_no_failures, wait_until_steady
@@ -39,12 +40,16 @@ from kbootstrap.workflows.history import DRILL_PREFIX
 from kbootstrap.workflows.operation.proposal import Proposal, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Mode, Run
+from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from kbootstrap.workflows.runner import Operator, run_operation
 from kbootstrap.workflows.status.status import Status
 
 GRACE_SECONDS = 6.0
 """Grace period for transient problems at the start, such as a proxy that waits for three successful checks."""
+
+POD_RATE = 5.0
+POD_TIMEOUT = 2.0
 
 REQUESTS_PER_BUDGET = 5
 """How many requests of a probe should fit into the shortest outage that a drill allows."""
@@ -156,7 +161,6 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
     """Start the probes, take a baseline, inject the fault and evaluate it. No fault is injected on overloaded hosts."""
     cluster, drill = ctx.cluster, state.drill
     rate = order.rate or cluster.settings.drills.probe_rates.control
-    awaits = drill.conditions(cluster)
     limits = [rule.limit for rule in drill.budget(cluster)]
 
     @cache
@@ -181,6 +185,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
         fault_hosts=lambda: fault().hosts,
         readers=member_readers(cluster, ctx.connections),
         address_pool=drill.address_pool(cluster),
+        pod=None if drill.breaks_quorum else PodPace(POD_RATE, POD_TIMEOUT),
     )
     with ExitStack() as journal:
         with probe_cluster(cluster, ctx.connections, emit, settings) as recording:
@@ -201,8 +206,11 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
                 state.notes.append(recording.locations)
             ctx.timeline.note(EventKind.STEADY, f"no request failed for {BASELINE_SECONDS:.0f} s")
             journal.enter_context(_record_in_journals(ctx, state))
-            with _monitor_hosts(ctx, max_fault_seconds(fault(), awaits)):
-                inject_and_undo(ctx, state, fault(), awaits)
+            state.rules = tuple(met_within(one.what, one.seconds) for one in fault().expected)
+            with pod_view(ctx, state) as of_pods:
+                awaits = (*drill.conditions(cluster), *fault().expected, *of_pods)
+                with _monitor_hosts(ctx, max_fault_seconds(fault(), awaits)):
+                    inject_and_undo(ctx, state, fault(), awaits)
         state.observation, state.durable_until = recording.observation(), ctx.durable_until
         at = last_outage_end(state.observation, ctx.timeline.first(EventKind.FAULT) or 0.0, (*READS, *WRITES))
         if at is not None:

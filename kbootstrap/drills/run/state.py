@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
-from kbootstrap.drills.model.drill import Drill, Evidence
+from kbootstrap.drills.model.drill import Drill, Evidence, Rule
 from kbootstrap.drills.model.measure import (
     EDGE,
     active_tracks,
@@ -37,6 +37,10 @@ class DrillState:
     since: float = field(default_factory=time.monotonic)
     hosts: tuple[str, ...] = ()
     met_at: dict[str, float] = field(default_factory=dict)
+    rules: tuple[Rule, ...] = ()
+    """Rules in addition to the drill's budget."""
+    measured: list[Measurement] = field(default_factory=list)
+    """Measurements that were made while the drill ran."""
     problems: list[str] = field(default_factory=list)
     remarks: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -76,12 +80,12 @@ def evaluate(state: DrillState) -> DrillResult:
     if seen is None:
         raise AssertionError("a drill that was not refused must have an observation")
     course = Evidence(state.timeline.moments(), seen, state.met_at, state.durable_until)
-    measured = [rule.measure(rule.limit, course) for rule in drill.budget(state.cluster)]
+    measured = [rule.measure(rule.limit, course) for rule in (*drill.budget(state.cluster), *state.rules)]
     unsent = [
         one for one in measured if one.limit.probes == EDGE and one.seconds is None and not active_tracks(seen, EDGE)
     ]
     state.remarks += [f"{one.limit.what}: not measured, because none responded before the fault" for one in unsent]
-    measured = [one for one in measured if one not in unsent]
+    measured = [one for one in measured if one not in unsent] + state.measured
     exceeded = [one for one in measured if not one.within]
     violations = [_describe_violation(one) for one in exceeded]
     state.problems += describe_losses(seen, state.durable_until)

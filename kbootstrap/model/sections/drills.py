@@ -1,11 +1,13 @@
 """Inventory settings for drills: whether faults may be injected, and how to power hosts off and on."""
 
+import re
 import shlex
 from typing import Annotated, Self
+from urllib.parse import urlsplit
 
 from pydantic import AfterValidator, Field, model_validator
 
-from kbootstrap.model.values.fields import InvalidValue, NonEmpty
+from kbootstrap.model.values.fields import DnsLabel, InvalidValue, NonEmpty
 from kbootstrap.model.values.section import Section
 
 PLACEHOLDERS = ("{host}", "{address}")
@@ -33,6 +35,9 @@ class Power(Section):
         None, description="command that cuts power immediately; {host} and {address} are replaced; no passwords in it"
     )
     turn_on: PowerCommand | None = Field(None, description="command that restores power; must succeed if already on")
+    status: PowerCommand | None = Field(
+        None, description="command that prints the power state, with which `node fence` confirms that a host is off"
+    )
     sysrq: bool = Field(
         False, description="instead of commands: crash the host through the kernel (SysRq b); it reboots by itself"
     )
@@ -60,6 +65,30 @@ class ProbeRates(Section):
     )
 
 
+def probed_url(text: str) -> str:
+    """Validate an HTTP or HTTPS URL without credentials. Raises InvalidValue."""
+    try:
+        url = urlsplit(text)
+        valid = url.scheme in ("http", "https") and url.port != 0 and (url.hostname or "").encode("idna")
+    except ValueError:
+        valid = False
+    if not valid or "@" in url.netloc or not re.fullmatch(r"[!-~]+", text):
+        raise InvalidValue(
+            "expected an HTTP or HTTPS URL in ASCII, without spaces or credentials",
+            "such as: http://shop.default.svc:8080/healthz",
+        )
+    return text
+
+
+class ProbedUrl(Section):
+    """A URL that drills, `upgrade` and `patch` request from a pod."""
+
+    url: Annotated[str, AfterValidator(probed_url)] = Field(
+        description="must respond to GET with 2xx; the host is SERVICE.NAMESPACE.svc, a full name or an address"
+    )
+    budget_seconds: float = Field(ge=0, le=600, description="longest outage allowed; 0 allows no failed request")
+
+
 class Drills(Section):
     """Failover drills."""
 
@@ -67,3 +96,4 @@ class Drills(Section):
         True, description="whether users depend on this cluster: then each drill needs --yes-break-production NAME"
     )
     probe_rates: ProbeRates = ProbeRates()
+    urls: dict[DnsLabel, ProbedUrl] = Field({}, description="your own URLs to probe from a pod, by name")

@@ -37,6 +37,8 @@ class Report:
     def verdict(self) -> str:
         """One sentence that says how many requests failed or, if none did, names any other problem."""
         summary = self.summary
+        if summary.unnoticed and summary.failed:
+            return f"{summary.failed:,} of {summary.requests:,} requests failed, all from a pod; no budget is exceeded"
         if summary.unnoticed:
             return f"unnoticed: {summary.requests:,} requests in {summary.seconds:.0f} s, none failed"
         if summary.failed and self.seen.unclear:

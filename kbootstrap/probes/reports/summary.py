@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from statistics import median
 
+from kbootstrap.probes.kinds import is_from_pod
 from kbootstrap.probes.ledger import ReadBack
 from kbootstrap.probes.recording import Observation, ProberStats, Span
 from kbootstrap.probes.samples import Failure, Retry, Samples, Track
@@ -14,6 +15,9 @@ from kbootstrap.probes.throttle import longest_gap
 
 SAME_OUTAGE_SECONDS = 1.0
 """Failures at most this far apart form one outage, even if requests to other nodes succeeded in between."""
+
+PARTIAL_OUTAGE_SECONDS = 8.0
+"""The same for requests from a pod. A Service picks backends at random, so many in a row may miss the failed one."""
 
 NOT_MEASURED = "not measured"
 """The prefix of the problem reported when it is unknown whether users would have seen the failures."""
@@ -104,7 +108,7 @@ class Summary:
 
     @property
     def unnoticed(self) -> bool:
-        """Whether it is certain that no request failed and no acknowledged write was lost."""
+        """Whether it is certain that no write was lost, and no request failed except from a pod within its budget."""
         return not self.problems
 
 
@@ -119,7 +123,7 @@ def summarize(seen: Observation) -> Summary:
         replicas=replicas,
         account=seen.account,
         problems=tuple(_problems(seen, probes, replicas)),
-        remarks=tuple(_remarks(seen.account, replicas)),
+        remarks=(*_remarks(seen.account, replicas), *_pod_remarks(seen, probes)),
         resolution=resolution(seen.samples, min((span.began for span in seen.spans), default=seen.began)),
     )
 
@@ -140,7 +144,8 @@ def resolution(samples: Samples, since: float) -> float | None:
 
     An outage is measured to within this time, and a shorter one may be missed. None if nothing was sent.
     """
-    gaps = [spacing([at for at in track.began if at >= since]) for track in samples.tracks]
+    tracks = [track for track in samples.tracks if not is_from_pod(track.name)] or samples.tracks
+    gaps = [spacing([at for at in track.began if at >= since]) for track in tracks]
     return round(longest_gap(max(gaps), samples.lowest_limit(since)), 3) if any(gaps) else None
 
 
@@ -179,9 +184,10 @@ def _summarize_probe(track: Track, began: float, ended: float) -> ProbeSummary:
 def outages(track: Track, ended: float) -> tuple[Outage, ...]:
     """Group a probe's failures into outages, each ending at the next successful request."""
     good = sorted(track.began)
+    apart = PARTIAL_OUTAGE_SECONDS if is_from_pod(track.name) else SAME_OUTAGE_SECONDS
     groups: list[list[float]] = []
     for at in sorted(failure.began for failure in track.failures):
-        if groups and (at - groups[-1][-1] <= SAME_OUTAGE_SECONDS or _next_good(good, groups[-1][-1], at) >= at):
+        if groups and (at - groups[-1][-1] <= apart or _next_good(good, groups[-1][-1], at) >= at):
             groups[-1].append(at)
         else:
             groups.append([at])
@@ -208,10 +214,9 @@ def _problems(seen: Observation, probes: Sequence[ProbeSummary], replicas: Repli
     for probe in probes:
         if not probe.requests:
             yield f"{probe.name}: no request was sent"
-        elif probe.failed:
-            failed = f"{probe.failed:,} of {probe.requests:,} requests failed"
-            yield f"{probe.name}: {failed}, for {probe.outage:.2f} s; first: {probe.failures[0].reason}"
-    if seen.unclear and any(probe.failed for probe in probes):
+        elif _is_over_budget(seen, probe):
+            yield _describe_failures(seen, probe)
+    if seen.unclear and any(_is_over_budget(seen, probe) for probe in probes):
         yield f"{NOT_MEASURED}: {seen.unclear}"
     for verdict in seen.ledgers:
         yield from ledger_problems(verdict)
@@ -219,6 +224,29 @@ def _problems(seen: Observation, probes: Sequence[ProbeSummary], replicas: Repli
         yield "the number of ready application replicas is unknown: they could never be counted"
     elif replicas is not None and replicas.lowest < replicas.wanted:
         yield f"the application had {replicas.lowest} ready replicas; its budget is {replicas.wanted}"
+
+
+def _is_over_budget(seen: Observation, probe: ProbeSummary) -> bool:
+    """Whether a probe's failures are a problem. Those in a pod are one only if the inventory sets a budget."""
+    if not is_from_pod(probe.name):
+        return bool(probe.failed)
+    return any(outage.seconds > seen.budgets.get(probe.name, math.inf) for outage in probe.outages)
+
+
+def _describe_failures(seen: Observation, probe: ProbeSummary) -> str:
+    failed = f"{probe.failed:,} of {probe.requests:,} requests failed"
+    budget = f" (an outage may last {seen.budgets[probe.name]:g} s)" if probe.name in seen.budgets else ""
+    return f"{probe.name}: {failed}, for {probe.outage:.2f} s{budget}; first: {probe.failures[0].reason}"
+
+
+def _pod_remarks(seen: Observation, probes: Sequence[ProbeSummary]) -> Iterator[str]:
+    for probe in (probe for probe in probes if is_from_pod(probe.name)):
+        if probe.failed and not _is_over_budget(seen, probe):
+            yield _describe_failures(seen, probe)
+    for track in (track for track in seen.samples.tracks if is_from_pod(track.name)):
+        missed = seen.ended - max([seen.began, *track.began, *(failure.began for failure in track.failures)])
+        if missed > PARTIAL_OUTAGE_SECONDS:
+            yield f"{track.name}: {NOT_MEASURED} in the last {missed:.0f} s: the pod could not be reached"
 
 
 def ledger_problems(verdict: ReadBack, excused: Container[str] = ()) -> list[str]:

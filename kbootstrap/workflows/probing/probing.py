@@ -52,6 +52,7 @@ from kbootstrap.workflows.probing import applications, etcd_writes
 from kbootstrap.workflows.probing.cleanup import delete_probe_objects
 from kbootstrap.workflows.probing.credentials import CLUSTER_CA, issue_credentials
 from kbootstrap.workflows.probing.image import serve_image
+from kbootstrap.workflows.probing.pod import Deployed, PodPace, client_node, probe_from_pod
 from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Entry, Origin, Routes
 
 USER = CertificateSpec("kbootstrap-probe", ("system:masters",), client=True)
@@ -105,6 +106,8 @@ class ProbeSettings:
     readers: Mapping[str, Reader] = field(default_factory=dict)
     address_pool: str = ""
     """The pool of MetalLB at whose address the application is requested too."""
+    pod: PodPace | None = None
+    """The pace of the probes from a pod; None for no such probes."""
 
 
 @contextmanager
@@ -120,15 +123,9 @@ def probe_cluster(
     settings = settings or ProbeSettings()
     with ExitStack() as stack:
         routes = Routes(cluster, connections, settings.through, stack)
-        endpoint = routes.endpoint()
-        credentials = issue_credentials(_control_plane(cluster, connections), CLUSTER_CA, USER, cluster.endpoint_host)
-        api = Api(endpoint, credentials)
-        nodes = api.get(NODES, resourceVersion="0")["items"] or ()
-        application = fit_to_nodes(_application(cluster, connections, emit), nodes, settings.drains)
-        application = replace(application, address_pool=settings.address_pool)
-        if not application.ready_always and settings.drains:
-            emit(Note("no other node can take the pods of a drained one: applications will be down", level="warning"))
-        stage = stack.enter_context(deployed_application(api, application, f"{PREFIX}-{secrets.token_hex(3)}", emit))
+        deployed = deploy_application(routes, settings, emit)
+        api, application, stage = deployed.api, deployed.application, deployed.stage
+        endpoint = api.target
         ports = routes.to_application(settings.entry, stage.node_port)
         scale = cluster.settings.timeouts.scale
         # Never through a tunnel: a node would translate the address itself.
@@ -150,7 +147,7 @@ def probe_cluster(
         )
         spec = Spec(
             samples="",
-            credentials=credentials,
+            credentials=api.credentials,
             probes=probes,
             replicas=ReplicaCount(endpoint, stage.pods),
             watch=Watch(endpoint, stage.objects) if settings.watch else None,
@@ -165,11 +162,30 @@ def probe_cluster(
         # These run in reverse order after the prober has stopped: read its objects back, then delete them.
         stack.callback(_delete_writes, routes, hurt, stage, recording, emit)
         stack.callback(_read_back, recording, api, settings.readers, stage)
+        if settings.pod:
+            node = client_node(cluster, connections.keys() - {*hurt})
+            pace = replace(settings.pod, rate=min(settings.pod.rate, settings.rate))
+            stack.enter_context(probe_from_pod(deployed, node, pace, recording, emit))
         stack.enter_context(probing(spec, recording, settings.samples))
         ramp_up(recording, settings.rate, settings.needed_rate)
         rates = ", ".join(f"{probe.name} {1 / probe.interval(0, recording.limit):g}/s" for probe in probes)
         emit(Note(f"probing through {endpoint.host}: {rates}"))
         yield recording
+
+
+def deploy_application(routes: Routes, settings: ProbeSettings, emit: Sink) -> Deployed:
+    """Deploy the probe application until the stack of `routes` closes. Raises KbootstrapError."""
+    cluster, connections, stack = routes.cluster, routes.connections, routes.stack
+    endpoint = routes.endpoint()
+    credentials = issue_credentials(_control_plane(cluster, connections), CLUSTER_CA, USER, cluster.endpoint_host)
+    api = Api(endpoint, credentials)
+    nodes = api.get(NODES, resourceVersion="0")["items"] or ()
+    application = fit_to_nodes(_application(cluster, connections, emit), nodes, settings.drains)
+    application = replace(application, address_pool=settings.address_pool)
+    if not application.ready_always and settings.drains:
+        emit(Note("no other node can take the pods of a drained one: applications will be down", level="warning"))
+    stage = stack.enter_context(deployed_application(api, application, f"{PREFIX}-{secrets.token_hex(3)}", emit))
+    return Deployed(routes, api, application, stage)
 
 
 def _control_plane(cluster: Cluster, connections: Mapping[str, Connection]) -> Connection:

@@ -9,6 +9,7 @@ from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.system.updates import Updates
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.probes.recording import Recording
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
@@ -19,6 +20,7 @@ from kbootstrap.workflows.guards.vips import ACTIVE
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.probing.reboots import probe_across_reboots
 from kbootstrap.workflows.upgrade.gates import rollout_stage
 from kbootstrap.workflows.upgrade.reboot import rolling_playbook
 from kbootstrap.workflows.upgrade.updates import UpdateFinder
@@ -40,6 +42,10 @@ class Patch:
     reboot: bool = True
     """Whether to reboot the hosts that need it."""
     updates: dict[str, Updates] = field(default_factory=dict)
+    probes: bool = True
+    """Whether to measure the impact on pods."""
+    recording: Recording | None = None
+    run_id: str = ""
 
     @property
     def request(self) -> Request:
@@ -59,7 +65,13 @@ class Patch:
         @contextmanager
         def downloaded() -> Iterator[None]:  # not a stage: a failed download leaves nothing to resume
             finder.download(run.targets, self.updates)
-            yield
+            if not (self.probes and stage.plan.changes):
+                yield
+                return
+            emit, self.recording, self.run_id = run.emit, Recording(()), run.owner.run
+            with probe_across_reboots(run.cluster, run.connections, stage.plan, self.recording, emit) as run.emit:
+                yield
+            run.emit = emit
 
         return Proposal([stage], around=downloaded, health=run.cluster)
 

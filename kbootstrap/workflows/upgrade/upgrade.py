@@ -54,6 +54,7 @@ from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import release_of
 from kbootstrap.workflows.planning.planner import PlanContext, build_plan
 from kbootstrap.workflows.probing.paced import probe_paced
+from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings
 from kbootstrap.workflows.upgrade.flags import flag_trials
 from kbootstrap.workflows.upgrade.gates import rollout_stage
@@ -142,7 +143,7 @@ class Upgrade:
     @contextmanager
     def _measuring(self, run: Run, target: Cluster, drains: Sequence[Collection[str]]) -> Iterator[None]:
         """Probe the cluster during the block. Only a new upgrade is refused if the probes cannot start."""
-        emit, settings = run.emit, ProbeSettings(rate=self.options.rate or RATE, drains=drains)
+        emit, settings = run.emit, ProbeSettings(rate=self.options.rate or RATE, drains=drains, pod=PodPace())
         with ExitStack() as probes:
             try:
                 if self.options.probes and self.rollout.plan.changes:

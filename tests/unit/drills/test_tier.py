@@ -81,6 +81,7 @@ def test_drills_that_are_impossible_with_load_balancers() -> None:
         assert missing(cluster) == {
             "announcer-power-off": no_pool,
             "nginx-stop": "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder",
+            "nginx-hang": "LVS forwards to the API: requests do not pass through an Nginx on the VIP holder",
             "edge-stop": nameless,
             "quorum-loss-restore": kept,
             "total-loss-restore": continuous,

@@ -3,7 +3,7 @@
 import math
 import re
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -138,6 +138,7 @@ def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(runner, "wait_until_no_failures", made.calm)
     monkeypatch.setattr(runner, "wait_until_fast", made.quick)
     monkeypatch.setattr(injection, "wait_until_no_failures", lambda *_: [])
+    monkeypatch.setattr(runner, "pod_view", lambda *_: nullcontext(()))
     monkeypatch.setattr(runner, "GRACE_SECONDS", 0.0)
 
 

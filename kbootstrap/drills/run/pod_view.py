@@ -1,0 +1,103 @@
+"""A drill as applications see it: the outages in a pod, and whether the other nodes stay Ready."""
+
+import time
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+
+from kbootstrap.components import failover
+from kbootstrap.components.control_plane.kube_controller_manager import UNIT
+from kbootstrap.drills.model.context import DrillContext
+from kbootstrap.drills.model.drill import Condition
+from kbootstrap.drills.model.pod_budgets import FailoverSettings, advice, pod_budgets
+from kbootstrap.drills.results.result import EventKind, Limit, Measurement
+from kbootstrap.drills.run.failover_settings import read_settings, read_transitions
+from kbootstrap.drills.run.state import DrillState
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.probes import kinds
+from kbootstrap.probes.reports.summary import PARTIAL_OUTAGE_SECONDS, outages
+
+TITLES = {
+    kinds.POD_DNS: "DNS from a pod",
+    kinds.POD_SERVICE: "a Service from a pod",
+    kinds.POD_API: "the API from a pod",
+}
+STAY_READY = "other nodes stay Ready"
+SUCCEEDING = "requests from a pod succeed"
+
+
+@contextmanager
+def pod_view(ctx: DrillContext, state: DrillState) -> Iterator[tuple[Condition, ...]]:
+    """Measure the fault in the block. Yield the conditions that keep the fault until a pod's outage has ended."""
+    if state.drill.breaks_quorum:
+        yield ()
+        return
+    budgets, settings, before = dict(ctx.recording.budgets), None, {}
+    try:
+        before, settings = read_transitions(ctx), read_settings(ctx)
+    except KbootstrapError as error:
+        state.remarks.append(f"the outages of pods have no budget, and the nodes' readiness is not checked: {error}")
+    if settings and state.drill.limits_pods:
+        leader = next((one.host for one in ctx.status.daemons if one.unit == UNIT and one.is_leader), "")
+        budgets |= pod_budgets(ctx.cluster, settings, ctx.targets, leader)
+        state.remarks += [
+            f"{title}: no budget, because all pods that serve it run on {', '.join(ctx.targets)}"
+            for probe, title in TITLES.items()
+            if probe not in budgets
+        ]
+    longest = max(budgets.values(), default=0) + PARTIAL_OUTAGE_SECONDS
+    yield (
+        (Condition(SUCCEEDING, longest, partial(_succeeding, budgets)),) if budgets and ctx.recording.from_pods else ()
+    )
+    failed = _measure(ctx, state, budgets)
+    if settings:
+        timing = f"{'fast' if settings.fast else 'upstream'}; {failover.GRACE_FLAG} {settings.grace:g} s"
+        state.setting = {**state.setting, "failover timing": timing}
+        state.remarks += [f"to shorten the outage of pods, {step}" for step in advice(ctx.cluster, settings, failed)]
+        _check_nodes(ctx, state, settings, before)
+
+
+def _succeeding(probes: Collection[str], ctx: DrillContext) -> str | None:
+    failures = [one.began for track in ctx.recording.pod_tracks() if track.name in probes for one in track.failures]
+    last = max([ctx.timeline.first(EventKind.FAULT) or 0.0, *failures])
+    return SUCCEEDING if time.monotonic() - last > PARTIAL_OUTAGE_SECONDS else None
+
+
+def _measure(ctx: DrillContext, state: DrillState, budgets: Mapping[str, float]) -> list[str]:
+    """Record each probe's longest outage during the fault. Return the probes that had one."""
+    fault, undo = ctx.timeline.first(EventKind.FAULT), ctx.timeline.first(EventKind.RECOVER)
+    if fault is None or undo is None:
+        return []
+    tracks, failed = {track.name: track for track in ctx.recording.pod_tracks()}, []
+    for probe in (*TITLES, *(kinds.probe_name(kinds.URL, name) for name in ctx.cluster.settings.drills.urls)):
+        title, track = TITLES.get(probe, probe), tracks.get(probe)
+        if track is None or max([0.0, *track.began, *(one.began for one in track.failures)]) < undo:
+            state.remarks.append(f"{title}: not measured, because its probe did not run throughout the fault")
+            continue
+        found = [one for one in outages(track, time.monotonic()) if one.ended > fault]
+        seconds = max((one.ended - max(one.began, fault) for one in found if one.began < undo), default=0.0)
+        detail = f"{probe}: {sum(one.failed for one in found if one.began < undo)} requests failed"
+        if probe in budgets:
+            state.measured.append(Measurement(Limit(title, budgets[probe], (probe,)), seconds, detail))
+        else:
+            state.notes.append(f"{title}: {f'failed for {seconds:.2f} s' if seconds else 'no outage'}")
+        if later := sum(one.seconds for one in found if one.began >= undo):
+            state.remarks.append(f"{title}: failed for {later:.2f} s during the recovery")
+        if seconds:
+            failed.append(probe)
+    return failed
+
+
+def _check_nodes(ctx: DrillContext, state: DrillState, settings: FailoverSettings, before: Mapping[str, str]) -> None:
+    """Report nodes that turned NotReady although the fault spared them. With the fast timing, that fails the drill."""
+    try:
+        after = read_transitions(ctx)
+    except KbootstrapError as error:
+        state.remarks.append(f"{STAY_READY}: not measured: {error}")
+        return
+    changed = [name for name, at in before.items() if name not in ctx.targets and after.get(name, at) != at]
+    detail = f"{', '.join(changed)} turned NotReady" if changed else ""
+    if changed and not settings.fast:
+        state.remarks.append(f"{detail}, although the fault was on another host")
+    else:
+        state.measured.append(Measurement(Limit(STAY_READY, 0), None if changed else 0.0, detail))
