@@ -98,6 +98,7 @@ nav:
       - benchmarks.md
   - Explanation:
       - explanation/api-endpoint.md
+      - explanation/failover.md
       - explanation/continuous-backups.md
       - explanation/drift.md
       - explanation/upgrades.md
