@@ -29,6 +29,7 @@ host:
 power:
   turn_off: kbootstrap lab power-off {host} --name lab
   turn_on: kbootstrap lab power-on {host} --name lab
+  status: kbootstrap lab power-status {host} --name lab
 drills: {production: false}
 hosts:
   cp1: {address: 198.18.0.11, roles: [control-plane]}

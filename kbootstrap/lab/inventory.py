@@ -70,6 +70,7 @@ def inventory(spec: LabSpec, *, emulated: bool = False) -> str:
         "power:\n"
         f"  turn_off: kbootstrap lab power-off {{host}} --name {spec.name}\n"
         f"  turn_on: kbootstrap lab power-on {{host}} --name {spec.name}\n"
+        f"  status: kbootstrap lab power-status {{host}} --name {spec.name}\n"
         "drills: {production: false}\n"
         f"hosts:\n{lines}\n"
     )

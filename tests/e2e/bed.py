@@ -114,6 +114,7 @@ class Bed:
     def write(self, more: Mapping[str, Any]) -> None:
         """Write the inventory, with the overrides in `more`."""
         wanted = yaml.safe_load(inventory(self.spec))
+        del wanted["power"]["status"]  # earlier releases read this inventory too
         for settings in (LONG_TIMEOUTS, self.settings, more):
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
