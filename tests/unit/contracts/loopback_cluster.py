@@ -34,7 +34,8 @@ PLAYBOOK = Playbook(name="objects", phases=(Phase(phase="addons"),))
 CONTROLLERS = (
     "namespace-controller,garbage-collector-controller,persistentvolumeclaim-protection-controller,"
     "persistentvolume-protection-controller,clusterrole-aggregation-controller,statefulset-controller,"
-    "serviceaccount-controller"
+    "serviceaccount-controller,taint-eviction-controller,"
+    "node-lifecycle-controller"  # creates the index of pods that taint eviction uses
 )
 SCALE = 4.0
 
