@@ -99,6 +99,7 @@ nav:
   - Explanation:
       - explanation/api-endpoint.md
       - explanation/failover.md
+      - explanation/hangs.md
       - explanation/continuous-backups.md
       - explanation/drift.md
       - explanation/upgrades.md

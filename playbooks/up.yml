@@ -187,8 +187,8 @@ phases:
     last: controllers-leader
     gates: [controllers-healthy, leaders-elected]
 
-  - phase: watchers             # of the apiservers, on nodes without a proxy
-    components: [apiserver-watch]
+  - phase: watchers             # of hung daemons; and of the apiservers, on nodes without a proxy
+    components: [watchdog, apiserver-watch]
     after: [packages]
     after_all: [nodes]
 

@@ -37,6 +37,7 @@ from kbootstrap.components.host.needrestart import exempt_services
 from kbootstrap.components.host.packages import packages
 from kbootstrap.components.host.system import host, reboot
 from kbootstrap.components.monitoring.agents import monitoring_agents
+from kbootstrap.components.monitoring.watchdog import watchdog
 from kbootstrap.components.node.cni_migration import cni_migration
 from kbootstrap.components.node.containerd import containerd
 from kbootstrap.components.node.flannel import flannel
@@ -85,6 +86,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "cleanup": cleanup,
         "node-binaries": node_binaries,
         "monitoring-agents": monitoring_agents,
+        "watchdog": watchdog,
         "containerd": containerd,
         "images": images,
         "kubelet": kubelet,

@@ -224,7 +224,7 @@ def continuous(new_bed: BedFactory) -> Iterator[Continuous]:
 @pytest.fixture(scope="session")
 def plain(new_bed: BedFactory) -> Iterator[Bed]:
     """A cluster of three control planes and two workers, with default settings."""
-    bed = new_bed(standard(name=f"{PREFIX}plain", subnet=IPv4Network("198.18.150.0/24")))
+    bed = new_bed(standard(name=f"{PREFIX}plain", subnet=IPv4Network("198.18.150.0/24")), {"timeouts": {"scale": 1}})
     try:
         bed.boot()
         bed.run("up").expect()

@@ -41,6 +41,8 @@ CONTROL_PLANE_TAINT = Taint("node-role.kubernetes.io/control-plane", "", "NoSche
 
 POD_PIDS = 4096
 """Confines a fork bomb to its pod (CIS 4.2.13). Also OpenShift's default."""
+WATCHDOG_SECONDS = 120
+"""For a stuck sync loop. It is long, because systemd cannot tell a hang from a starved host."""
 SHUTDOWN_SECONDS = 30
 SHUTDOWN_CRITICAL_SECONDS = 10
 """Part of the shutdown grace period reserved for critical pods, as in the kubelet documentation's example."""
@@ -95,7 +97,7 @@ def _service(ctx: HostContext) -> list[Step]:
         oom_score=NODE_OOM_SCORE,
         mode=PRIVATE,
         # Volume mounts and their helpers must survive a kubelet restart (as in the upstream packages).
-        options={"KillMode": "process", "CPUAccounting": "true", "MemoryAccounting": "true"},
+        options={"KillMode": "process", "CPUAccounting": "true", "MemoryAccounting": "true", "WatchdogSec": str(round(WATCHDOG_SECONDS * settings.timeouts.of_daemons))},
     )
     inputs = (*KUBELET.inputs(ctx), CONFIG, KUBECONFIG, paths.CA_CERTIFICATE, *key_pair(SERVING))
     files = flag_files(ctx, "kubelet")
