@@ -108,9 +108,9 @@ def kube_endpoint(shell, verb, address="", _seconds=""):
     return 0
 
 
-@program("kube-service", table=INSTALLED)
-def kube_service(*_):
-    """Services are not simulated."""
+@program("kube-service", "kube-watchdog", table=INSTALLED)
+def without_effect(*_):
+    """Services and hangs are not simulated."""
     return 0
 
 
