@@ -38,6 +38,8 @@ def settle(world):
             _lease_subnet(api, *client)
         for deployment in api.list("deployments") if manager else ():
             _deploy(api, deployment, kubelets, can_schedule=bool(scheduler))
+        for daemon_set in api.list("daemonsets", labels="k8s-app=kube-dns") if manager else ():
+            _count_daemons(api, daemon_set["metadata"], len(kubelets))
         for budget in api.list("poddisruptionbudgets") if manager else ():
             _count_disruptions(api, budget["metadata"], budget["spec"])
 
@@ -146,6 +148,15 @@ def _lease_subnet(api, host, flanneld):
     settings = f"FLANNEL_NETWORK={cidr}\nFLANNEL_SUBNET={cidr.replace('.0/', '.1/')}\nFLANNEL_MTU=1450\n"
     host.disk.put("/run/flannel/subnet.env", settings)
     systemd.run_commands(host, flanneld.unit, "ExecStartPost")
+
+
+def _count_daemons(api, metadata, nodes):
+    """Report a DaemonSet as ready on all running nodes. Its pods are not simulated."""
+    status = dict.fromkeys(
+        ("desiredNumberScheduled", "updatedNumberScheduled", "numberReady", "numberAvailable"), nodes
+    )
+    status |= {"observedGeneration": 1, **_conditions(True)}
+    api.patch("daemonsets", metadata["namespace"], metadata["name"], {"status": status})
 
 
 def _count_disruptions(api, metadata, spec):
