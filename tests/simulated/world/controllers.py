@@ -155,7 +155,7 @@ def _count_daemons(api, metadata, nodes):
     status = dict.fromkeys(
         ("desiredNumberScheduled", "updatedNumberScheduled", "numberReady", "numberAvailable"), nodes
     )
-    status |= {"observedGeneration": 1, **_conditions(True)}
+    status |= {"currentNumberScheduled": nodes, "observedGeneration": 1, **_conditions(True)}
     api.patch("daemonsets", metadata["namespace"], metadata["name"], {"status": status})
 
 
