@@ -62,6 +62,7 @@ nav:
           - how-to/patching.md
           - how-to/maintenance.md
           - how-to/nodes.md
+          - how-to/fencing.md
           - how-to/identity.md
           - how-to/certificates.md
           - how-to/certificate-renewal.md

@@ -360,7 +360,9 @@ SUITES = {
         artifacts=("metrics-server", "traefik", "age", *REGISTRY),
     ),
     "drills": Suite("Each drill passes", 21, "drills", artifacts=("age",), select="test_it_passes"),
-    "applications": Suite("What pods see of dead hosts, hung daemons and a stalled etcd; fencing", 30, "pod_probes hangs fence timing"),
+    "applications": Suite(
+        "What pods see of dead hosts, hung daemons and a stalled etcd; fencing", 30, "pod_probes hangs fence timing"
+    ),
     "drills-safety": Suite(
         "Drills that are refused, killed or interrupted; quorum loss",
         14,

@@ -97,7 +97,12 @@ def _service(ctx: HostContext) -> list[Step]:
         oom_score=NODE_OOM_SCORE,
         mode=PRIVATE,
         # Volume mounts and their helpers must survive a kubelet restart (as in the upstream packages).
-        options={"KillMode": "process", "CPUAccounting": "true", "MemoryAccounting": "true", "WatchdogSec": str(round(WATCHDOG_SECONDS * settings.timeouts.of_daemons))},
+        options={
+            "KillMode": "process",
+            "CPUAccounting": "true",
+            "MemoryAccounting": "true",
+            "WatchdogSec": str(round(WATCHDOG_SECONDS * settings.timeouts.of_daemons)),
+        },
     )
     inputs = (*KUBELET.inputs(ctx), CONFIG, KUBECONFIG, paths.CA_CERTIFICATE, *key_pair(SERVING))
     files = flag_files(ctx, "kubelet")

@@ -26,6 +26,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 apiVersion cluster.endpoint.apiserver_port hosts.vars groups.vars network.hosts drills
                 drills.production drills.probe_rates
                 drills.probe_rates.control drills.probe_rates.worker power power.turn_off
+                drills.urls drills.urls.url drills.urls.budget_seconds power.status
                 power.turn_on power.sysrq upgrades upgrades.batch upgrades.pause_seconds
                 upgrades.topology_key
                 upgrades.max_failures upgrades.drain_seconds timeouts.connect_seconds

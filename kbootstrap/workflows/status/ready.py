@@ -34,7 +34,9 @@ WORKING_SECONDS = 180
 """Unscaled time for the API's clients to reconnect after an outage: client-go backs off twice, for up to 60 s each."""
 PAUSE_SECONDS = 1
 
-_WARNINGS = frozenset({"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable"})
+_WARNINGS = frozenset(
+    {"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable", "node-fenced-back"}
+)
 """The problems that `up` reports without failing, since it cannot repair them."""
 _IGNORED = frozenset({"host-drained", "volume-backup-failed", "volume-backup-overdue"})
 """The run has warned of drained hosts at its start, and a tenant's backup hook must not fail `up`."""
