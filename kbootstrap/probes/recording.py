@@ -10,7 +10,7 @@ from pathlib import Path
 from kbootstrap.events import Event, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.probes.ledger import ReadBack
 from kbootstrap.probes.samples import Samples, Track, read_samples, relayed_tracks
-from kbootstrap.probes.throttle import MIN_RATE
+from kbootstrap.probes.throttle import MIN_RATE, pod_limit
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,6 +140,8 @@ class Recording:
         self.limit = limit
         if self._send_limit is not None:
             self._send_limit(limit)
+        for running in self.from_pods[-1:]:
+            running.set_limit(pod_limit(limit))
 
     def stop(self) -> None:
         """Record that no more requests are sent. Those in flight are still awaited."""

@@ -50,6 +50,11 @@ class Throttle:
         return min(self.limit, MIN_RATE) if now < self._low_until else self.limit
 
 
+def pod_limit(limit: float) -> float:
+    """Return the rate of the probes from a pod while the others have `limit`. Their budgets are longer."""
+    return max(IDLE_RATE, 0.4 * limit)
+
+
 def longest_gap(usual: float, limit: float) -> float:
     """Return the maximum seconds between two requests of a probe, given its `usual` interval and the rate `limit`.
 

@@ -25,7 +25,7 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.relay import find_container, relay_command
 from kbootstrap.probes.replicas import is_ready
 from kbootstrap.probes.spec import REQUEST_TIMEOUT, Credentials, Probe, Spec, Target
-from kbootstrap.probes.throttle import IDLE_RATE
+from kbootstrap.probes.throttle import IDLE_RATE, pod_limit
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.isolated import isolated_tunnels
 from kbootstrap.transport.timeouts import Timeouts
@@ -39,7 +39,7 @@ POLL_SECONDS = 0.5
 
 @dataclass(frozen=True, slots=True)
 class PodPace:
-    """Requests per second of each probe from the pod, and their timeout in seconds. The defaults suit a rollout."""
+    """The highest rate of each probe from the pod, and their timeout in seconds. The defaults suit a rollout."""
 
     rate: float = 2.0
     timeout: float = REQUEST_TIMEOUT
@@ -83,12 +83,13 @@ def probe_from_pod(
             if not any(probe.name == kinds.RELAY for probe in responding):
                 raise CheckFailed("the relay cannot be reached: sshd must allow TCP forwarding", host=node)
             own = Recording(tuple(probe.name for probe in responding))
-            spec = Spec("", deployed.api.credentials, responding, timeout=pace.timeout, keep_resolution=True)
+            limit = pod_limit(recording.limit)
+            spec = Spec("", deployed.api.credentials, responding, timeout=pace.timeout, limit=limit)
             stack.enter_context(probing(spec, own))
             recording.from_pods.append(own)
             urls = deployed.routes.cluster.settings.drills.urls
             recording.budgets = {kinds.probe_name(kinds.URL, name): one.budget_seconds for name, one in urls.items()}
-            emit(Note(f"probing from a pod on {node}: {pace.rate:g}/s each"))
+            emit(Note(f"probing from a pod on {node}"))
         except KbootstrapError as error:
             emit(Note(f"{NOT_PROBED}: {error}", level="warning"))
         yield
