@@ -296,22 +296,16 @@ SUITES = {
         packages=("postgresql",),
     ),
     "history": Suite(
-        "Backups through NOSPACE, a rotation, an upgrade and a recovery restore onto bare hosts",
-        35,
-        "backup_history",
+        "Backups through NOSPACE, a rotation, an upgrade and a recovery restore onto bare hosts; dedicated etcd",
+        50,
+        "backup_dedicated backup_history",
         versions=(NEWER,),
         artifacts=(*VOLUMES, *BACKUPS),
     ),
     "total-loss": Suite(
         "All hosts are lost under writes, five times", 20, "drills_total_loss", artifacts=(*VOLUMES, *BACKUPS)
     ),
-    "recover": Suite(
-        "Recovery from a surviving etcd member; dedicated etcd",
-        30,
-        "recover recover_dedicated backup_dedicated",
-        versions=(NEWER,),
-        artifacts=(*JOURNEY, *BACKUPS),
-    ),
+    "recover": Suite("Recovery from a surviving etcd member", 20, "recover recover_dedicated", artifacts=JOURNEY),
     "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=JOURNEY),
     "addons": Suite(
         "Add-ons, Helm charts, tenants, network policies, autoscaling",
@@ -361,7 +355,7 @@ SUITES = {
     ),
     "drills": Suite("Each drill passes", 21, "drills", artifacts=("age",), select="test_it_passes"),
     "applications": Suite(
-        "What pods see of dead hosts, hung daemons and a stalled etcd; fencing", 30, "pod_probes hangs fence timing"
+        "What pods see of dead hosts, hung daemons and a stalled etcd; fencing", 28, "pod_probes hangs fence timing"
     ),
     "drills-safety": Suite(
         "Drills that are refused, killed or interrupted; quorum loss",

@@ -3,13 +3,12 @@
 from dataclasses import dataclass
 from math import ceil
 
-from kbootstrap.facts.system.paths import STATE_DIR, PathState
+from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Cluster, has_proxy
 from kbootstrap.steps.file import File
 
 MARKER = File(STATE_DIR / "fast-failover", b"This cluster has the fast failover timing.\n")
 """Keeps the timing while the inventory does not name one. It is part of the backups."""
-MARKER_STATE = PathState(MARKER.path)
 
 LEASE_KEY = "nodeLeaseDurationSeconds"
 GRACE_FLAG = "node-monitor-grace-period"

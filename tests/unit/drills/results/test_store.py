@@ -26,7 +26,8 @@ def without_samples(found: DrillResult) -> DrillResult:
 
 def test_all_fields_are_stored() -> None:
     assert {field.name for field in fields(DrillResult)} == set(StoredResult.model_fields)
-    assert {field.name for field in fields(Observation)} - {"samples"} == set(StoredObservation.model_fields)
+    # A drill stores the budgets with its measurements.
+    assert {field.name for field in fields(Observation)} - {"samples", "budgets"} == set(StoredObservation.model_fields)
 
 
 @pytest.mark.parametrize("made", [result(), leader(), refused(), cut_short(), lossy()])

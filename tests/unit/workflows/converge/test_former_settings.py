@@ -2,9 +2,11 @@
 
 import pytest
 
+from kbootstrap.components.failover import MARKER
 from kbootstrap.components.node.cni_migration import USES_FLANNEL
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.workflows.converge.former_settings import report_former_settings
 from tests.golden import contexts
@@ -36,7 +38,10 @@ def test_former_settings_that_users_migrate_from(settings: dict[str, object], ex
 
 
 def test_no_notes_without_former_values() -> None:
-    assert notes_for(made(), seen("10.244.0.0/24", cluster_cidr=OLD)) == ""
+    older = seen("10.244.0.0/24", cluster_cidr=OLD)
+    assert "`failover: {timing: fast}`" in notes_for(made(), older)
+    marked = {name: facts.merged(Facts({PathState(MARKER.path): PathStat("file")})) for name, facts in older.items()}
+    assert notes_for(made(), marked) == ""
 
 
 @pytest.mark.parametrize(
