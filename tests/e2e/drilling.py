@@ -37,7 +37,6 @@ SETTINGS: dict[str, Any] = {
             "default-unreachable-toleration-seconds": str(TOLERATION_SECONDS),
         }
     },
-    "kube_controller_manager": {"extra_args": {"node-monitor-grace-period": "20s"}},
 }
 
 MARK = "ls -d /var/lib/kbootstrap/drill 2>/dev/null || true"

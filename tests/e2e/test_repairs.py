@@ -146,7 +146,7 @@ def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Be
     pods = "-n kube-system get pods --selector=k8s-app=kube-dns --output=name"
     before = set(bed.kubectl(pods).split())
     Case(Damage("cp1", f"{DNS} delete serviceaccount coredns"), ("serviceaccounts/coredns",), UP).run(bed)
-    assert len(set(bed.kubectl(pods).split()) - before) == 2
+    assert len(set(bed.kubectl(pods).split()) - before) == len(before)
 
 
 @pytest.mark.variant("other")
