@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 
-from kbootstrap.components.cluster.core_addons import DNS_PORT
+from kbootstrap.components.cluster.core_addons import DNS_PORT, DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import KbootstrapError, Problem
@@ -40,7 +40,7 @@ def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Call
         responses = read_facts(connection, (fact,))[fact]
         stale = sorted({one.node for one in responses if one.node and one.rcode not in (None, NOERROR)})
         what = f"its pods on {named(stale)} do not resolve a new Service"
-        hint = "kubectl -n kube-system rollout restart deployment coredns"
+        hint = f"kubectl -n kube-system rollout restart {DNS_WORKLOADS}"
         return [Problem.of("CoreDNS", "dns-stale", what, hint)] if stale else []
 
     try:

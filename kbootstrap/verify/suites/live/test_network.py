@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.support.probes import ProbeResults
 
@@ -28,7 +29,7 @@ def test_names_outside(outside: Mapping[str, str]) -> None:
     if not outside:
         pytest.skip("the hosts do not resolve any external name themselves")
     failing = {pod: result for pod, result in outside.items() if result != "found"}
-    hint = "check /etc/kubernetes/resolv.conf on the host; kubectl -n kube-system rollout restart deploy/coredns"
+    hint = f"check /etc/kubernetes/resolv.conf on the host; kubectl -n kube-system rollout restart {DNS_WORKLOADS}"
     assert failing == {}, hint
 
 
