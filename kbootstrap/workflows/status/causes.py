@@ -8,7 +8,7 @@ from kbootstrap.workflows.status.status import Status
 _LAYERS = (
     {"host-unreachable"},
     {"credentials-missing", "etcd-disk-full"},
-    {"etcd-emptied"},
+    {"etcd-emptied", "etcd-split"},
 )
 """The codes of faults on which daemons fail, deepest first."""
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from kbootstrap.components.control_plane import defrag, etcd
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.etcd import AlarmKind
-from kbootstrap.grouping import named
+from kbootstrap.grouping import grouped, named
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE, recover_command
@@ -23,6 +23,9 @@ _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
 
 def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report cluster-wide etcd problems, then those of each running member."""
+    if split := [*_split(status)]:
+        yield from split
+        return
     yield from _emptied(status) if status.emptied else _quorum(status)
     yield from _alarms(status, settings)
     yield from _members(status, settings)
@@ -102,6 +105,17 @@ def _start_members(status: Status) -> str:
     limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
     command = ("node", "resume", drained[0]) if drained else ("up", *limit)
     return Advice("{} starts stopped members; otherwise, ", command) if stopped and status.layout.converges else ""
+
+
+def _split(status: Status) -> Iterator[Problem]:
+    """Report leaders with the same ID, which `etcdutl snapshot restore` without `--initial-cluster` gives each host."""
+    leaders = {host: one for host, one in status.intact_members.items() if one.leader == one.member}
+    for hosts in grouped(leaders, lambda host: leaders[host].member).values():
+        if hosts[1:]:
+            newest = max(hosts, key=lambda host: leaders[host].revision)
+            what = f"the members on {named(hosts)} are separate clusters, whose data diverges with every write"
+            text = f"{{}} saves the data of {newest}, which has the most writes; then {{}} makes one cluster of it"
+            yield Problem.of("etcd", "etcd-split", what, Advice(text, ("backup", "run", "--limit", newest), "restore"))
 
 
 def _emptied(status: Status) -> Iterator[Problem]:

@@ -78,6 +78,14 @@ def test_a_survivor_is_recovered_even_if_it_lags_behind_a_backup(cp1):
     assert not any("kubeadm reset" in one.hint for one in found)
 
 
+def test_members_that_were_restored_alone_are_separate_clusters():
+    alone = {EtcdMembers: (replace(LISTED[0], peer_urls=("http://localhost:2380",)),)}
+    revisions = {"cp1": 700, "cp2": 720, "cp3": 710}
+    hosts = {name: alone | {EtcdStatus: member("cp1", leader=11, revision=one)} for name, one in revisions.items()}
+    [problem] = problems(backups((600, "a")), **hosts)
+    assert (problem.code, problem.commands) == ("etcd-split", (("backup", "run", "--limit", "cp2"), ("restore",)))
+
+
 def test_without_a_running_member_it_is_unknown_whether_data_is_left():
     assert problems(DOWN)[0].commands == (("recover",), ("restore",))
 
