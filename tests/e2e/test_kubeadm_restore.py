@@ -16,6 +16,12 @@ from tests.e2e.kubeadm import MANIFESTS, HighlyAvailable
 RESTORE = ("restore", *IDENTITY, "--yes")
 ETCDCTL = "/opt/kbootstrap/libexec/etcdctl"
 FILES = "find /etc/kubernetes /etc/encryption /etc/systemd/system -type f -exec md5sum {} + | sort"
+RESTORE_ALONE = f"""\
+set -e; mkdir /root/stopped; mv {MANIFESTS}/*.yaml /root/stopped
+while pgrep -x 'etcd|kube-apiserver'; do sleep 1; done
+rm -r /var/lib/etcd/member
+/opt/kbootstrap/libexec/etcdutl snapshot restore /root/etcd.db --data-dir=/root/stopped/data
+mv /root/stopped/data/member /var/lib/etcd; mv /root/stopped/*.yaml {MANIFESTS}; rm -r /root/stopped /root/etcd.db"""
 
 
 @pytest.fixture(scope="module")
@@ -49,7 +55,9 @@ def test_all_members_lose_their_data(bed: Bed) -> None:
     wait_for_empty_member(bed)
     bed.run("status").expect(7, "etcd-emptied", "kbootstrap restore")
     bed.run("backup", "run").expect(1, "has lost the cluster's data")
-    bed.note(bed.run(*RESTORE).expect(0, "restored in").timing)
+    restored = bed.run(*RESTORE).expect(0, "restored in")
+    bed.note(restored.timing)
+    assert "kbootstrap recover" not in restored.text
     assert bed.on_all(FILES, bed.control_planes) == before
     assert "MISSING" not in bed.ssh("cp1", "kubeadm certs check-expiration")
     bed.run("restore", "--undo", "--yes").expect(REFUSED, "not a quorum")
@@ -119,6 +127,19 @@ def test_one_member_rejoins_by_the_advice_of_status(bed: Bed) -> None:
     stop, reset, join = re.findall(r"`((?:mv|kubeadm) [^`]+)`", bed.run("status", "--json").out)[:3]
     bed.ssh("cp2", f"set -e; {stop}; sleep 30; {reset}; {join}; pkill -KILL kube-apiserver || true", timeout=300)
     wait_until(lambda: bed.run("status").code == 0, seconds=180, what="status is healthy")
+
+
+@pytest.mark.variant("restore")
+def test_members_that_were_restored_alone_become_one_cluster(bed: Bed) -> None:
+    """The usual mistake of a restore by hand: https://github.com/kubernetes/kubeadm/issues/2641."""
+    bed.on_all(f"{ETCDCTL} snapshot save /root/etcd.db", bed.control_planes)
+    bed.on_all(RESTORE_ALONE, bed.control_planes, timeout=120)
+    wait_until(lambda: "etcd-split" in bed.run("status").text, seconds=180, what="status reports the split")
+    save, restore = json.loads(bed.run("status", "--json").out)["problems"][0]["commands"]
+    bed.run(*save).expect()
+    bed.run(*restore, *IDENTITY, "--yes", "--no-verify").expect(0, "restored in")
+    assert len(bed.ssh("cp3", f"{ETCDCTL} member list").splitlines()) == 3
+    foreign.require_intact(bed)
 
 
 def test_two_hosts_are_lost_and_kubeadm_joins_them_again(bed: Bed) -> None:

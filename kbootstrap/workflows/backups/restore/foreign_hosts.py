@@ -40,6 +40,7 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 BUMPS_REVISION = Version(3, 5, 10)
 """The first etcdutl with --bump-revision. Its data directories suit every etcd 3.5."""
 
+_EMPTY_DATABASE_BYTES = 64 * 2**10
 _APISERVER = ConfiguredDaemon("kube-apiserver")
 _ENCRYPTION = "encryption-provider-config"
 _CREDENTIAL = re.compile(rf".*(ca|cert|key)-?file|.*-client-(certificate|key)|{_ENCRYPTION}")
@@ -87,10 +88,15 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
     files = [file for daemon in _daemons(cluster.host(name)) for file in _credentials(facts[daemon])]
     member: dict[Fact[Any], Fact[Any]] = {}
     if (config := facts.get(ETCD_CONFIG, None)) and (data := config.data_directory):
-        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: Succeeds(f"[ -d {data}/member ]")}
+        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: _has_data(data / "member")}
         member |= {SPACES[etcd.DATA]: DiskSpace(data), SPACES[STAGE]: SPACES[STAGE]}
     found = read_facts(connection, (*files, *member.values()))
     return facts.merged(found).merged(Facts({own: found[fact] for own, fact in member.items()}))
+
+
+def _has_data(member: PurePosixPath) -> Succeeds:
+    """A member that has lost its data creates an empty database at each start, but no WAL."""
+    return Succeeds(f'[ -d {member}/wal ] || [ "$(stat --format=%s {member}/snap/db)" -gt {_EMPTY_DATABASE_BYTES} ]')
 
 
 def _problems(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
