@@ -19,7 +19,6 @@ from kbootstrap.model.sections.settings import Settings
 
 KUBECTL = OWN.kubectl
 CA = "/etc/kubernetes/pki/ca.crt"
-ETCDCTL = OWN.etcdctl
 LIBEXEC = "/opt/kbootstrap/libexec"
 
 RAFT_ENTRIES_BEHIND = 1000

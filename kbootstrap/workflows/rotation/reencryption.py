@@ -5,18 +5,18 @@ from itertools import pairwise
 from typing import NamedTuple
 from urllib.parse import quote as url_quote
 
-from kbootstrap.checks.catalogue import ETCDCTL
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.facts.kubernetes.api_requests import Resource, Resources
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.rotation.api import RESUME_HINT, Hosts
 
 _PREFIX = "/registry/"
 _ALWAYS_THERE = f"{_PREFIX}namespaces/kube-system"
-_GET = f"{ETCDCTL} --command-timeout=60s get"
+_GET = f"{OWN.etcdctl} --command-timeout=60s get"
 _PAGE = 200
 """Keys per request: at most 300 MB."""
 _HEADER = "k8s:enc:"

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.checks.catalogue import CHECKS, ETCDCTL, KUBECTL, RAFT_ENTRIES_BEHIND, CheckContext
+from kbootstrap.checks.catalogue import CHECKS, KUBECTL, RAFT_ENTRIES_BEHIND, CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.facts.system.boot import BOOT_ID
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from tests.golden.contexts import TOPOLOGIES
 from tests.golden.test_tools import needs
@@ -69,8 +70,8 @@ def run_sync_check(directory: Path, status: str, *, healthy: bool = True, member
     keep = {"cp1", "cp2", "cp3"} if members == 3 else {"cp1"}
     cluster = replace(vip, hosts=tuple(host for host in vip.hosts if host.name in keep))
     probe = check("etcd-in-sync", cluster, "cp1").probe
-    assert ETCDCTL in probe
-    result = shell(probe.replace(ETCDCTL, write_stub(directory, "etcdctl", text)))
+    assert OWN.etcdctl in probe
+    result = shell(probe.replace(OWN.etcdctl, write_stub(directory, "etcdctl", text)))
     return result.ok, result.text.removeprefix(HEALTH.strip()).strip()
 
 
@@ -119,7 +120,7 @@ def test_there_are_more_members_while_etcd_moves(binaries: Path) -> None:
 def test_only_alarms_are_ignored(errors: tuple[str, ...], passes: bool, binaries: Path) -> None:
     lines = "".join(f"echo 'https://a:2379 is unhealthy: failed to commit proposal: {one}' >&2\n" for one in errors)
     etcdctl = write_stub(binaries, "etcdctl", f"{lines}exit 1")
-    assert shell(check("etcd-serving", TOPOLOGIES["vip"], "cp1").probe.replace(ETCDCTL, etcdctl)).ok == passes
+    assert shell(check("etcd-serving", TOPOLOGIES["vip"], "cp1").probe.replace(OWN.etcdctl, etcdctl)).ok == passes
 
 
 def test_one_unhealthy_member_fails_the_check(binaries: Path) -> None:
