@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cached_property
-from ipaddress import IPv4Address
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -216,7 +216,7 @@ class Kubeadm:
         for host in self.bed.nodes[1:]:
             self._join(host, key)
         self.bed.on_all("mkdir -p ~/.kube; cp /etc/kubernetes/admin.conf ~/.kube/config", self.bed.control_planes)
-        self.bed.ssh(first, "kubectl apply -f -", stdin=yaml.safe_dump_all(_flannel(self._reference("flannel"))))
+        self.install_network()
         self.bed.ssh(first, "kubectl wait --for=condition=Ready nodes --all --timeout=180s", timeout=200)
         self.finish()
         # Both pods of CoreDNS are on the node that was Ready first. Without old pods, their anti-affinity spreads them.
@@ -251,6 +251,10 @@ class Kubeadm:
     def prepare(self) -> None:
         """Set up what kubeadm expects to exist."""
         self.balance("bare1", "6443")
+
+    def install_network(self) -> None:
+        """Install the pod network."""
+        self.bed.ssh("cp1", "kubectl apply -f -", stdin=yaml.safe_dump_all(_flannel(self._reference("flannel"))))
 
     def finish(self) -> None:
         """Change what the installer changes after kubeadm."""
@@ -401,6 +405,37 @@ class Plain(Kubeadm):
 
     def settings(self) -> dict[str, Any]:
         return super().settings() | {"controlPlaneEndpoint": ""}
+
+
+class OwnNetwork(Plain):
+    """`Plain` without pod CIDRs or kube-proxy, as for Cilium: static routes and a renamed kube-proxy stand in."""
+
+    def settings(self) -> dict[str, Any]:
+        return super().settings() | {"networking": {}, "proxy": {"disabled": True}}
+
+    def install_network(self) -> None:
+        subnets = dict(zip(self.bed.nodes, IPv4Network(PODS).subnets(new_prefix=24), strict=False))
+        for host, subnet in subnets.items():
+            bridge = {"type": "bridge", "isDefaultGateway": True, "ipam": {"type": "host-local", "subnet": str(subnet)}}
+            config = {"cniVersion": "1.0.0", "name": "own", "plugins": [bridge | {"hairpinMode": True}]}
+            routes = (f"ip route add {one} via {self.address(name)}" for name, one in subnets.items() if name != host)
+            script = "; ".join(("set -e", *routes, "install -D --mode=644 /dev/stdin /etc/cni/net.d/10-own.conflist"))
+            self.bed.ssh(host, script, stdin=json.dumps(config))
+        api = {"KUBERNETES_SERVICE_HOST": str(self.address("cp1")), "KUBERNETES_SERVICE_PORT": "6443"}
+        container = {
+            "name": "proxy",
+            "image": self._reference("kube-proxy"),
+            "command": ["kube-proxy", "--conntrack-max-per-core=0"],
+            "securityContext": {"privileged": True},
+            "env": [{"name": name, "value": value} for name, value in api.items()],
+        }
+        pod = {"hostNetwork": True, "tolerations": [{"operator": "Exists"}], "containers": [container]}
+        labels = {"app": "service-proxy"}
+        spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
+        daemon_set = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "service-proxy"}, "spec": spec}
+        role = "--clusterrole=system:node-proxier --serviceaccount=kube-system:default"
+        self.bed.kubectl(f"create clusterrolebinding service-proxy {role}")
+        self.bed.ssh("cp1", "kubectl -n kube-system create -f -", stdin=json.dumps(daemon_set))
 
 
 class ExternalEtcd(Plain):

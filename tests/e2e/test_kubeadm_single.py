@@ -14,7 +14,7 @@ from tests.e2e.bed import Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
 from tests.e2e.drilling import REFUSED
 from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS, ExternalEtcd, Plain
+from tests.e2e.kubeadm import MANIFESTS, ExternalEtcd, OwnNetwork, Plain
 from tests.e2e.test_adopt import unnoticed
 
 pytestmark = pytest.mark.variant("cluster")
@@ -24,8 +24,8 @@ def hosts(beds: BedFactory, **counts: int) -> Bed:
     return beds(standard(name=f"{PREFIX}single", subnet=IPv4Network("198.18.196.0/24"), control_planes=1, **counts))
 
 
-def test_a_plain_cluster_is_adopted(beds: BedFactory) -> None:
-    bed = foreign.install(Plain(hosts(beds)))
+def test_a_plain_cluster_without_pod_cidrs_or_kube_proxy_is_adopted(beds: BedFactory) -> None:
+    bed = foreign.install(OwnNetwork(hosts(beds)))
     assert any("without cp1, the API is down" in one for one in foreign.weak_points(bed))
     bed.run("adopt", "--yes").expect(REFUSED, "no rehearsed backup")
     foreign.back_up_and_restore_a_secret(bed)
@@ -35,6 +35,8 @@ def test_a_plain_cluster_is_adopted(beds: BedFactory) -> None:
         bed.run("adopt", "--undo").expect()
         bed.run("adopt", "--yes", timeout=1500).expect(0, "kbootstrap manages")
     bed.require_converged()
+    assert bed.kubectl("get nodes -o jsonpath={..podCIDR}") == ""
+    assert bed.ssh("w1", "systemctl show -P LoadState kube-proxy") == "not-found"
     bed.run("verify").expect()
 
 

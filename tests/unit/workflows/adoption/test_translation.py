@@ -9,12 +9,14 @@ from kbootstrap.workflows.adoption.translation import Translation
 from tests.unit.workflows.adoption.recorded import CP1, Recorded, load
 
 AS_KUBEADM = {"bind-address": "0.0.0.0", "service-account-extend-token-expiration": "true"}
+IPV6 = {"pods": "fd00:10::/56", "services": "fd00:20::/112"}
 
 
-def draft(recorded, discarded=(), written=None, etcd="3.6.18"):
+def draft(recorded, discarded=(), written=None, etcd="3.6.18", is_encrypted=False, **more):
     """Return the translation, and its inventory."""
     value = recorded.inventory() | (written or {})
-    found = Findings(recorded.setups, recorded.objects, etcd, [CP1, "kubernetes", "api.example.com"], False)
+    names = [CP1, "kubernetes", "api.example.com"]
+    found = Findings(recorded.setups, recorded.objects, etcd, names, is_encrypted, **more)
     translation = Translation(load(value), found, discarded)
     return translation, translation.inventory(value)
 
@@ -131,6 +133,32 @@ def test_empty_and_false_values_are_kept():
     assert kubelet.extra_args == {"enforce-node-allocatable": ""}
     assert [kubelet.config[key] for key in ("enforceNodeAllocatable", "resolvConf", "evictionHard")] == [[], "", {}]
     assert (proxy["iptables"], proxy["featureGates"]) == ({"localhostNodePorts": False}, {"A": False})
+
+
+def test_a_node_with_swap_keeps_it():
+    recorded = Recorded()
+    recorded.sections["w1"]["kubelet-config"] += "failSwapOn: false\n"
+    recorded.sections["cp1"]["kubelet-config"] += "failSwapOn: true\n"
+    cluster = translated(recorded)
+    assert [cluster.settings_for(host).host.swap == "allow" for host in cluster.hosts] == [False, True]
+
+
+def test_a_kms_plugin_is_carried_over():
+    plugin = {"name": "vault", "endpoint": "unix:///run/kms.sock", "timeout": "5s"}
+    kms = translated(Recorded(), is_encrypted=True, kms=plugin).settings.kube_apiserver.kms
+    assert (kms.name, kms.endpoint) == ("vault", "unix:///run/kms.sock")
+
+
+def test_the_ipv6_mask_of_kubernetes_is_kept():
+    recorded = Recorded()
+    value = recorded.inventory()
+    network = value["network"] | {key: [value["network"][key], cidr] for key, cidr in IPV6.items()}
+    hosts = {
+        name: host | {"address": [host["address"], f"fd00::{number}"]}
+        for number, (name, host) in enumerate(value["hosts"].items(), 1)
+    }
+    manager = translated(recorded, written={"network": network, "hosts": hosts}).settings.kube_controller_manager
+    assert manager.extra_args == {"node-cidr-mask-size-ipv6": "64"}
 
 
 def test_a_corefile_becomes_the_dns_section():
