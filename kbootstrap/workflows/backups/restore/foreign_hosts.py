@@ -40,7 +40,8 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 BUMPS_REVISION = Version(3, 5, 10)
 """The first etcdutl with --bump-revision. Its data directories suit every etcd 3.5."""
 
-_EMPTY_DATABASE_BYTES = 64 * 2**10
+_EMPTY_DATABASE_BLOCKS = 128
+"""Of 512 bytes. An empty database is a sparse file of 16 MiB, with 40 blocks."""
 _APISERVER = ConfiguredDaemon("kube-apiserver")
 _ENCRYPTION = "encryption-provider-config"
 _CREDENTIAL = re.compile(rf".*(ca|cert|key)-?file|.*-client-(certificate|key)|{_ENCRYPTION}")
@@ -96,7 +97,7 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
 
 def _has_data(member: PurePosixPath) -> Succeeds:
     """A member that has lost its data creates an empty database at each start, but no WAL."""
-    return Succeeds(f'[ -d {member}/wal ] || [ "$(stat --format=%s {member}/snap/db)" -gt {_EMPTY_DATABASE_BYTES} ]')
+    return Succeeds(f'[ -d {member}/wal ] || [ "$(stat --format=%b {member}/snap/db)" -gt {_EMPTY_DATABASE_BLOCKS} ]')
 
 
 def _problems(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
