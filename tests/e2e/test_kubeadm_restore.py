@@ -85,7 +85,7 @@ def test_a_moment_is_restored_by_a_killed_run_and_undone(bed: Bed) -> None:
     foreign.require_intact(bed)
 
 
-@pytest.mark.variant("restore")
+@pytest.mark.variant("members")
 def test_recover_ignores_the_first_member_that_restarted_empty(bed: Bed) -> None:
     bed.kubectl("create configmap newer")
     foreign.lose_etcd(bed, ["cp1", "cp2"])
@@ -120,7 +120,7 @@ def test_the_runbook_works_without_kbootstrap(bed: Bed) -> None:
     assert not has_config_map(bed, "by-hand")
 
 
-@pytest.mark.variant("restore")
+@pytest.mark.variant("members")
 def test_one_member_rejoins_by_the_advice_of_status(bed: Bed) -> None:
     foreign.lose_etcd(bed, ["cp2"])
     wait_until(lambda: "kubeadm join phase" in bed.run("status").text, seconds=60, what="status advises a rejoin")
@@ -129,14 +129,13 @@ def test_one_member_rejoins_by_the_advice_of_status(bed: Bed) -> None:
     wait_until(lambda: bed.run("status").code == 0, seconds=180, what="status is healthy")
 
 
-@pytest.mark.variant("restore")
+@pytest.mark.variant("members")
 def test_members_that_were_restored_alone_become_one_cluster(bed: Bed) -> None:
     """The usual mistake of a restore by hand: https://github.com/kubernetes/kubeadm/issues/2641."""
     bed.on_all(f"{ETCDCTL} snapshot save /root/etcd.db", bed.control_planes)
     bed.on_all(RESTORE_ALONE, bed.control_planes, timeout=120)
     wait_until(lambda: "etcd-split" in bed.run("status").text, seconds=180, what="status reports the split")
-    save, restore = json.loads(bed.run("status", "--json").out)["problems"][0]["commands"]
-    bed.run(*save).expect()
+    [restore] = json.loads(bed.run("status", "--json").out)["problems"][0]["commands"]
     bed.run(*restore, *IDENTITY, "--yes", "--no-verify").expect(0, "restored in")
     assert len(bed.ssh("cp3", f"{ETCDCTL} member list").splitlines()) == 3
     foreign.require_intact(bed)

@@ -112,10 +112,8 @@ def _split(status: Status) -> Iterator[Problem]:
     leaders = {host: one for host, one in status.intact_members.items() if one.leader == one.member}
     for hosts in grouped(leaders, lambda host: leaders[host].member).values():
         if hosts[1:]:
-            newest = max(hosts, key=lambda host: leaders[host].revision)
             what = f"the members on {named(hosts)} are separate clusters, whose data diverges with every write"
-            text = f"{{}} saves the data of {newest}, which has the most writes; then {{}} makes one cluster of it"
-            yield Problem.of("etcd", "etcd-split", what, Advice(text, ("backup", "run", "--limit", newest), "restore"))
+            yield Problem.of("etcd", "etcd-split", what, RESTORE + ", which makes them one cluster")
 
 
 def _emptied(status: Status) -> Iterator[Problem]:

@@ -83,7 +83,7 @@ def test_members_that_were_restored_alone_are_separate_clusters():
     revisions = {"cp1": 700, "cp2": 720, "cp3": 710}
     hosts = {name: alone | {EtcdStatus: member("cp1", leader=11, revision=one)} for name, one in revisions.items()}
     [problem] = problems(backups((600, "a")), **hosts)
-    assert (problem.code, problem.commands) == ("etcd-split", (("backup", "run", "--limit", "cp2"), ("restore",)))
+    assert (problem.code, problem.commands) == ("etcd-split", (("restore",),))
 
 
 def test_without_a_running_member_it_is_unknown_whether_data_is_left():
