@@ -23,6 +23,7 @@ from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.unit_overrides import CommandOverrides
 from kbootstrap.grouping import named
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.setup import ARCHIVE, IN_ADOPTION, IS_FOREIGN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
@@ -77,7 +78,7 @@ class Adopt:
 
     def propose(self, run: Run) -> Proposal:
         cluster, connections = run.cluster, run.connections
-        if not cluster.settings.managed_by:
+        if layout_of(cluster).converges:
             return _propose_rest(run)
         require_reachable(run, run.unreachable)
         require_before_last_step(run)

@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.kubeadm import KUBEADM, MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
 from kbootstrap.model.cluster import Cluster, Host
@@ -32,7 +33,7 @@ def setting_of(problem: Problem) -> str:
 def cluster_obstacles(cluster: Cluster) -> Iterator[Problem]:
     """Yield the obstacles that the inventory shows."""
     releases = load_catalogue().releases
-    if cluster.settings.managed_by != "kubeadm":
+    if layout_of(cluster) != KUBEADM:
         yield obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
     if cluster.kubernetes.series not in releases:
         remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"

@@ -16,6 +16,7 @@ from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.grouping import grouped, named
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBEADM, ClusterKey
 from kbootstrap.layouts.objects import KubeadmObjects
 from kbootstrap.layouts.setup import ADOPTION, IN_ADOPTION, HostSetup
@@ -83,7 +84,7 @@ def survey(
     `path` is the inventory's. Until that is replaced, the copies of the hosts' files are in the directory `scratch`.
     """
     obstacles = [*cluster_obstacles(cluster)]
-    if cluster.settings.managed_by != KUBEADM.tool:
+    if layout_of(cluster) != KUBEADM:
         raise _refusal(obstacles)
     looks = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
     seen = {name: look.facts for name, look in looks.items()}

@@ -8,6 +8,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.setup import IN_ADOPTION
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import quorum
@@ -34,7 +35,7 @@ class UndoAdoption:
     request = Request(Kind.ADOPT_UNDO)
 
     def needs(self, cluster: Cluster) -> Needs:
-        if not cluster.settings.managed_by:
+        if layout_of(cluster).converges:
             hint = Advice("an adoption cannot be undone after its last step has begun; {} completes that", "adopt")
             raise PreflightFailed(f"kbootstrap manages {cluster.name}", hint=hint, code="operation-one-way")
         return Needs(optional=[host.name for host in cluster.hosts])
