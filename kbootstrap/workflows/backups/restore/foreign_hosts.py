@@ -30,7 +30,7 @@ from kbootstrap.pki.rotation import exclusive_keys, parse_valid
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.backup_keys import BACKUP
 from kbootstrap.workflows.backups.restore.steps import STAGE
-from kbootstrap.workflows.backups.restore.validation import SPACES, STATUS
+from kbootstrap.workflows.backups.restore.validation import HAS_WAL, SPACES, STATUS
 from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.hosts.member_setup import ETCD_CONFIG
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -40,8 +40,6 @@ from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_f
 BUMPS_REVISION = Version(3, 5, 10)
 """The first etcdutl with --bump-revision. Its data directories suit every etcd 3.5."""
 
-_EMPTY_DATABASE_BLOCKS = 128
-"""Of 512 bytes. An empty database is a sparse file of 16 MiB, with 40 blocks."""
 _APISERVER = ConfiguredDaemon("kube-apiserver")
 _ENCRYPTION = "encryption-provider-config"
 _CREDENTIAL = re.compile(rf".*(ca|cert|key)-?file|.*-client-(certificate|key)|{_ENCRYPTION}")
@@ -89,15 +87,11 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
     files = [file for daemon in _daemons(cluster.host(name)) for file in _credentials(facts[daemon])]
     member: dict[Fact[Any], Fact[Any]] = {}
     if (config := facts.get(ETCD_CONFIG, None)) and (data := config.data_directory):
-        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: _has_data(data / "member")}
+        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: Succeeds(f"[ -d {data}/member ]")}
+        member |= {HAS_WAL: Succeeds(f"[ -d {data}/member/wal ]")}
         member |= {SPACES[etcd.DATA]: DiskSpace(data), SPACES[STAGE]: SPACES[STAGE]}
     found = read_facts(connection, (*files, *member.values()))
     return facts.merged(found).merged(Facts({own: found[fact] for own, fact in member.items()}))
-
-
-def _has_data(member: PurePosixPath) -> Succeeds:
-    """A member that has lost its data creates an empty database at each start, but no WAL."""
-    return Succeeds(f'[ -d {member}/wal ] || [ "$(stat --format=%b {member}/snap/db)" -gt {_EMPTY_DATABASE_BLOCKS} ]')
 
 
 def _problems(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:

@@ -11,6 +11,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
@@ -20,7 +21,6 @@ from kbootstrap.workflows.backups.archives.errors import WrongVersion
 from kbootstrap.workflows.backups.archives.manifest import Manifest
 from kbootstrap.workflows.backups.restore.steps import STAGE
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
-from kbootstrap.workflows.hosts.etcd import HAS_DATA
 from kbootstrap.workflows.hosts.restore_record import (
     BUMP_REVISION,
 )
@@ -29,9 +29,11 @@ SPARE_BYTES = 256 * 2**20
 """Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
 
 STATUS = OWN.etcd_status
+HAS_WAL = Succeeds(f"[ -d {etcd.DATA}/member/wal ]")
+"""A member that has lost its data, and cannot join, creates an empty database at each start, but no WAL."""
 SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
 
-ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, *SPACES.values())
+ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, HAS_WAL, *SPACES.values())
 """The facts to read from etcd and control-plane hosts."""
 
 
@@ -96,7 +98,7 @@ def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Clus
     if len(states) - len(leaderless) >= (1 if layout_of(cluster).converges else quorum(len(states))):
         return ""
     for name, state in leaderless.items():
-        if state is None and seen[name][HAS_DATA]:
+        if state is None and seen[name][HAS_WAL]:
             newer = "data that may be newer than the backup"
         elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id or "0", 16)):
             newer = "newer data than the backup"

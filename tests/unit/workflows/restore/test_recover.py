@@ -23,9 +23,9 @@ from kbootstrap.workflows.backups.restore import liveness
 from kbootstrap.workflows.backups.restore.liveness import _speaks_tls, require_lost, require_no_quorum
 from kbootstrap.workflows.backups.restore.newer_backups import newer_backups
 from kbootstrap.workflows.backups.restore.survivors import Survivor, choose_survivor
-from kbootstrap.workflows.backups.restore.validation import recovery_advice
+from kbootstrap.workflows.backups.restore.validation import HAS_WAL, recovery_advice
 from kbootstrap.workflows.backups.restore.wal import LogEnd, _frame, read_log_end
-from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
+from kbootstrap.workflows.hosts.etcd import current_list
 from kbootstrap.workflows.status.status import Status
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import listed
@@ -180,9 +180,9 @@ def test_newer_snapshot_in_backups(tmp_path: Path) -> None:
     ],
 )
 def test_restore_points_to_recover(state: dict[str, int] | None, has_data: bool, advice: str) -> None:
-    seen = {name: Facts({STATUS: None, HAS_DATA: False}) for name in LOST}
+    seen = {name: Facts({STATUS: None, HAS_WAL: False}) for name in LOST}
     own = state and member("cp1", cluster=int(manifest().cluster_id, 16), **state)
-    found = recovery_advice(manifest(), {**seen, "cp1": Facts({STATUS: own, HAS_DATA: has_data})}, CLUSTER)
+    found = recovery_advice(manifest(), {**seen, "cp1": Facts({STATUS: own, HAS_WAL: has_data})}, CLUSTER)
     assert (advice in found, "`kbootstrap recover`" in found) == (True, bool(advice))
 
 
