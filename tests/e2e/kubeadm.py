@@ -425,7 +425,7 @@ class OwnNetwork(Plain):
         container = {
             "name": "proxy",
             "image": self._reference("kube-proxy"),
-            "command": ["kube-proxy", "--conntrack-max-per-core=0"],
+            "command": ["kube-proxy", "--conntrack-max-per-core=0", "--healthz-bind-address=127.0.0.1:10256"],
             "securityContext": {"privileged": True},
             "env": [{"name": name, "value": value} for name, value in api.items()],
         }
