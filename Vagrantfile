@@ -93,7 +93,7 @@ end
 
 # Vagrant reports any other kind of error in a trigger as a bug of its own.
 def box_error(message)
-  Class.new(Vagrant::Errors::VagrantError) { error_message("#{message} (docs/how-to/vagrant.md)") }
+  Class.new(Vagrant::Errors::VagrantError) { error_message("#{message} (docs/how-to/lab.md)") }
 end
 
 inventory = YAML.safe_load(File.read(inventory_path), aliases: true)

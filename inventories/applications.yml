@@ -1,5 +1,5 @@
 # Two load balancers that share the work, in front of a cluster with four applications.
-# It survives the loss of any one host. What the keys mean: docs/how-to/load-balancers.md
+# It survives the loss of any one host. What the keys mean: `kbootstrap manual publishing load-balancer-hosts`
 
 apiVersion: kbootstrap/v1
 

@@ -1,6 +1,6 @@
 # etcd on three dedicated hosts, two control-plane hosts behind a virtual IP, two workers.
 # It survives the loss of one etcd host and of one control-plane host.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: kbootstrap/v1
 
@@ -29,7 +29,7 @@ hosts:
   etcd2: {address: 198.18.0.82, roles: [etcd]}
   etcd3: {address: 198.18.0.83, roles: [etcd]}
 
-# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md
+# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`
 # The recipient is the public key from age-keygen.
 # backup:
 #   recipients: [age1...]

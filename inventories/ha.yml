@@ -1,6 +1,6 @@
 # Three machines that each run the control plane, etcd and workloads, behind a virtual IP.
 # It survives the loss of any one host.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: kbootstrap/v1
 
@@ -25,7 +25,7 @@ hosts:
   cp2: {address: 198.18.0.12, roles: [control-plane, worker]}
   cp3: {address: 198.18.0.13, roles: [control-plane, worker]}
 
-# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md
+# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`
 # The recipient is the public key from age-keygen.
 # backup:
 #   recipients: [age1...]

@@ -1,6 +1,6 @@
 # Three control-plane hosts and two workers behind an existing load balancer.
 # It survives the loss of any one host, as long as the load balancer is up.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: kbootstrap/v1
 
@@ -27,7 +27,7 @@ hosts:
   w1: {address: 198.18.0.21, roles: [worker]}
   w2: {address: 198.18.0.22, roles: [worker]}
 
-# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md
+# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`
 # The recipient is the public key from age-keygen.
 # backup:
 #   recipients: [age1...]

@@ -1,6 +1,6 @@
 # Two hosts that hold a virtual IP in front of three control-plane hosts and two workers.
 # It survives the loss of any one host.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: kbootstrap/v1
 
@@ -30,7 +30,7 @@ hosts:
   lb1: {address: 198.18.0.91, roles: [load-balancer]}
   lb2: {address: 198.18.0.92, roles: [load-balancer]}
 
-# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md
+# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`
 # The recipient is the public key from age-keygen.
 # backup:
 #   recipients: [age1...]
@@ -43,6 +43,6 @@ hosts:
 # network: {pods: 10.244.0.0/16, services: 10.96.0.0/16}
 # containerd: {registries: {docker.io: {mirrors: ["https://mirror.example.com"]}}}
 
-# Applications that the load balancers expose (docs/how-to/load-balancers.md), for example:
+# Applications that the load balancers expose (`kbootstrap manual publishing load-balancer-hosts`), for example:
 # applications:
 #   shop: {server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}

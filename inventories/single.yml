@@ -1,6 +1,6 @@
 # One machine with all roles, for trying things out.
 # It survives no host failure.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: kbootstrap/v1
 
@@ -22,7 +22,7 @@ ssh:
 hosts:
   cp1: {address: 198.18.0.11, roles: [control-plane, worker]}
 
-# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md
+# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`
 # The recipient is the public key from age-keygen.
 # backup:
 #   recipients: [age1...]

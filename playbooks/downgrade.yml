@@ -1,4 +1,4 @@
-# The phases of `kbootstrap upgrade` for a rollback (`--back`): those of upgrade.yml, but components that must not be
+# The phases of `kbootstrap upgrade` for a rollback (`--rollback`): those of upgrade.yml, but components that must not be
 # newer than an apiserver are downgraded before the apiservers. etcd is last, if the inventory changes its version.
 name: downgrade
 description: back to an earlier version of Kubernetes, without a failed request

@@ -84,7 +84,7 @@ def run_conformance(cluster: Cluster, selection: Selection, emit: Sink) -> Repor
             hydrophone(RUN_SECONDS, *hydrophone_arguments(cluster, selection))
         except ArtifactError as error:
             if not any(outcome.verdict is OutcomeStatus.FAILED for outcome in read_results(results)):
-                hint = "the nodes must be able to pull from registry.k8s.io: see docs/how-to/conformance.md"
+                hint = "the nodes must be able to pull from registry.k8s.io: see `kbootstrap manual verify conformance`"
                 raise CheckFailed(error.message, output=error.output, hint=hint) from error
         finally:
             with suppress(ArtifactError):  # the next run tries again

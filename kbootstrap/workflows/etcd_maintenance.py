@@ -60,7 +60,7 @@ class Maintenance:
     def command(self) -> str:
         """The kbootstrap command that requests it."""
         name = "etcd compact" if not self.defrag else "etcd defrag --compact" if self.compact else "etcd defrag"
-        return f"{name} --force" if self.force else name
+        return f"{name} --allow-gap" if self.force else name
 
     @property
     def request(self) -> Request:
@@ -179,7 +179,7 @@ def recorded(revision: int) -> Check:
         f'read -r _ last _ <{backup.RECORDER_STATE}/position && echo "recorded up to revision $last of {revision}"'
         f' && [ "$last" -ge {revision} ]',
         deadline=RECORDER_SECONDS,
-        hint=Advice("{} shows why; `--force` compacts anyway, and leaves a gap until the next snapshot", "status"),
+        hint=Advice("{} shows why; `--allow-gap` compacts anyway, with a gap until the next snapshot", "status"),
     )
 
 

@@ -1,4 +1,4 @@
-"""The StatefulSet of docs/how-to/postgresql.md, with an image of this machine's PostgreSQL."""
+"""The StatefulSet of docs/how-to/backups.md, with an image of this machine's PostgreSQL."""
 
 import hashlib
 import json
@@ -12,7 +12,7 @@ from tests.e2e.places.images import layer
 from tests.e2e.places.releases import ARCH
 
 IMAGE = "kbootstrap.test/postgres:local"
-_PAGE = Path(__file__).parents[2] / "docs/how-to/postgresql.md"
+_PAGE = Path(__file__).parents[2] / "docs/how-to/backups.md"
 _COMMANDS = ("sh", "ls", "rm", "cp", "mv", "sync", "sleep", "cmp")
 _START = '[ -e "$PGDATA" ] || initdb --data-checksums --no-sync; exec postgres -h 127.0.0.1 -k "$PGHOST"'
 """Like the official image, it creates a database if there is none."""

@@ -13,7 +13,7 @@ import yaml
 from tests.e2e.bed import Bed, Outcome
 from tests.e2e.continuous import Continuous
 
-MANUAL = Path(__file__).parents[2] / "docs/how-to/control-machine.md"
+MANUAL = Path(__file__).parents[2] / "docs/how-to/disaster-recovery.md"
 COPY = "/var/lib/kbootstrap/inventory.yml"
 MANIFEST = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: recovered, namespace: default}\ndata: {a: b}\n"
 

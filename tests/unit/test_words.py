@@ -26,7 +26,7 @@ ALLOWED = re.compile(
 
 EXEMPT = {
     "CONTRIBUTING.md",
-    "docs/how-to/upgrade-kbootstrap.md",
+    "docs/how-to/upgrades.md",
     "kbootstrap/formats.py",
     "tests/unit/model/test_renamed.py",
     "tests/unit/test_words.py",

@@ -87,7 +87,7 @@ def load(
             f"{tool} manages {cluster.name} (`cluster.managed_by`), and this command is for clusters that kbootstrap"
             " manages: each tool would overwrite the other's files; nothing was changed",
             hint=Advice(
-                f"use {tool}, or take the cluster over: {{}}; docs/how-to/kubeadm.md lists the commands that work now",
+                f"use {tool}, or take the cluster over: {{}}; `kbootstrap manual kubeadm` lists what works now",
                 "adopt --plan",
             ),
         )

@@ -100,5 +100,5 @@ def _advice(recovery: "Recover", wanted: int, tool: str) -> list[str]:
         " network: they still hold the old cluster.",
         "  2. Update their addresses in the inventory if needed, and accept their SSH host keys (`kbootstrap preflight`"
         " shows how).",
-        f"  3. Add them with {tool}: see docs/how-to/kubeadm.md." if tool else "  3. Run `kbootstrap up`.",
+        f"  3. Add them with {tool}: see `kbootstrap manual kubeadm`." if tool else "  3. Run `kbootstrap up`.",
     ]

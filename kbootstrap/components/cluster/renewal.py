@@ -1,7 +1,7 @@
 """Automatic renewal of certificates: the script and its timer, on every host.
 
 Control-plane hosts sign, and publish the other hosts' certificates in the API. workflows/converge/renewal.py tells the
-script which certificates there are. docs/how-to/certificate-renewal.md gives the reasons for the design.
+script which certificates there are. docs/how-to/certificates.md gives the reasons for the design.
 """
 
 from dataclasses import dataclass

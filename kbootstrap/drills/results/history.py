@@ -2,7 +2,7 @@
 
 Availability is MTTF / (MTTF + MTTR). MTTR, the mean time to repair, is the mean of the outages that requests saw. MTTF,
 the mean time to failure, is a year divided by the number of such faults expected per year. The nines are
--log10(1 - availability). docs/how-to/drill-reports.md describes what this model omits.
+-log10(1 - availability). docs/how-to/drills.md describes what this model omits.
 """
 
 import math

@@ -17,7 +17,7 @@ def unsupported_hint(version: Version, known: Collection[str]) -> str:
     """The next step for a version whose minor version is not among the `known` ones."""
     hint = f"use any patch of {', '.join(known)}"
     if version > _newest(known):
-        hint = f"upgrade kbootstrap (docs/how-to/upgrade-kbootstrap.md), or {hint}"
+        hint = f"upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`), or {hint}"
     if is_next_minor(version, known):
         hint += f"; to try {version.series} untested, set `artifacts: {{allow_next_minor: true}}` in the inventory"
     return hint

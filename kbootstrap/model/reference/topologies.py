@@ -31,7 +31,7 @@ _ENDPOINTS = {
 }
 _APPLICATIONS = """\
 
-# Applications that the load balancers expose (docs/how-to/load-balancers.md), for example:
+# Applications that the load balancers expose (`kbootstrap manual publishing load-balancer-hosts`), for example:
 # applications:
 #   shop: {server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}
 """
@@ -133,7 +133,7 @@ def inventory_text(topology: Topology, choices: InitOptions) -> str:
     return f"""\
 # {topology.description}
 # It survives {topology.survives}.
-# Check it with: kbootstrap validate -i FILE. All settings: docs/reference/inventory.md
+# Check it with: kbootstrap validate -i FILE. All settings: `kbootstrap manual inventory`
 
 apiVersion: {API_VERSION}
 
@@ -170,7 +170,9 @@ backup:
   recipients: {json.dumps([*recipients]) if recipients else "[age1...]"}
   schedule: "0 */6 * * *"
 """
-    heading = "# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: docs/how-to/backups.md\n"
+    heading = (
+        "# Encrypted backups, kept on the etcd hosts. For copies elsewhere, add targets: `kbootstrap manual backups`\n"
+    )
     example = f"# The recipient is the public key from age-keygen.\n{indent(section, '# ')}"
     return heading + (section if recipients else example)
 

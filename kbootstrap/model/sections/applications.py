@@ -113,7 +113,8 @@ class Application(Section):
         for key in needed:
             if not getattr(self, key):
                 raise InvalidValue(
-                    f"protocol {self.protocol} needs {key!r}", "docs/how-to/load-balancers.md has examples"
+                    f"protocol {self.protocol} needs {key!r}",
+                    "`kbootstrap manual publishing load-balancer-hosts` has examples",
                 )
         for key in forbidden:
             if getattr(self, key):

@@ -31,7 +31,7 @@ Plugin = Literal[
 def _name(text: str) -> str:
     """Validate a name or a zone, and return it in lower case without a final dot."""
     if text.startswith("*"):
-        raise InvalidValue(f"{text!r} is a wildcard", "use the plugin `template`: see docs/how-to/dns.md")
+        raise InvalidValue(f"{text!r} is a wildcard", "use the plugin `template`: see `kbootstrap manual network dns`")
     if text == ".":
         raise InvalidValue("the root zone is no stub zone", "list its servers in dns.upstream_servers")
     return dns_name(text.lower().removesuffix("."))
@@ -41,7 +41,7 @@ def _address(text: str) -> str:
     try:
         return str(ip_address(text.replace("%", " ")))  # a zone could be any text
     except ValueError:
-        hint = "for an alias, use the plugin `rewrite`: see docs/how-to/dns.md"
+        hint = "for an alias, use the plugin `rewrite`: see `kbootstrap manual network dns`"
         raise InvalidValue(f"{text!r} is not an IP address", hint) from None
 
 

@@ -12,7 +12,7 @@ SECRETS = "/secrets/"
 """The directory in Alertmanager's container with a file for each of `addons.monitoring.secrets`."""
 
 _MAIL_PASSWORD = "/mail/password"  # noqa: S105 - a path
-_EXAMPLE = "see the example in docs/how-to/monitoring.md"
+_EXAMPLE = "see the example in `kbootstrap manual monitoring`"
 
 
 def check_alertmanager_config(

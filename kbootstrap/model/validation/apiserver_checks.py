@@ -90,7 +90,9 @@ def check_admission_plugins(cluster: Cluster) -> Iterator[Problem]:
         needed += ["apiVersion", "kind"] if (configuration or needed) and name not in _UNVERSIONED else []
         if missing := [key for key in needed if not (configuration or {}).get(key)]:
             message = f"kube-apiserver does not start without {', '.join(missing)} in this plugin's configuration"
-            yield Problem.at(("kube_apiserver", "admission_plugins", name), message, "see docs/how-to/hardening.md")
+            yield Problem.at(
+                ("kube_apiserver", "admission_plugins", name), message, "see `kbootstrap manual hardening`"
+            )
 
 
 def check_flag_files(cluster: Cluster) -> Iterator[Problem]:

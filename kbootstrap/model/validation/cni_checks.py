@@ -21,7 +21,9 @@ def check_cni(cluster: Cluster) -> Iterator[Problem]:
     if name not in known:
         message = f"{name!r} is not flannel, cilium or none, and no entry of `charts` or `manifests` has this name"
         meant = did_you_mean(name, known)
-        hint = f"did you mean {meant!r}?" if meant else f"add the plugin as charts.{name}: see docs/how-to/cni.md"
+        hint = (
+            f"did you mean {meant!r}?" if meant else f"add the plugin as charts.{name}: see `kbootstrap manual network`"
+        )
         yield Problem.at(("network", "cni"), message, hint)
 
 
@@ -38,7 +40,7 @@ def check_builtin_needs(cluster: Cluster) -> Iterator[Problem]:
     if not network.has_flannel and network.cni != CILIUM:
         return
     name = "flannel" if network.has_flannel else "the built-in Cilium"
-    hint = "remove this key: it is for a network plugin of your own (docs/how-to/cni.md)"
+    hint = "remove this key: it is for a network plugin of your own (`kbootstrap manual network`)"
     if not network.allocate_node_cidrs:
         yield Problem.at(("network", "allocate_node_cidrs"), f"{name} needs a pod CIDR for each node", hint)
     if cluster.settings.kube_proxy.mode == "none":

@@ -40,7 +40,7 @@ _OIDC_KEYS = {
     "required-claim": "required_claims",
 }
 """The keys of an issuer, by the `oidc-` flag that they replace."""
-_MOUNT = "name the disk at host.disks.etcd instead: see docs/how-to/disks.md"
+_MOUNT = "name the disk at host.disks.etcd instead: see `kbootstrap manual host-setup disks`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
             _Exclusion(
                 f"oidc-{flag}",
                 "authentication-config",
-                f"set authentication.issuers.NAME.{key} instead: see docs/how-to/oidc.md",
+                f"set authentication.issuers.NAME.{key} instead: see `kbootstrap manual access oidc`",
                 unless="",
             )
             for flag, key in _OIDC_KEYS.items()
@@ -74,7 +74,9 @@ _EXCLUSIONS: Mapping[str, tuple[_Exclusion, ...]] = {
         _Exclusion(
             "oidc-signing-algs", "authentication-config", "remove it: all asymmetric algorithms are accepted", unless=""
         ),
-        _Exclusion("oidc-*", "authentication-config", "use `authentication`: see docs/how-to/oidc.md", unless=""),
+        _Exclusion(
+            "oidc-*", "authentication-config", "use `authentication`: see `kbootstrap manual access oidc`", unless=""
+        ),
         _Exclusion(
             "anonymous-auth",
             "authentication-config",
@@ -189,7 +191,7 @@ def check_etcd(cluster: Cluster) -> Iterator[Problem]:
             message = f"etcd may only write to {ETCD_DATA}, and a restore does not replace a separate WAL"
             yield Problem.at(where, message, _MOUNT, warning=path.is_relative_to(ETCD_DATA))
         elif flag == "force-new-cluster" and value.lower() not in _FALSE:
-            hint = "to recover from a lost quorum, run `kbootstrap recover` (docs/how-to/disaster-recovery.md)"
+            hint = "to recover from a lost quorum, run `kbootstrap recover` (`kbootstrap manual disaster-recovery`)"
             yield Problem.at(
                 where, "with force-new-cluster, every etcd member would drop all others at each start", hint
             )
@@ -203,7 +205,9 @@ def check_metrics(cluster: Cluster) -> Iterator[Problem]:
     for daemon, one in metrics_settings(cluster.settings).items():
         if one.addresses.get(one.port, frozenset()).isdisjoint((LOCALHOST, ALL_ADDRESSES)):
             message = f"kbootstrap's checks and monitoring reach {daemon} at {LOCALHOST}:{one.port}"
-            hint = f"keep that port, with the address {ALL_ADDRESSES}: see docs/how-to/third-party-software.md"
+            hint = (
+                f"keep that port, with the address {ALL_ADDRESSES}: see `kbootstrap manual addons third-party-software`"
+            )
             yield Problem.at(one.key, message, hint, warning=True)
 
 

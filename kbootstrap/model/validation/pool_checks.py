@@ -67,7 +67,7 @@ def _cannot_announce(cluster: Cluster, pool: AddressPool, span: AddressRange) ->
         return f"cannot be used: {reason}", None
     if span.first.version == 6:
         if not network.is_dual_stack:
-            return "is IPv6, and the cluster is not dual-stack", "see docs/how-to/dual-stack.md"
+            return "is IPv6, and the cluster is not dual-stack", "see `kbootstrap manual network dual-stack`"
         frr = _metallb(cluster).values.get("frrk8s")
         if pool.protocol == "bgp" and not (isinstance(frr, dict) and frr.get("enabled")):
             return "is IPv6, which MetalLB's own BGP does not announce", "use FRR: `values: {frrk8s: {enabled: true}}`"

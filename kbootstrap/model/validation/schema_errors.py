@@ -107,13 +107,13 @@ _TARGET = ("backup", "targets", "*")
 _NO_CLIENT_CERTIFICATES = "client certificates are not supported; log in with username and password_file"
 _ELSEWHERE: dict[tuple[str, ...], str] = {
     ("etcd", "version"): "it belongs at artifacts.versions.etcd",
-    ("etcd", "datadir"): "name the disk at host.disks.etcd: see docs/how-to/disks.md",
-    ("containerd", "root"): "name the disk at host.disks.containerd: see docs/how-to/disks.md",
-    ("kubelet", "rootdir"): "name the disk at host.disks.kubelet: see docs/how-to/disks.md",
+    ("etcd", "datadir"): "name the disk at host.disks.etcd: see `kbootstrap manual host-setup disks`",
+    ("containerd", "root"): "name the disk at host.disks.containerd: see `kbootstrap manual host-setup disks`",
+    ("kubelet", "rootdir"): "name the disk at host.disks.kubelet: see `kbootstrap manual host-setup disks`",
     ("containerd", "version"): "it belongs at artifacts.versions.containerd",
     ("flannel", "version"): "it belongs at artifacts.versions.flannel",
-    ("kube_apiserver", "oidc"): "it belongs at authentication.issuers: see docs/how-to/oidc.md",
-    ("oidc",): "it belongs at authentication.issuers: see docs/how-to/oidc.md",
+    ("kube_apiserver", "oidc"): "it belongs at authentication.issuers: see `kbootstrap manual access oidc`",
+    ("oidc",): "it belongs at authentication.issuers: see `kbootstrap manual access oidc`",
     ("kube_scheduler", "config"): "put the file into `files`, and name it in extra_args, as the flag config",
     ("artifacts", "versions", "kubernetes"): "it belongs at cluster.kubernetes",
     (*_ISSUER, "clientsecret"): "remove it, and use a public client; otherwise kubelogin_args: {oidc-client-secret: …} "

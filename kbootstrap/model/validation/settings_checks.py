@@ -114,7 +114,7 @@ def check_backups(cluster: Cluster) -> Iterator[Problem]:
         yield Problem.at(("backup", "volumes"), message, "addons: {local-path: {}}")
     if backup.on and cluster.settings.managed_by and not any(host.is_control_plane for host in cluster.etcd_members):
         message = "dedicated etcd hosts do not have the cluster's CAs: back those up yourself"
-        yield Problem.at(("backup",), message, "see docs/how-to/backups.md", warning=True)
+        yield Problem.at(("backup",), message, "see `kbootstrap manual backups`", warning=True)
 
 
 def check_unused(inventory: Inventory, cluster: Cluster) -> Iterator[Problem]:

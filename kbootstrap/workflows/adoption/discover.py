@@ -36,8 +36,8 @@ from kbootstrap.workflows.backups.inventory.login import log_in
 from kbootstrap.workflows.status.foreign import Addresses, is_loopback
 
 HEADER = """\
-# Written by `kbootstrap inventory discover`; see docs/how-to/kubeadm.md. `managed_by` keeps kbootstrap from installing
-# or upgrading anything but its backups. `cni: none` stands for the pod network that the cluster has.
+# Written by `kbootstrap inventory discover`; see `kbootstrap manual kubeadm`. `managed_by` keeps kbootstrap from
+# installing or upgrading anything but its backups. `cni: none` stands for the pod network that the cluster has.
 """
 ETCD_DEFAULTS = {"heartbeat-interval": 100, "election-timeout": 1000, "quota-backend-bytes": 2 * 2**30}
 _ETCD_KEYS = dict(zip(ETCD_DEFAULTS, ("heartbeat_ms", "election_ms", "quota_bytes"), strict=True))

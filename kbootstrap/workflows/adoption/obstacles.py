@@ -38,7 +38,7 @@ def cluster_obstacles(cluster: Cluster) -> Iterator[Problem]:
     if cluster.kubernetes.series not in releases:
         remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"
         if cluster.kubernetes > load_catalogue().newest():
-            remedy = "upgrade kbootstrap (docs/how-to/upgrade-kbootstrap.md)"
+            remedy = "upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`)"
         yield obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
 
 

@@ -45,7 +45,9 @@ from kbootstrap.workflows.adoption.translation import Translation
 from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
 from kbootstrap.workflows.status.foreign import is_unencrypted
 
-HEADER = "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see docs/how-to/adopt.md.\n"
+HEADER = (
+    "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see `kbootstrap manual kubeadm adoption`.\n"
+)
 DONE = ADOPTION / "done"
 IS_DONE = Succeeds(f"[ -e {DONE} ]")
 SAVED_ETCD_KEY = ADOPTION / "etcd-ca.key"

@@ -50,7 +50,7 @@ def schedule_rehearsals(options: RehearsalSchedule, systemd: Systemd | None = No
         return f"{options.cluster}: no rehearsals on this machine"
     command = [sys.executable, "-m", "kbootstrap.cli.main", "backup", "rehearse", "latest", "--json"]
     command += ["--inventory", str(options.inventory), "--identity", str(options.identity)]
-    for option, value in (("--from", options.origin), ("--keys", options.keys), ("--on", options.on)):
+    for option, value in (("--from", options.origin), ("--keys", options.keys), ("--host", options.on)):
         command += [option, str(value)] if value else []
     job = TimerJob(
         unit=options.unit,

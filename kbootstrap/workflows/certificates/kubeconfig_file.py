@@ -163,7 +163,7 @@ def _parse_kubeconfig(existing: bytes, path: Path) -> dict[str, Any]:
         document = None
     if not isinstance(document, dict) or not _is_kubeconfig(document):
         raise InvalidInput(
-            f"{path} is not a kubeconfig", hint="choose another --output, or --force to replace the file"
+            f"{path} is not a kubeconfig", hint="choose another --output, or --overwrite to replace the file"
         )
     return document
 

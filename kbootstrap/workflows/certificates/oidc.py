@@ -20,7 +20,7 @@ def choose_issuer(cluster: Cluster, name: str | None) -> str:
     """Return the name of the given issuer, or of the only one. Raises InvalidInput."""
     issuers = cluster.settings.authentication.issuers
     if not issuers:
-        raise InvalidInput("the inventory has no OIDC issuer", hint="add one: see docs/how-to/oidc.md")
+        raise InvalidInput("the inventory has no OIDC issuer", hint="add one: see `kbootstrap manual access oidc`")
     if name in issuers or (name is None and len(issuers) == 1):
         return name or next(iter(issuers))
     what = "several issuers" if name is None else f"no issuer {name}"

@@ -68,7 +68,7 @@ class Revoke:
         if found.unchecked and any(record.direct for record in revoked):
             raise CheckFailed(
                 f"{self.name} is not revoked yet: the apiserver of {', '.join(found.unchecked)} ignores revocations",
-                hint=Advice("{} completes it; if not, see 'How revocation works' in docs/how-to/access.md", "up"),
+                hint=Advice("{} completes it; if not, see 'How revocation works' in `kbootstrap manual access`", "up"),
             )
         irrevocable = tuple(record for record in named if not record.revocable and found.state(record) == "valid")
         unrecorded = tuple(host.name for host in run.cluster.control_planes if host.name not in stored)

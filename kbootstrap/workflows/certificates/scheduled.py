@@ -161,7 +161,7 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping
     now = datetime.now(UTC)
     pki = gather_pki(cluster, seen, now)
     if pki is None:
-        raise PreflightFailed("the hosts have no cluster", hint=Advice("{} ends the schedule", "certs schedule --off"))
+        raise PreflightFailed("the hosts have no cluster", hint=Advice("{} ends the schedule", "certs schedule off"))
     # Certificates from a clock that is far ahead would not be valid yet, and those from one far behind not for long.
     offset = max(seen[host.name][Identity()].clock for host in cluster.control_planes if host.name in seen)
     if abs(offset := now.timestamp() - offset) > CLOCK_SKEW.total_seconds():

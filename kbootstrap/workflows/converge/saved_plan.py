@@ -1,4 +1,4 @@
-"""The file of `plan --out`, and the check that `up --plan` still does what it says."""
+"""The file of `plan --output`, and the check that `up --plan` still does what it says."""
 
 import json
 from dataclasses import asdict, dataclass
@@ -18,7 +18,7 @@ class PlanOutdated(KbootstrapError):
 
 @dataclass(frozen=True, slots=True)
 class SavedPlan:
-    """The file that `plan --out` writes: the changes and a fingerprint of the resulting state. Contains no secrets."""
+    """The file that `plan --output` writes: the changes and a fingerprint of the resulting state. Contains no secrets."""
 
     cluster: str
     made: str
@@ -43,7 +43,7 @@ def load_saved_plan(path: Path) -> SavedPlan:
             raise ValueError(f"its kind is {value['kind']!r}")
         return SavedPlan(value["cluster"], value["made"], value["fingerprint"], tuple(value["changes"]))
     except (OSError, ValueError, KeyError, TypeError) as error:
-        raise InvalidInput(f"{path} is not a saved plan: {error}", hint="create one with `plan --out`") from error
+        raise InvalidInput(f"{path} is not a saved plan: {error}", hint="create one with `plan --output`") from error
 
 
 def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None:

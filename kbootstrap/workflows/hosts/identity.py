@@ -16,7 +16,7 @@ from kbootstrap.workflows.hosts.lost import is_removable, lost_host_advice
 WRONG_HOST = "wrong-host"
 _DERIVED = "5"
 """The version of a UUID that is a digest."""
-_MOVE = "correct its address; to move a host between clusters, see docs/how-to/identity.md"
+_MOVE = "correct its address; to move a host between clusters, see `kbootstrap manual operations cluster-identity`"
 
 
 @dataclass(frozen=True, slots=True)

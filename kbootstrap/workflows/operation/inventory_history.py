@@ -103,7 +103,7 @@ def inventory_problems(cluster: Cluster, seen: Mapping[str, Facts], request: Req
     origins = {key: one.origin for one in history.generations for key in one.settings}
     for origin, keys in grouped(found.settings, origins.__getitem__).items():
         message = f"has earlier values for {named(keys)}, changed {origin}"
-        text = "if that is not intended, update it: see docs/how-to/identity.md"
+        text = "if that is not intended, update it: see `kbootstrap manual operations cluster-identity`"
         problems.append(Problem.of("inventory", "inventory-reverted", message, text, warning=True))
     if not layout_of(cluster).converges:
         return [replace(one, hint="update it, if the cluster has not changed", warning=True) for one in problems]
@@ -187,7 +187,7 @@ def recover_command(host: Host) -> Command:
     """Return the `inventory recover` command for a host, with the inventory's way to log in."""
     ssh, password = host.ssh, host.ssh.sudo_password
     options = {
-        "--identity-file": ssh.identity_file,
+        "--ssh-key": ssh.identity_file,
         "--config-file": ssh.config_file,
         "--known-hosts": ssh.known_hosts,
         "--jump": ",".join(ssh.jump),
@@ -196,4 +196,4 @@ def recover_command(host: Host) -> Command:
     }
     words = (str(word) for option in options.items() if option[1] for word in option)
     destination = f"{ssh.user}@{host.ssh_address or host.address}:{ssh.port}".removeprefix("root@").removesuffix(":22")
-    return ("inventory", "recover", destination, *words, "--force")
+    return ("inventory", "recover", destination, *words, "--overwrite")

@@ -38,7 +38,7 @@ def check_kms(contexts: Mapping[str, HostContext], connections: Mapping[str, Con
         raise PreflightFailed(
             "an apiserver is not ready without the KMS plugins that its Secrets may need",
             fatal,
-            hint="then run the same command again; docs/how-to/kms.md shows how `host.services` starts a plugin",
+            hint="then run the same command again; `kbootstrap manual hardening kms` shows how to start a plugin",
         )
     for problem in problems:
         emit(Note(f"{problem.text}; {problem.hint}", level="warning"))

@@ -96,7 +96,7 @@ def _unavailable(host: Host, directory: disks.DataDirectory, now: Placement) -> 
         host.name,
         "disk-not-mounted",
         f"{directory.path} is not mounted from its disk {now.disk}",
-        f"on the host: mount {now.disk}; {start}. If the disk is lost, see docs/how-to/disks.md",
+        f"on the host: mount {now.disk}; {start}. If the disk is lost, see `kbootstrap manual host-setup disks`",
     )
 
 

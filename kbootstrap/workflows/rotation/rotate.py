@@ -137,7 +137,7 @@ class Rotate:
             raise PreflightFailed(
                 "the rotation would cut off hosts that the inventory lacks; nothing was changed",
                 problems,
-                hint="for nodes that kbootstrap does not manage, --force goes on",
+                hint="for nodes that kbootstrap does not manage, --ignore-dependents goes on",
             )
 
     def _back_up_before(self, run: Run, hosts: Hosts) -> None:
@@ -227,7 +227,7 @@ class Rotate:
 
 
 def _forced(run: Run) -> Command:
-    return (*run.request.arguments, "--force")
+    return (*run.request.arguments, "--ignore-dependents")
 
 
 def _store(hosts: Hosts, record: RotationRecord) -> None:

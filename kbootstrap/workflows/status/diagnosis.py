@@ -382,9 +382,7 @@ def _certificates(status: Status, _: Settings) -> Iterator[Problem]:
         return
     run, log = f"{last.at:%Y-%m-%d %H:%M} UTC, {last.who}", "on that machine: journalctl -u 'kbootstrap-certs-*'"
     if status.seen_at - last.at > LONGEST_INTERVAL:
-        advice = Advice(
-            f"{log}; {{}} reinstalls it, and {{}} ends it", "certs schedule --every day", "certs schedule --off"
-        )
+        advice = Advice(f"{log}; {{}} reinstalls it, and {{}} ends it", "certs schedule daily", "certs schedule off")
         yield Problem.of("certificates", "renewal-stopped", f"scheduled renewal has stopped (last: {run})", advice)
     elif last.error:
         advice = Advice(f"fix the cause, then run {{}}; {log}", "certs renew --scheduled")

@@ -64,7 +64,9 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
 
 def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     if disks.NOT_MOUNTED in error:
-        return "mount the disk on the host, and it starts by itself; if the disk is lost, see docs/how-to/disks.md"
+        return (
+            "mount the disk on the host, and it starts by itself; if it is lost: `kbootstrap manual host-setup disks`"
+        )
     if status.has_damaged_files(host):
         return RESTORE_FILES
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)

@@ -133,7 +133,7 @@ def _require_free(path: Path, *, overwrite: bool) -> None:
     if path.exists() and not path.is_file():
         raise InvalidInput(f"{path} is not a regular file", hint="pass a file name to --output")
     if os.path.lexists(path) and not overwrite:
-        raise InvalidInput(f"{path} already exists", hint="choose another --output, or pass --force to replace it")
+        raise InvalidInput(f"{path} already exists", hint="choose another --output, or pass --overwrite to replace it")
 
 
 @contextmanager

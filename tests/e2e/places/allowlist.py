@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from fnmatch import fnmatch
 from pathlib import Path
 
-_PAGE = Path(__file__).parents[3] / "docs/how-to/proxy.md"
+_PAGE = Path(__file__).parents[3] / "docs/how-to/downloads.md"
 
 
 def not_allowed(hosts: Iterable[str]) -> set[str]:

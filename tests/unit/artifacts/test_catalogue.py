@@ -128,11 +128,11 @@ def test_the_firewall_list_has_every_server_that_is_used() -> None:
     places = [project.image.repository for project in projects if project.image]
     places += [project.download.file for project in projects if project.download]
     places += [addon.chart.repository or addon.chart.chart for addon in known_addons().values() if addon.chart]
-    rows = (DOCS / "how-to/proxy.md").read_text().splitlines()
+    rows = (DOCS / "how-to/downloads.md").read_text().splitlines()
     listed = " ".join(row.split("|")[1] for row in rows if row.startswith("|"))
     assert {host for place in places if (host := place.split("://")[-1].split("/")[0]) not in listed} == set()
 
 
 @pytest.mark.parametrize(("name", "substitute"), SUBSTITUTES.items())
 def test_the_docs_name_each_default_that_the_tests_replace(name: str, substitute: str) -> None:
-    assert f"| {RELEASE.versions[name]} | {substitute}" in (DOCS / "how-to/artifacts.md").read_text()
+    assert f"| {RELEASE.versions[name]} | {substitute}" in (DOCS / "how-to/downloads.md").read_text()

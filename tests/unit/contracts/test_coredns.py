@@ -24,7 +24,7 @@ from tests.unit.contracts.loopback_cluster import made
 from tests.unit.transport.conftest import free_port
 
 LISTENERS = {"health": "", "ready": "", "prometheus": " :9153"}
-PAGE = Path(__file__).parents[3] / "docs/how-to/dns.md"
+PAGE = Path(__file__).parents[3] / "docs/how-to/network.md"
 
 
 def cluster(**dns):

@@ -44,7 +44,7 @@ def unit_flags(cluster: Cluster, daemon: str) -> list[str]:
         ("etcd: {extra_args: {wal-dir: /mnt/wal}}", "may only write", "host.disks.etcd"),
         ("etcd: {environment: {ETCD_DATA_DIR: /mnt/etcd}}", "may only write", "host.disks.etcd"),
         ("etcd: {environment: {ETCD_QUOTA_BACKEND_BYTES: 1}}", "both this variable and", "etcd.quota_bytes"),
-        ("etcd: {environment: {ETCD_FORCE_NEW_CLUSTER: true}}", "drop all others", "disaster-recovery.md"),
+        ("etcd: {environment: {ETCD_FORCE_NEW_CLUSTER: true}}", "drop all others", "manual disaster-recovery"),
         ("etcd: {extra_args: {initial-cluster-state: existing}}", "does not start", "adds members itself"),
         ("etcd: {extra_args: {experimental-initial-corrupt-check: true}}", "--feature-gates", "already enabled"),
         ("etcd: {extra_args: {name: cp1}}", "every host would be called", "remove it"),

@@ -65,7 +65,7 @@ def test_authorizers(host: Remote, cluster: Cluster) -> None:
     config = yaml.safe_load(host.file(actual[authorization.FLAG]).content_string)
     assert [one["type"] for one in config["authorizers"]] == ["Webhook", *wanted], "the authorizers are wrong"
     assert host.run(authorization.ignores_revocations(UNIT).command).failed, (
-        "it accepts revoked kubeconfigs: see access.md"
+        "it accepts revoked kubeconfigs: see `kbootstrap manual access`"
     )
 
 

@@ -33,7 +33,7 @@ def served(
     A dry run copies nothing to a host, so it leaves out what cannot run on this machine. Nor is there an API server
     without the KMS plugin, which new hosts may start only with their apiservers, or with `force`.
     """
-    cluster, emit, reason = run.cluster, run.emit, "--force skips that" if force else ""
+    cluster, emit, reason = run.cluster, run.emit, "--skip-validation skips that" if force else ""
     pki = for_reading(pki, cluster.settings.kube_apiserver.kms)
     only_etcd = [*map(release_of(cluster).ref, ETCD_BINARIES)]
     wanted = only_etcd if force else [*only_etcd, release_of(cluster).ref(APISERVER)]
@@ -58,7 +58,7 @@ def served(
             api, _ = require_readable(etcd, emit)
         except KbootstrapError as error:
             anyway = Advice(
-                "; {} restores it anyway, and the API may then not start", (*run.request.arguments, "--force")
+                "; {} restores it anyway, and the API may then not start", (*run.request.arguments, "--skip-validation")
             )
             error.hint = (error.hint or "nothing was changed") + anyway
             raise

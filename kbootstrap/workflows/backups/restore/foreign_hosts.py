@@ -45,7 +45,7 @@ _ENCRYPTION = "encryption-provider-config"
 _CREDENTIAL = re.compile(rf".*(ca|cert|key)-?file|.*-client-(certificate|key)|{_ENCRYPTION}")
 _TOOL_VERSION = PathState(etcd_tools.FALLBACK.current)
 _BARE_HOSTS = "to restore onto bare hosts, as a kbootstrap cluster, remove `cluster.managed_by`"
-_FILES = "`keys.tar` in a backup has the host's files (docs/how-to/kubeadm.md)"
+_FILES = "`keys.tar` in a backup has the host's files (`kbootstrap manual kubeadm`)"
 
 
 def gather_foreign(run: Run) -> dict[str, InitialFacts]:
@@ -157,7 +157,7 @@ def reading_keys(run: Run, seen: Mapping[str, Facts], backup: Mapping[PurePosixP
             " nothing was changed",
             hint=Advice(
                 "{} restores it anyway, and earlier kubeconfigs and tokens stay invalid; ",
-                (*run.request.arguments, "--force"),
+                (*run.request.arguments, "--skip-validation"),
             )
             + _BARE_HOSTS,
             code="backup-of-other-cluster",

@@ -79,7 +79,7 @@ _REQUEST = "restore-request"
 """The key in a run's memory for what the user has selected."""
 _CONVERTED = (
     "The backup is of a {tool} cluster, which becomes a kbootstrap cluster. The daemons and CoreDNS get only the"
-    " inventory's settings, not those that {tool} had: see docs/how-to/kubeadm.md."
+    " inventory's settings, not those that {tool} had: see `kbootstrap manual kubeadm`."
 )
 
 

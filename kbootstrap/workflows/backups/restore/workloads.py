@@ -27,7 +27,7 @@ def plan_cronjobs(
     """Return the stage that suspends the backup's CronJobs, if wanted, and warnings. Raises InvalidInput, ApiError."""
     if not (etcd and server):
         if suspend and not run.dry_run:
-            hint = "leave it out: it does not work with --force, or without the KMS plugin"
+            hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
             raise InvalidInput("--suspend-cronjobs: the backup's objects cannot be read", hint=hint)
         return [], []
     api = ObjectApi(server)

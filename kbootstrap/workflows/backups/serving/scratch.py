@@ -19,7 +19,7 @@ POLL_SECONDS = 0.1
 START_SECONDS = 60
 STOP_SECONDS = 10
 _LAST_LINES = 15
-INCONCLUSIVE = "this says nothing about the backup: try again, or on another machine (`backup rehearse` has --on HOST)"
+INCONCLUSIVE = "this says nothing about the backup: try again, or on another machine (`backup rehearse` has --host)"
 
 _RUN = 'echo $$ >"$1"; shift; exec "$@"'
 """Writes the PID file first: the directory's cleanup process must know a process before it does anything."""

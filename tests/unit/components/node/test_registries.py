@@ -50,7 +50,7 @@ def test_a_mirror_uses_the_settings_of_its_own_entry() -> None:
 
 
 def test_the_documented_mirror_gets_its_ca_and_login() -> None:
-    entries = yaml.safe_load(next(blocks(ROOT / "docs/how-to/registries.md", "yaml")))["containerd"]["registries"]
+    entries = yaml.safe_load(next(blocks(ROOT / "docs/how-to/downloads.md", "yaml")))["containerd"]["registries"]
     [own] = [entry for entry in entries.values() if "username" in entry]
     own |= {"ca_file": "/ca.pem", "password_file": "/password"}
     for name in ("docker.io", "registry.k8s.io"):

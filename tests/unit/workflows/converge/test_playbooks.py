@@ -40,7 +40,7 @@ def test_every_name_is_documented() -> None:
 
 
 def test_documented_examples_are_valid_playbooks(tmp_path: Path) -> None:
-    text = (directory("playbooks").parent / "docs/how-to/playbooks.md").read_text()
+    text = (directory("playbooks").parent / "docs/how-to/settings.md").read_text()
     examples = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
     assert len(examples) == 2
     for example in examples:
