@@ -14,6 +14,11 @@ DOCS = Path(__file__).parents[3] / "docs"
 RELEASE = load_catalogue().release(Version.parse("1.36.4"))
 
 
+def downloads_section(heading: str) -> str:
+    """The text of the page on downloads, from a heading to the next one."""
+    return (DOCS / "how-to/downloads.md").read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+
+
 @pytest.mark.parametrize("version", ["1.35.0", "1.35.8", "1.36.4", "1.37.1", "1.36.99"])
 def test_any_patch_of_a_known_minor_has_its_companions(version: str) -> None:
     release = load_catalogue().release(Version.parse(version))
@@ -128,11 +133,11 @@ def test_the_firewall_list_has_every_server_that_is_used() -> None:
     places = [project.image.repository for project in projects if project.image]
     places += [project.download.file for project in projects if project.download]
     places += [addon.chart.repository or addon.chart.chart for addon in known_addons().values() if addon.chart]
-    rows = (DOCS / "how-to/downloads.md").read_text().splitlines()
+    rows = downloads_section("Firewall allowlist").splitlines()
     listed = " ".join(row.split("|")[1] for row in rows if row.startswith("|"))
     assert {host for place in places if (host := place.split("://")[-1].split("/")[0]) not in listed} == set()
 
 
 @pytest.mark.parametrize(("name", "substitute"), SUBSTITUTES.items())
 def test_the_docs_name_each_default_that_the_tests_replace(name: str, substitute: str) -> None:
-    assert f"| {RELEASE.versions[name]} | {substitute}" in (DOCS / "how-to/downloads.md").read_text()
+    assert f"| {RELEASE.versions[name]} | {substitute}" in downloads_section("Versions")

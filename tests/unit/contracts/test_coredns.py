@@ -76,9 +76,8 @@ def answering(coredns, port, answer):
 
 
 def test_the_pages_settings_resolve_as_it_says_on_both_ports(coredns, loopback):
-    records, plugins = (
-        yaml.safe_load(one)["dns"] for one in re.findall(r"```yaml\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    )
+    section = PAGE.read_text().split("\n## DNS\n")[1].split("\n## ")[0]
+    records, plugins = (yaml.safe_load(one)["dns"] for one in re.findall(r"```yaml\n(.*?)```", section, re.DOTALL))
     port, former, corp, lab, upstream = (free_port() for _ in range(5))
     del plugins["plugins"]["forward"]
     zones = {"corp.example.com": "192.0.2.1", "lab.corp.example.com": "192.0.2.2"}

@@ -1,5 +1,6 @@
 """containerd's registry configuration, parsed as containerd parses it."""
 
+import re
 import tomllib
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
@@ -15,7 +16,7 @@ from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.local_host import GROUP, USER, read_here, shell
-from tests.unit.test_manual import ROOT, blocks
+from tests.unit.test_manual import ROOT
 
 MIRROR = "https://mirror.example"
 LOGIN = {"username": "robot", "password_file": "/password"}
@@ -50,7 +51,8 @@ def test_a_mirror_uses_the_settings_of_its_own_entry() -> None:
 
 
 def test_the_documented_mirror_gets_its_ca_and_login() -> None:
-    entries = yaml.safe_load(next(blocks(ROOT / "docs/how-to/downloads.md", "yaml")))["containerd"]["registries"]
+    section = (ROOT / "docs/how-to/downloads.md").read_text().split("\n## Image registries\n")[1].split("\n## ")[0]
+    entries = yaml.safe_load(re.findall(r"```yaml\n(.*?)```", section, re.DOTALL)[0])["containerd"]["registries"]
     [own] = [entry for entry in entries.values() if "username" in entry]
     own |= {"ca_file": "/ca.pem", "password_file": "/password"}
     for name in ("docker.io", "registry.k8s.io"):

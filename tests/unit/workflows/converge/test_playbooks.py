@@ -41,7 +41,8 @@ def test_every_name_is_documented() -> None:
 
 def test_documented_examples_are_valid_playbooks(tmp_path: Path) -> None:
     text = (directory("playbooks").parent / "docs/how-to/settings.md").read_text()
-    examples = re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)
+    section = text.split("\n## Playbooks\n")[1].split("\n## ")[0]
+    examples = re.findall(r"```yaml\n(.*?)```", section, re.DOTALL)
     assert len(examples) == 2
     for example in examples:
         (tmp_path / "own.yml").write_text(example)
