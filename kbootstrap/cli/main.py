@@ -1,58 +1,23 @@
 """The entry point: assembles the commands and turns errors into messages and exit codes."""
 
 import gc
-import importlib
 import io
 import shlex
 import sys
-from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, cast
 
 import typer
 
 from kbootstrap import __version__
 from kbootstrap.cli.arguments.registration import INTERRUPTED, USAGE, Debug, NoColor, Quiet, apply_common_options
 from kbootstrap.cli.commands.help import version
+from kbootstrap.cli.commands.root import Root
+from kbootstrap.cli.commands.suggestions import add_suggestions
 from kbootstrap.cli.terminal import crash
 from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.transport.log import LOG, Run, logged_run
-
-MODULES: Mapping[str, tuple[str, ...]] = {
-    "inventory": ("init", "validate", "schema", "inventory"),
-    "preflight": ("preflight",),
-    "up": ("plan", "up"),
-    "adopt": ("adopt",),
-    "upgrade": ("upgrade",),
-    "patch": ("patch",),
-    "reboot": ("reboot",),
-    "node": ("node",),
-    "status": ("status",),
-    "resume": ("resume",),
-    "pages": ("open",),
-    "certs": ("certs",),
-    "rotate": ("rotate",),
-    "verify": ("verify",),
-    "backup": ("backup",),
-    "etcd": ("etcd",),
-    "registry": ("registry",),
-    "kubeconfig": ("kubeconfig",),
-    "access": ("access",),
-    "support_bundle": ("support-bundle",),
-    "history": ("history", "unlock"),
-    "restore": ("restore",),
-    "recover": ("recover",),
-    "drill": ("drill",),
-    "reset": ("reset",),
-    "playbook": ("playbook",),
-    "artifacts": ("artifacts",),
-    "bundle": ("bundle",),
-    "lab": ("lab",),
-    "help": ("help", "version", "completion"),
-    "suggestions": ("apply", "install", "create", "destroy", "uninstall", "delete"),
-}
-"""The commands that each module of this package registers, in the order shown in the help."""
 
 COLLECT_AFTER = 300_000
 """Garbage collection threshold. It exceeds the number of objects that imports allocate, since nearly all survive."""
@@ -64,10 +29,11 @@ def _version(wanted: bool) -> None:
         raise typer.Exit
 
 
-def build_app(wanted: str = "") -> typer.Typer:
-    """Build the CLI. If `wanted` names a command, load only its module, which starts faster."""
+def build_app() -> typer.Typer:
+    """Build the CLI."""
     app = typer.Typer(
         name="kbootstrap",
+        cls=Root,
         help="Install and operate highly available Kubernetes on bare Linux hosts over SSH.",
         no_args_is_help=True,
         pretty_exceptions_enable=False,
@@ -86,11 +52,15 @@ def build_app(wanted: str = "") -> typer.Typer:
     ) -> None:
         apply_common_options(quiet=quiet, debug=debug, no_color=no_color)
 
-    needs_all = wanted in ("help", "completion", "resume")
-    modules = [name for name, commands in MODULES.items() if wanted in commands and not needs_all]
-    for name in modules or MODULES:
-        importlib.import_module(f"kbootstrap.cli.commands.{name}").register(app)
+    add_suggestions(app)
     return app
+
+
+def whole_command_line() -> Root:
+    """Return the CLI with all of its commands loaded, to document or parse them."""
+    root = cast(Root, typer.main.get_command(build_app()))
+    root.load(*root.commands)
+    return root
 
 
 def main() -> None:
@@ -114,7 +84,7 @@ def run(arguments: list[str]) -> int:
 
 def _invoke(arguments: list[str], logged: Run) -> int:
     try:
-        outcome = build_app(*arguments[:1])(arguments, prog_name="kbootstrap", standalone_mode=False)
+        outcome = build_app()(arguments, prog_name="kbootstrap", standalone_mode=False)
     except KbootstrapError as error:
         return _fail(error, arguments, logged)
     except (KeyboardInterrupt, typer.Abort):

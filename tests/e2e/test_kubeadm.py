@@ -44,7 +44,7 @@ def test_discover_and_status_change_no_file(bed: Bed) -> None:
     bed.run("certs", "check", "--days", "400").expect(7, "kubeadm certs renew all")
     bed.run("etcd", "status").expect(0, "leader")
     for command in (("up",), ("upgrade", "--to", NEWER), ("reset", "--yes")):
-        bed.run(*command).expect(REFUSED, "kubeadm manages", "adopt --plan")
+        bed.run(*command).expect(REFUSED, "kubeadm manages", "adopt --dry-run")
     assert foreign.checksums(bed) ^ before == set()
     foreign.add_lab_settings(bed)
 

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 import yaml
 from typer.core import TyperGroup
-from typer.main import get_command
 
-from kbootstrap.cli.main import build_app
+from kbootstrap.cli import main
+from kbootstrap.cli.arguments.registration import without_aliases
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_document
 from kbootstrap.model.reference.ports import ports_table
@@ -58,9 +58,7 @@ def commands(page: Path) -> Iterator[str]:
     yield from re.findall(r"`(kbootstrap [a-z][^`]*)`", BLOCK.sub("", page.read_text()))
 
 
-@cache
-def whole_command_line() -> TyperGroup:
-    return get_command(build_app())
+whole_command_line = cache(main.whole_command_line)
 
 
 def usage_error(line: str) -> str | None:
@@ -72,6 +70,9 @@ def usage_error(line: str) -> str | None:
         command = command.commands.get(words.pop(0))
     if command is None:
         return "there is no such command"
+    shown = {name for one in command.params if not getattr(one, "hidden", False) for name in without_aliases(one).opts}
+    if hidden := {name for one in command.params for name in one.opts if name[0] == "-"}.intersection(words) - shown:
+        return f"{hidden.pop()} is a former spelling"
     try:
         if words and not isinstance(command, TyperGroup):  # the text may name a command without its arguments
             command.make_context("kbootstrap", words)
@@ -102,6 +103,16 @@ def test_inventories_are_valid(page: Path) -> None:
                 assert schema_violations(part, schema) == [], block
         if f"apiVersion: {API_VERSION}" in text:
             load_document(parse_document(text, page), environ={}, known=("1.36",), local=False, emit=ignore)
+
+
+def test_hints_name_pages_and_sections_that_exist(capsys: pytest.CaptureFixture[str]) -> None:
+    sources = (path for name in ("kbootstrap", "templates", "inventories") for path in (ROOT / name).rglob("*.*"))
+    texts = [path.read_text() for path in sources if path.suffix in (".py", ".j2", ".yml")]
+    cited = {words for text in texts for words in re.findall(r"`kbootstrap (manual [a-z/ -]+)`", text)}
+    assert len(cited) > 20
+    assert [words for words in sorted(cited) if main.run(words.split())] == []
+    files = {file for text in texts for file in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", text)}
+    assert [file for file in sorted(files - {"docs/content/migrate/v3.md"}) if not (ROOT / file).exists()] == []
 
 
 def test_command_reference_is_current() -> None:

@@ -32,8 +32,8 @@ class BundleOptions:
         """Return the cluster set to use the bundle, if one is given. Raises InvalidInput, ArtifactError."""
         if self.bundle is None:
             return cluster
-        from kbootstrap.artifacts.bundles.signature import read_public_keys  # noqa: PLC0415 - heavy; not for --help
-        from kbootstrap.workflows.bundles.use import use_bundle  # noqa: PLC0415
+        from kbootstrap.artifacts.bundles.signature import read_public_keys
+        from kbootstrap.workflows.bundles.use import use_bundle
 
         trusted = read_public_keys(self.signer)
         with show_progress(Output(stderr=True), "load the bundle") as emit:

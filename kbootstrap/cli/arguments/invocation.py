@@ -32,7 +32,7 @@ def _typed(context: typer.Context, values: Mapping[str, object]) -> Iterator[str
             continue
         given = values[parameter.name or ""]
         for value in given if isinstance(given, list | tuple) else (given,):
-            if (name := max(parameter.secondary_opts if value is False else parameter.opts, key=len)).startswith("-"):
+            if (name := (parameter.secondary_opts if value is False else parameter.opts)[0]).startswith("-"):
                 yield name
             if not isinstance(value, bool):
                 yield str(value.absolute() if isinstance(value, Path) and value != Path("-") else value)

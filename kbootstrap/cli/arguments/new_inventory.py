@@ -1,4 +1,4 @@
-"""Writing a new inventory file, which replaces an existing one only with `--force`."""
+"""Writing a new inventory file, which replaces an existing one only with `--overwrite`."""
 
 import os
 from pathlib import Path
@@ -9,7 +9,7 @@ import typer
 from kbootstrap.cli.arguments import options
 from kbootstrap.errors import InvalidInput
 
-Force = Annotated[bool, typer.Option("--force", "-f", help="Replace the file if it exists.")]
+Force = Annotated[bool, typer.Option("--overwrite", "--force", "-f", help="Replace the file if it exists.")]
 
 
 def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) -> None:
@@ -26,6 +26,6 @@ def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) ->
             file.write(text)
         target.replace(path)
     except FileExistsError:
-        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --force to replace") from None
+        raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --overwrite") from None
     except OSError as error:
         raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from kbootstrap.cli.arguments import completion
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note, Sink
@@ -38,6 +39,7 @@ Limit = Annotated[
         "-l",
         metavar="HOST|ROLE",
         help="Limit to these hosts or roles; '!w7' excludes one (repeatable).",
+        autocompletion=completion.selectors,
     ),
 ]
 Batch = Annotated[
@@ -88,7 +90,7 @@ def load(
             " manages: each tool would overwrite the other's files; nothing was changed",
             hint=Advice(
                 f"use {tool}, or take the cluster over: {{}}; `kbootstrap manual kubeadm` lists what works now",
-                "adopt --plan",
+                "adopt --dry-run",
             ),
         )
     return cluster
@@ -99,9 +101,9 @@ def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = Tr
 
     Without `files`, they are not checked at all.
     """
-    from kbootstrap.artifacts.catalogue import load_catalogue  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.load import load_document  # noqa: PLC0415
-    from kbootstrap.model.yaml.document import parse_document, read_document  # noqa: PLC0415
+    from kbootstrap.artifacts.catalogue import load_catalogue
+    from kbootstrap.model.load import load_document
+    from kbootstrap.model.yaml.document import parse_document, read_document
 
     if inventory == STDIO:
         document = parse_document(read_stdin(), Path(display_name(inventory)))
@@ -124,7 +126,7 @@ def require_file(inventory: Path, hint: str | None = None) -> None:
 
 def read_stdin(max_bytes: int | None = None) -> str:
     """Read the inventory from standard input. Raises InvalidInput."""
-    from kbootstrap.model.local_files import MAX_BYTES  # noqa: PLC0415
+    from kbootstrap.model.local_files import MAX_BYTES
 
     max_bytes = max_bytes or MAX_BYTES
     raw = sys.stdin.buffer.read(max_bytes + 1)
@@ -138,9 +140,9 @@ def read_stdin(max_bytes: int | None = None) -> str:
 
 def with_batch_sizes(cluster: "Cluster", text: str | None) -> "Cluster":
     """Return the cluster with the worker batch sizes from `--batch`. Raises InvalidInput."""
-    from pydantic import TypeAdapter  # noqa: PLC0415
+    from pydantic import TypeAdapter
 
-    from kbootstrap.model.sections.settings import Batches  # noqa: PLC0415
+    from kbootstrap.model.sections.settings import Batches
 
     if text is None:
         return cluster
@@ -155,7 +157,7 @@ def with_batch_sizes(cluster: "Cluster", text: str | None) -> "Cluster":
 
 def parse_version(text: str, prefix: str = "") -> "Version":
     """Parse a version argument. Raises InvalidInput, with `prefix` before the message."""
-    from kbootstrap.model.versions import Version  # noqa: PLC0415
+    from kbootstrap.model.versions import Version
 
     try:
         return Version.parse(text)

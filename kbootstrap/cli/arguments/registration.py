@@ -2,11 +2,13 @@
 
 import os
 from collections.abc import Callable, Mapping
+from copy import copy
 from functools import wraps
 from inspect import Parameter, signature
 from typing import Annotated, Any, get_type_hints
 
 import typer
+from typer.core import TyperCommand
 
 from kbootstrap.cli.arguments.invocation import ARGUMENTS, portable_arguments
 from kbootstrap.cli.terminal.output import QUIET
@@ -41,12 +43,33 @@ Debug = Annotated[bool, typer.Option("--debug", help="Log each command on each h
 NoColor = Annotated[bool, typer.Option("--no-color", help="Print plain text, as with NO_COLOR=1.")]
 
 
+def without_aliases(parameter: Any) -> Any:  # noqa: ANN401
+    """Return a copy of an option with only its first long name. Further ones are spellings of earlier releases."""
+    shown = copy(parameter)
+    aliases = [name for name in parameter.opts if name.startswith("--")][1:]
+    shown.opts = [name for name in parameter.opts if name not in aliases]
+    return shown
+
+
+class _Command(TyperCommand):
+    """A command that accepts the aliases of its options, but omits them from its help and from completion."""
+
+    def _shown(self) -> TyperCommand:
+        return TyperCommand(self.name, params=[*map(without_aliases, self.params)])
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:  # noqa: ANN401 - Typer may vendor click's types
+        self._shown().format_options(ctx, formatter)
+
+    def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:  # noqa: ANN401
+        return self._shown().shell_complete(ctx, incomplete)
+
+
 def add_command(
     app: typer.Typer, command: Callable[..., Any], name: str | None = None, *, exits: tuple[int, ...] = ()
 ) -> None:
     """Add a command to a group. `exits` lists its exit codes in addition to the common ones."""
     codes = ", ".join(f"{code} {EXIT_CODES[code]}" for code in sorted({*COMMON_EXITS, *exits}))
-    app.command(name, epilog=f"Exit codes: {codes}.")(_with_common_options(command))
+    app.command(name, cls=_Command, epilog=f"Exit codes: {codes}.")(_with_common_options(command))
 
 
 def add_hint(app: typer.Typer, name: str, hint: str) -> None:

@@ -23,7 +23,7 @@ STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="access", help="List and revoke kubeconfigs.", no_args_is_help=True)
+    group = typer.Typer(name="access", no_args_is_help=True)
     add_command(group, list_, "list", exits=(4, 5, 7))
     add_command(group, revoke, exits=(4, 5, 7))
     app.add_typer(group)
@@ -36,7 +36,7 @@ def list_(
 
     Lists the unexpired kubeconfigs. Exits with 7 if a revoked one may still work.
     """
-    from kbootstrap.workflows.access.operations import UNRECORDED, list_kubeconfigs  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.access.operations import UNRECORDED, list_kubeconfigs
 
     cluster = options.load(inventory)
     with show_progress(Output(stderr=True), f"access list {cluster.name}"):
@@ -87,7 +87,7 @@ def revoke(
     A revoked kubeconfig never works again; you can issue a new one for the same name. Exits with 7 if one of the
     user's kubeconfigs still works.
     """
-    from kbootstrap.workflows.certificates.revocation import Revoke  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.certificates.revocation import Revoke
 
     cluster = options.load(inventory, prompts=not yes)
     operation = Revoke(name)
@@ -114,8 +114,8 @@ def revoke(
 
 def change_access(command: str, cluster: "Cluster", operation: "Operation") -> None:
     """Run an operation on kubeconfigs, with progress on standard error. Dead hosts are given up on quickly."""
-    from kbootstrap.workflows.hosts.gather import with_short_timeout  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+    from kbootstrap.workflows.hosts.gather import with_short_timeout
+    from kbootstrap.workflows.runner import Operator, run_operation
 
     with show_progress(Output(stderr=True), f"{command} {cluster.name}") as emit:
         run_operation(with_short_timeout(cluster), operation, Operator(emit))

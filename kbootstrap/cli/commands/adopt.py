@@ -44,8 +44,8 @@ def adopt(
     One host at a time, with the same version, keys and data. With --limit, it stops before the last step, until which
     --undo hands hosts back.
     """
-    from kbootstrap.workflows.adoption.adopt import Adopt  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.adoption.undo import UndoAdoption  # noqa: PLC0415
+    from kbootstrap.workflows.adoption.adopt import Adopt
+    from kbootstrap.workflows.adoption.undo import UndoAdoption
 
     options.require_file(inventory)
     cluster, screen = options.load(inventory, foreign=True), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -60,7 +60,7 @@ def adopt(
         if not (has_stages := bool(proposal.stages)):
             screen.print(f"Nothing to adopt: no host of {escape(cluster.name)} belongs to kubeadm.")
         elif adoption.inventory and not (yes or dry_run or limit):
-            screen.print(f"kbootstrap takes over all hosts; `kbootstrap adopt --plan` shows how. {LAST_STEP}")
+            screen.print(f"kbootstrap takes over all hosts; `kbootstrap adopt --dry-run` shows how. {LAST_STEP}")
 
     with private_dir() as scratch:
         adoption = Adopt(inventory, scratch, tuple(limit or ()), tuple(discard or ()))
@@ -81,7 +81,7 @@ def adopt(
 
 def _differences(adoption: "Adopt") -> Iterator[str]:
     """Yield the settings that change, by daemon and hosts, and the files that the inventory lacks."""
-    from kbootstrap.layouts.comparison import ABSENT  # noqa: PLC0415
+    from kbootstrap.layouts.comparison import ABSENT
 
     if adoption.differences:
         yield "[bold]Settings that change[/] (~ changed, - dropped, + added); the inventory takes precedence:"

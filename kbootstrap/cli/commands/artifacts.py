@@ -48,7 +48,7 @@ class _System(StrEnum):
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="artifacts", help="Manage cached binaries and images.", no_args_is_help=True)
+    group = typer.Typer(name="artifacts", no_args_is_help=True)
     add_command(group, fetch, exits=(8,))
     add_command(group, addresses, exits=(8,))
     add_command(group, check, exits=tuple(_EXIT_CODES.values()))
@@ -116,7 +116,7 @@ def _defaults(
     if inventory is None:
         release = _release(kubernetes)
         return release, release.refs(), SourceSettings()
-    from kbootstrap.workflows.planning import artifacts  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.planning import artifacts
 
     cluster = load(inventory, local=False, files=False, foreign=True)
     cluster = replace(cluster, kubernetes=parse_version(kubernetes)) if kubernetes else cluster

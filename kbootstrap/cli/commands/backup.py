@@ -7,11 +7,12 @@ import typer
 from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
 from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
 from kbootstrap.cli.commands.backup_volumes import show_volumes
+from kbootstrap.cli.commands.schedule import Off, When, one_schedule
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration, pluralize
@@ -20,7 +21,6 @@ from kbootstrap.errors import Advice, CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
 from kbootstrap.grouping import grouped
 from kbootstrap.table import Cell, Column, Table
-from kbootstrap.workflows.operation.request import Kind, Request
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="backup", help="Back up etcd and the cluster's keys.", no_args_is_help=True)
+    group = typer.Typer(name="backup", no_args_is_help=True)
     add_command(group, run, exits=(4, 5, 6, 7))
     add_command(group, list_, "list", exits=(4, 5, 7))
     add_command(group, verify, exits=(4, 5, 7))
@@ -41,6 +41,8 @@ def register(app: typer.Typer) -> None:
     add_command(group, diff, exits=(CHANGES_PENDING, 4, 5, 8, 9))
     add_command(group, runbook)
     add_command(group, export_keys, exits=(4, 5, 9))
+    add_hint(group, "restore", "`kbootstrap restore` restores a backup")
+    add_hint(group, "create", "`kbootstrap backup run` creates a backup")
     app.add_typer(group)
 
 
@@ -54,10 +56,11 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.layouts.catalogue import layout_of  # noqa: PLC0415
-    from kbootstrap.model.sections.kms import backup_notice  # noqa: PLC0415
-    from kbootstrap.workflows.backups.install import InstallBackups  # noqa: PLC0415
-    from kbootstrap.workflows.backups.operations import TakeBackups  # noqa: PLC0415
+    from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.model.sections.kms import backup_notice
+    from kbootstrap.workflows.backups.install import InstallBackups
+    from kbootstrap.workflows.backups.operations import TakeBackups
+    from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = options.load(inventory, foreign=True)
     screen, title, operation = _screen(stderr=json_), f"backup run {cluster.name}", TakeBackups(tuple(limit or ()))
@@ -88,7 +91,7 @@ def list_(
 
     Exits with 7 if there is no valid backup.
     """
-    from kbootstrap.workflows.backups.listing import list_backups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.listing import list_backups
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
@@ -184,7 +187,7 @@ def verify(
 
     Without an ID, the nodes also read back their volumes' backups. Exits with 7 if a copy is damaged.
     """
-    from kbootstrap.workflows.backups.operations import verify_backups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.operations import verify_backups
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
@@ -219,7 +222,7 @@ def prune(
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     Append-only targets are pruned from this machine, with their `prune_account`.
     """
-    from kbootstrap.workflows.backups.operations import PruneBackups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.operations import PruneBackups
 
     cluster = options.load(inventory, foreign=True)
     operation = PruneBackups()
@@ -239,19 +242,18 @@ def prune(
 
 
 def schedule(
-    when: Annotated[str | None, typer.Argument(help="systemd ('*-*-* 00/6:00:00') or cron ('0 */6 * * *').")] = None,
-    off: Annotated[bool, typer.Option("--off", help="Remove the timer; back up only on demand.")] = False,
+    when: When = None,
+    off: Off = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
 ) -> None:
     """Show or change the backup schedule.
 
     A change is written to the inventory and applied to the hosts.
     """
-    from kbootstrap.workflows.backups.listing import next_backup_times  # noqa: PLC0415
-    from kbootstrap.workflows.backups.schedule import ScheduleBackups  # noqa: PLC0415
+    from kbootstrap.workflows.backups.listing import next_backup_times
+    from kbootstrap.workflows.backups.schedule import ScheduleBackups
 
-    if when is not None and off:
-        raise InvalidInput("specify a schedule or --off, not both")
+    when, off = one_schedule(when, off=off)
     if when is not None or off:
         options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
+from kbootstrap.cli.commands.schedule import SYNTAX
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
@@ -57,11 +58,17 @@ def rehearse(
     to: To = None,
     keys: ExportedKeys = None,
     on: Annotated[
-        str | None, typer.Option("--on", help="Run on this host, at low priority. Default: on this machine.")
+        str | None,
+        typer.Option(
+            "--host",
+            "--on",
+            help="Run on this host, at low priority. Default: this machine.",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     schedule: Annotated[
         str | None,
-        typer.Option(help="Schedule it on this machine: systemd ('Sun 04:00'), cron ('0 4 * * 0'), or off."),
+        typer.Option(metavar="WHEN", help=f"Schedule it on this machine. {SYNTAX}"),
     ] = None,
     json_: options.Json = False,
 ) -> int:
@@ -70,10 +77,10 @@ def rehearse(
     Runs on this machine or on a host, and reads the restored data and volumes. What is equal to the cluster's data
     is proven. Exits with 9 if the backup or a volume is damaged.
     """
-    from kbootstrap.workflows.backups.archives.errors import BackupUnusable  # noqa: PLC0415
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
-    from kbootstrap.workflows.backups.archives.targets import target_sources  # noqa: PLC0415
-    from kbootstrap.workflows.backups.rehearse import rehearse as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.errors import BackupUnusable
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection
+    from kbootstrap.workflows.backups.archives.targets import target_sources
+    from kbootstrap.workflows.backups.rehearse import rehearse as workflow
 
     if schedule is not None and to is not None:
         raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
@@ -82,7 +89,7 @@ def rehearse(
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
-        from kbootstrap.workflows.backups import rehearsal_schedule as timers  # noqa: PLC0415
+        from kbootstrap.workflows.backups import rehearsal_schedule as timers
 
         paths = inventory.absolute(), key, origin, keys.absolute() if keys else None
         console.print(
@@ -121,7 +128,7 @@ def runbook(
 
     The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
-    from kbootstrap.workflows.backups.restore.runbook import runbook as workflow  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.runbook import runbook as workflow
 
     options.require_file(inventory)
     text = workflow(options.load(inventory, foreign=True), inventory.absolute())
@@ -142,9 +149,9 @@ def export_keys(
     Writes the cluster's keys, the inventory and the targets' secrets to one file, encrypted like a backup. No secrets
     are printed. With --identity, checks that this key decrypts the file.
     """
-    from kbootstrap.model.sections.kms import backup_notice  # noqa: PLC0415
-    from kbootstrap.workflows.backups.archives.export import export_keys, read_exported_keys  # noqa: PLC0415
-    from kbootstrap.workflows.backups.restore.runbook import runbook as render_runbook  # noqa: PLC0415
+    from kbootstrap.model.sections.kms import backup_notice
+    from kbootstrap.workflows.backups.archives.export import export_keys, read_exported_keys
+    from kbootstrap.workflows.backups.restore.runbook import runbook as render_runbook
 
     options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -25,7 +25,7 @@ File = Annotated[Path, typer.Argument(metavar="BUNDLE", help="Bundle file.")]
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="bundle", help="Manage bundles for air-gapped installs.", no_args_is_help=True)
+    group = typer.Typer(name="bundle", no_args_is_help=True)
     add_command(group, create, exits=(8,))
     add_command(group, show, exits=(8,))
     add_command(group, verify, exits=(8,))
@@ -36,7 +36,9 @@ def register(app: typer.Typer) -> None:
 
 def create(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    out: Annotated[Path | None, typer.Option("--out", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")] = None,
+    out: Annotated[
+        Path | None, typer.Option("--output", "--out", "-o", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")
+    ] = None,
     kubernetes: Annotated[
         list[str] | None,
         typer.Option("--kubernetes", "-k", metavar="VERSION", help="Also include this upgrade version (repeatable)."),
@@ -65,8 +67,8 @@ def create(
 
     The bundle contains kbootstrap and its Python dependencies, binaries, images, charts and OS packages.
     """
-    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.bundles import create as workflow  # noqa: PLC0415
+    from kbootstrap.artifacts.bundles.reading import open_bundle
+    from kbootstrap.workflows.bundles import create as workflow
 
     cluster = options.load(inventory, local=False, strict=True)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
@@ -90,7 +92,7 @@ def create(
 
 def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) -> None:
     """List the contents of a bundle."""
-    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.artifacts.bundles.reading import open_bundle
 
     contents = open_bundle(bundle).contents
     if json_:
@@ -101,8 +103,8 @@ def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) 
 
 def verify(bundle: File, signer: Signer = None) -> None:
     """Verify a bundle's signature and checksums."""
-    from kbootstrap.artifacts.bundles.signature import read_public_keys  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.bundles.use import open_verified  # noqa: PLC0415
+    from kbootstrap.artifacts.bundles.signature import read_public_keys
+    from kbootstrap.workflows.bundles.use import open_verified
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle verify {bundle}") as emit:
@@ -118,7 +120,7 @@ def diff(old: File, new: File, json_: options.Json = False) -> int:
 
     Exits with 2 if they differ, like `plan`.
     """
-    from kbootstrap.artifacts.bundles.reading import open_bundle  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.artifacts.bundles.reading import open_bundle
 
     before, after = (_files(open_bundle(path).contents) for path in (old, new))
     places = sorted(place for place in {*before, *after} if before.get(place) != after.get(place))
@@ -135,8 +137,8 @@ def load(bundle: File, signer: Signer = None) -> None:
 
     Later runs then do not need `--bundle`.
     """
-    from kbootstrap.artifacts.bundles.signature import read_public_keys  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.bundles.use import load_bundle, open_verified  # noqa: PLC0415
+    from kbootstrap.artifacts.bundles.signature import read_public_keys
+    from kbootstrap.workflows.bundles.use import load_bundle, open_verified
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle load {bundle}") as emit:

@@ -8,16 +8,18 @@ import typer
 from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
 from kbootstrap.cli.commands.schedule import (
-    Every,
+    EveryOption,
     Off,
     OnCalendar,
     OnFailure,
     OperationsHost,
     RemoteInventory,
     Schedule,
-    calendar_event,
+    When,
+    at_hour,
+    one_schedule,
 )
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
@@ -32,10 +34,11 @@ if TYPE_CHECKING:
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="certs", help="Check and renew certificates.", no_args_is_help=True)
+    group = typer.Typer(name="certs", no_args_is_help=True)
     add_command(group, check, exits=(4, 7))
     add_command(group, renew, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(group, schedule, exits=(4, 5))
+    add_hint(group, "check-expiration", "`kbootstrap certs check` lists the certificates of all hosts")
     app.add_typer(group)
 
 
@@ -43,7 +46,12 @@ def check(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     days: Annotated[
         int | None,
-        typer.Option("--days", min=0, help="Flag certificates with fewer days left. Default: when `up` renews them."),
+        typer.Option(
+            "--minimum-days",
+            "--days",
+            min=0,
+            help="Flag certificates with fewer days left. Default: when `up` renews them.",
+        ),
     ] = None,
     wide: options.Wide = False,
     json_: options.Json = False,
@@ -52,7 +60,7 @@ def check(
 
     Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
     """
-    from kbootstrap.workflows.certificates.check import check_certificates  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.certificates.check import check_certificates
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):
@@ -81,8 +89,8 @@ def renew(
 
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
-    from kbootstrap.workflows.certificates.renew import Renew  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.certificates.scheduled import ScheduledRenewal  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.renew import Renew
+    from kbootstrap.workflows.certificates.scheduled import ScheduledRenewal
 
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if scheduled and (everything or limit):
@@ -99,10 +107,9 @@ def renew(
 
 
 def schedule(
+    when: When = None,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    every: Annotated[
-        Every | None, typer.Option("--every", help="Run at 03:00: daily, on Sundays, or on the 1st of the month.")
-    ] = None,
+    every: EveryOption = None,
     calendar: OnCalendar = None,
     off: Off = False,
     host: OperationsHost = None,
@@ -112,16 +119,16 @@ def schedule(
 ) -> None:
     """Renew certificates on a schedule.
 
-    Installs a systemd timer that runs `certs renew --scheduled`. If no time is given, shows the current schedule.
+    Installs a systemd timer that runs `certs renew --scheduled`. Without WHEN, shows the current schedule.
     """
-    from kbootstrap.workflows.certificates import scheduled  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.schedules import host_of  # noqa: PLC0415
+    from kbootstrap.workflows.certificates import scheduled
+    from kbootstrap.workflows.schedules import host_of
 
-    when = calendar_event(every, calendar, 3, off=off)
+    when, off = one_schedule(when, calendar, at_hour(every, 3), off=off)
     if when is not None:
         options.require_file(inventory)
     elif only_print:
-        raise InvalidInput("a schedule is required to print the systemd units", hint="--every day")
+        raise InvalidInput("a schedule is required to print the systemd units", hint="add one, such as daily")
     cluster = options.load(inventory)
     unit, title = f"kbootstrap-certs-{cluster.name}", f"Certificate renewal of {cluster.name}"
     timer = Schedule(cluster, unit, title, scheduled.COMMAND, host_of(cluster, host) if host else None, catch_up=True)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.commands import drill_reports
@@ -33,7 +33,9 @@ Rate = Annotated[
         "--probe-rate", min=1, max=1000, help="Maximum requests per second per probe. Default: from the inventory."
     ),
 ]
-Names = Annotated[list[str], typer.Argument(metavar="DRILL", help="Drills to run, in order.")]
+Names = Annotated[
+    list[str], typer.Argument(metavar="DRILL", help="Drills to run, in order.", autocompletion=completion.drills)
+]
 Verify = Annotated[
     bool | None,
     typer.Option(
@@ -48,7 +50,7 @@ _EXITS = (CHANGES_PENDING, 4, 5, 7, 8, 9)
 
 
 def register(app: typer.Typer) -> None:
-    drill = typer.Typer(name="drill", help="Run failover drills and measure outages.", no_args_is_help=True)
+    drill = typer.Typer(name="drill", no_args_is_help=True)
     add_command(drill, list_, "list")
     add_command(drill, expand_options(run), exits=_EXITS)
     add_command(drill, expand_options(suite), exits=_EXITS)
@@ -65,7 +67,7 @@ def list_(
 
     Each drill has an outage budget: what may fail, and for how long (see --wide).
     """
-    from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.catalogue import DRILLS
 
     cluster = options.load(inventory, foreign=True)
     if json_:
@@ -76,8 +78,8 @@ def list_(
 
 def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> None:
     """Print a table of the drills, followed by the reasons why this cluster does not support some of them."""
-    from kbootstrap.drills.catalogue import DRILLS  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.reports.text import format_limit  # noqa: PLC0415
+    from kbootstrap.drills.catalogue import DRILLS
+    from kbootstrap.drills.reports.text import format_limit
 
     table = Table("drill", "here", Column("budget", drop=1), Column("what happens", prose=True), wide=wide)
     unsupported: dict[str, list[str]] = {}
@@ -110,7 +112,7 @@ class DrillFlags:
 
     @property
     def order(self) -> "DrillOptions":
-        from kbootstrap.drills.run.runner import DrillOptions  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.drills.run.runner import DrillOptions
 
         return DrillOptions(self.allowed, self.rate, self.identity and self.identity.expanduser().absolute())
 
@@ -122,7 +124,7 @@ def run(opts: DrillFlags, names: Names) -> int:
 
     Exits with 7 if a drill fails, or with 5 if one is refused. A refused drill changes nothing.
     """
-    from kbootstrap.drills.catalogue import find_drills  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.catalogue import find_drills
 
     cluster = options.load(opts.inventory, foreign=True)
     return _run(cluster, find_drills(names), opts)
@@ -134,7 +136,7 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     The `verify` tests run before and after them. The hangs, `quorum-loss-recover` and `total-loss-restore` are never
     included: use `drill run`.
     """
-    from kbootstrap.drills.catalogue import DRILLS, find_drills  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.catalogue import DRILLS, find_drills
 
     cluster = options.load(opts.inventory, foreign=True)
     excluded = {drill.name for drill in find_drills(without or [])}
@@ -153,9 +155,9 @@ def _report_skipped(drill: str, reason: str) -> None:
 
 
 def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, suite: bool = False) -> int:
-    from kbootstrap.drills.results.result import Verdict  # noqa: PLC0415
-    from kbootstrap.drills.results.store import save_result  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.run.runner import check_drills, run_drill  # noqa: PLC0415
+    from kbootstrap.drills.results.result import Verdict
+    from kbootstrap.drills.results.store import save_result
+    from kbootstrap.drills.run.runner import check_drills, run_drill
 
     if opts.dry_run:
         check_drills(cluster, drills, opts.order)

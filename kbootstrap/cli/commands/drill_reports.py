@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 
@@ -45,13 +45,13 @@ def show(
     results: "Sequence[DrillResult]", files: ReportFiles, console: Output, *, wide: bool = False, json_: bool
 ) -> None:
     """Print the results of one drill run and write its report files. This does not store the results."""
-    from kbootstrap.drills.reports.junit import junit  # noqa: PLC0415
-    from kbootstrap.drills.reports.metrics import metrics  # noqa: PLC0415
-    from kbootstrap.drills.reports.page import html  # noqa: PLC0415
-    from kbootstrap.drills.reports.terminal import terminal  # noqa: PLC0415
-    from kbootstrap.drills.results import store  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.results.directory import drills_dir  # noqa: PLC0415
-    from kbootstrap.drills.results.serialization import as_value  # noqa: PLC0415
+    from kbootstrap.drills.reports.junit import junit
+    from kbootstrap.drills.reports.metrics import metrics
+    from kbootstrap.drills.reports.page import html
+    from kbootstrap.drills.reports.terminal import terminal
+    from kbootstrap.drills.results import store
+    from kbootstrap.drills.results.directory import drills_dir
+    from kbootstrap.drills.results.serialization import as_value
 
     if not results:
         return
@@ -83,8 +83,8 @@ def report(
 
     Results are stored on the machine that ran the drills.
     """
-    from kbootstrap.drills.results import store  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.results.directory import drills_dir  # noqa: PLC0415
+    from kbootstrap.drills.results import store
+    from kbootstrap.drills.results.directory import drills_dir
 
     results = store.load_run(drills_dir(options.load(inventory, foreign=True).name), run)
     show(results, ReportFiles(html, junit, metrics), Output(), wide=wide, json_=json_)
@@ -101,7 +101,10 @@ def history(
         ),
     ] = None,
     drill: Annotated[
-        list[str] | None, typer.Option("--drill", metavar="DRILL", help="Show only this drill (repeatable).")
+        list[str] | None,
+        typer.Option(
+            "--drill", metavar="DRILL", help="Show only this drill (repeatable).", autocompletion=completion.drills
+        ),
     ] = None,
     wide: options.Wide = False,
     json_: options.Json = False,
@@ -110,10 +113,10 @@ def history(
 
     Results are stored on the machine that ran the drills.
     """
-    from kbootstrap.drills.reports.trends import as_value, terminal  # noqa: PLC0415
-    from kbootstrap.drills.results import store  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.results.directory import drills_dir  # noqa: PLC0415
-    from kbootstrap.drills.results.history import histories  # noqa: PLC0415
+    from kbootstrap.drills.reports.trends import as_value, terminal
+    from kbootstrap.drills.results import store
+    from kbootstrap.drills.results.directory import drills_dir
+    from kbootstrap.drills.results.history import histories
 
     rates = fault_rates(faults or [])
     results = store.load_all(drills_dir(options.load(inventory, foreign=True).name))
@@ -128,8 +131,8 @@ def history(
 
 def fault_rates(words: Sequence[str]) -> "Rates":
     """Parse `--faults-per-year`: N for every drill, DRILL=N for one. Raises InvalidInput."""
-    from kbootstrap.drills.catalogue import find_drills  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.results.history import Rates  # noqa: PLC0415
+    from kbootstrap.drills.catalogue import find_drills
+    from kbootstrap.drills.results.history import Rates
 
     each, by_drill = Rates().each, {}
     for word in words:

@@ -6,16 +6,19 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.commands.schedule import (
     Every,
+    EveryOption,
     Off,
     OnCalendar,
     OnFailure,
     OperationsHost,
     RemoteInventory,
     Schedule,
-    calendar_event,
+    When,
+    at_hour,
+    one_schedule,
 )
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
@@ -25,7 +28,10 @@ if TYPE_CHECKING:
 
     from kbootstrap.model.cluster import Cluster
 
-Without = Annotated[list[str] | None, typer.Option("--without", metavar="DRILL", help="Skip this drill (repeatable).")]
+Without = Annotated[
+    list[str] | None,
+    typer.Option("--without", metavar="DRILL", help="Skip this drill (repeatable).", autocompletion=completion.drills),
+]
 BreakProduction = Annotated[
     str | None,
     typer.Option(
@@ -34,6 +40,7 @@ BreakProduction = Annotated[
 ]
 
 
+CRON_FIELDS = 5
 CRON = {Every.DAY: "0 4 * * *", Every.WEEK: "0 4 * * 0", Every.MONTH: "0 4 1 * *"}
 
 
@@ -45,12 +52,11 @@ class PrintFormat(StrEnum):
 
 
 def schedule(
+    when: When = None,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    every: Annotated[
-        Every | None, typer.Option("--every", help="Run at 04:00: daily, on Sundays, or on the 1st of the month.")
-    ] = None,
+    every: EveryOption = None,
     calendar: OnCalendar = None,
-    cron: Annotated[str | None, typer.Option("--cron", help="Schedule of the CronJob, e.g. '30 5 * * 6'.")] = None,
+    cron: Annotated[str | None, typer.Option("--cron", hidden=True)] = None,
     off: Off = False,
     host: OperationsHost = None,
     inventory_there: RemoteInventory = None,
@@ -68,20 +74,22 @@ def schedule(
 ) -> None:
     """Run the drill suite on a schedule.
 
-    Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. If no time is given, shows
+    Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. Without WHEN, shows
     the current schedule.
     """
-    from kbootstrap.drills import schedule as drills  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills import schedule as drills
 
-    if every or calendar or cron or print_:
+    of_every = every and CRON[every] if print_ is PrintFormat.CRONJOB else at_hour(every, 4)
+    when, off = one_schedule(when, calendar, cron, of_every, off=off)
+    if when or print_:
         options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)
     files = {"--identity": identity, "--metrics": metrics}
     if print_ is PrintFormat.CRONJOB:
         arguments = suite_options(cluster, without or [], allowed, files)
-        typer.echo(drills.cronjob(cluster.name, arguments, *_cronjob_settings(every, cron, image)).rstrip())
+        typer.echo(drills.cronjob(cluster.name, arguments, *_cronjob_settings(when, image)).rstrip())
         return
-    when, there = calendar_event(every, calendar, 4, off=off), drills.outside_host(cluster, host) if host else None
+    there = drills.outside_host(cluster, host) if host else None
     # A missed run is skipped, because it would fall into working hours.
     timer = Schedule(
         cluster, drills.unit_name(cluster.name), f"Failover drills of {cluster.name}", drills.COMMAND, there
@@ -90,9 +98,7 @@ def schedule(
         Output().print(timer.next_time(remove=off) or "No drills are scheduled.", markup=False)
         return
     if when is None:
-        raise InvalidInput(
-            "a schedule is required to print the systemd units", hint="--every week, or --on-calendar 'Sat 05:30'"
-        )
+        raise InvalidInput("a schedule is required to print the systemd units", hint="add one, such as 'Sat 05:30'")
     arguments = suite_options(cluster, without or [], allowed, files)
     typer.echo(timer.install(when, inventory, inventory_there, on_failure, arguments, only_print=print_ is not None))
 
@@ -104,8 +110,8 @@ def suite_options(
 
     Raises InvalidInput, or DrillRefused unless `allowed` confirms a production cluster by name.
     """
-    from kbootstrap.drills.catalogue import find_drills  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.drills.run.guards import require_permission  # noqa: PLC0415
+    from kbootstrap.drills.catalogue import find_drills
+    from kbootstrap.drills.run.guards import require_permission
 
     require_permission(cluster, allowed)
     arguments = [word for drill in find_drills(without) for word in ("--without", drill.name)]
@@ -117,10 +123,10 @@ def suite_options(
     return tuple(arguments)
 
 
-def _cronjob_settings(every: Every | None, cron: str | None, image: str | None) -> tuple[str, str]:
+def _cronjob_settings(when: str | None, image: str | None) -> tuple[str, str]:
     """Return the CronJob's schedule and image. Raises InvalidInput."""
-    if (every is None) == (cron is None):
-        raise InvalidInput("a CronJob needs either --every or --cron", hint="--every week, or --cron '30 5 * * 6'")
+    if when is None or not (len(when.split()) == CRON_FIELDS or when.startswith("@")):
+        raise InvalidInput("a CronJob needs a cron expression", hint="such as '30 5 * * 6'")
     if image is None:
         raise InvalidInput("a CronJob needs an image", hint="--image NAME: an image with kbootstrap installed")
-    return CRON[every] if every else cron or "", image
+    return when, image

@@ -26,7 +26,7 @@ def verify_before(cluster: "Cluster", emit: "Sink") -> "Report":
 
 def verify_after(cluster: "Cluster", before: "Report", last: "DrillResult", emit: "Sink") -> "DrillResult":
     """Rerun `verify` after the drills, and return the last drill's result, failed if any test now fails."""
-    from kbootstrap.drills.results.result import Verdict  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.drills.results.result import Verdict
 
     after = _run_verify(cluster, emit)
     counts = f"{before.passed} tests of `verify` passed before the drills, {after.passed} after them"
@@ -42,7 +42,7 @@ def verify_after(cluster: "Cluster", before: "Report", last: "DrillResult", emit
 
 def _run_verify(cluster: "Cluster", emit: "Sink") -> "Report":
     """Run the `verify` tests, except those that start pods: the drill probes already start their own."""
-    from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.verify import verification
 
     verification.prepare()
     return verification.verify_cluster(cluster, verification.scope(cluster, (), live=False), emit)

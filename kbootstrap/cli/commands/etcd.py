@@ -13,17 +13,19 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
 from kbootstrap.formats import problems_value, to_value
-from kbootstrap.model.cluster import Cluster
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.status.status import Status
 
-Force = Annotated[bool, typer.Option("--force", help="Compact even what continuous backups have not recorded.")]
+Force = Annotated[
+    bool, typer.Option("--allow-gap", "--force", help="Compact even what continuous backups have not recorded.")
+]
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="etcd", help="Show, compact and defragment etcd.", no_args_is_help=True)
+    group = typer.Typer(name="etcd", no_args_is_help=True)
     add_command(group, status, exits=(7,))
     add_command(group, defrag, exits=(CHANGES_PENDING, 4, 5, 6, 7))
     add_command(group, compact, exits=(CHANGES_PENDING, 4, 5, 6))
@@ -32,9 +34,9 @@ def register(app: typer.Typer) -> None:
 
 def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: options.Json = False) -> int:
     """Show the members, the size of their databases, and alarms."""
-    from kbootstrap.components.control_plane.etcd import quota_bytes  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.status.diagnosis import etcd_problems  # noqa: PLC0415
-    from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
+    from kbootstrap.components.control_plane.etcd import quota_bytes
+    from kbootstrap.workflows.status.diagnosis import etcd_problems
+    from kbootstrap.workflows.status.status import read_status
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):
@@ -69,7 +71,7 @@ def defrag(
     Each member's clients move to other hosts first, and the leader goes last. A NOSPACE alarm is disarmed afterward.
     """
     if force and not compact_first:
-        raise InvalidInput("--force applies only to the compaction", hint="add --compact, or leave out --force")
+        raise InvalidInput("--allow-gap applies only to the compaction", hint="add --compact, or leave it out")
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     return _maintain(options.load(inventory, foreign=True), screen, compact=compact_first, defrag=True, force=force)
 
@@ -90,8 +92,8 @@ def compact(
     return _maintain(options.load(inventory, foreign=True), screen, compact=True, defrag=False, force=force)
 
 
-def _maintain(cluster: Cluster, screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
-    from kbootstrap.workflows import etcd_maintenance as workflow  # noqa: PLC0415 - heavy; not for --help
+def _maintain(cluster: "Cluster", screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
+    from kbootstrap.workflows import etcd_maintenance as workflow
 
     wanted = workflow.Maintenance(compact, defrag, force)
     return screen.report(screen.operate(f"{wanted.command} {cluster.name}", cluster, wanted))

@@ -20,25 +20,28 @@ class Shell(StrEnum):
 
 
 def register(app: typer.Typer) -> None:
-    """Register `help`, `version` and `completion`. `app` must already have the other commands."""
-
-    def help_(
-        words: Annotated[list[str] | None, typer.Argument(metavar="COMMAND", help="e.g. node replace")] = None,
-    ) -> None:
-        """Show help for a command."""
-        app([*(words or ()), "--help"], prog_name="kbootstrap", standalone_mode=False)
-
-    def completion(shell: Annotated[Shell, typer.Argument(help="Shell to generate the script for.")]) -> None:
-        """Print a shell completion script.
-
-        source <(kbootstrap completion bash)
-        """
-        os.environ["_KBOOTSTRAP_COMPLETE"] = f"source_{shell}"
-        app([], prog_name="kbootstrap")
-
     add_command(app, help_, "help")
     add_command(app, version)
     add_command(app, completion)
+
+
+def help_(
+    context: typer.Context,
+    words: Annotated[list[str] | None, typer.Argument(metavar="COMMAND", help="e.g. node replace")] = None,
+) -> None:
+    """Show help for a command."""
+    context.find_root().command.main([*(words or ()), "--help"], prog_name="kbootstrap", standalone_mode=False)
+
+
+def completion(
+    context: typer.Context, shell: Annotated[Shell, typer.Argument(help="Shell to generate the script for.")]
+) -> None:
+    """Print a shell completion script.
+
+    source <(kbootstrap completion bash)
+    """
+    os.environ["_KBOOTSTRAP_COMPLETE"] = f"source_{shell}"
+    context.find_root().command.main([], prog_name="kbootstrap")
 
 
 def version() -> None:

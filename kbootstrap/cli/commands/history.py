@@ -36,7 +36,7 @@ def history(
 
     Every host records them in its journal.
     """
-    from kbootstrap.workflows.history import read_history  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.history import read_history
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"history {cluster.name}"):
@@ -88,8 +88,8 @@ def unlock(
 
     This does not stop the run. If it is still alive, stop it first.
     """
-    from kbootstrap.workflows.history import format_lock_age, lock_owners, release_locks  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.hosts.access import connect_reachable  # noqa: PLC0415
+    from kbootstrap.workflows.history import format_lock_age, lock_owners, release_locks
+    from kbootstrap.workflows.hosts.access import connect_reachable
 
     cluster = options.load(inventory, prompts=not yes, foreign=True)
     console = Output(stderr=json_)

@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.new_inventory import Force, write_inventory
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.commands.inventory_discover import discover
@@ -38,9 +37,7 @@ def register(app: typer.Typer) -> None:
     add_command(app, init)
     add_command(app, validate)
     add_command(app, schema)
-    inventory_app = typer.Typer(
-        name="inventory", help="Discover or import an inventory, or recover a lost one.", no_args_is_help=True
-    )
+    inventory_app = typer.Typer(name="inventory", no_args_is_help=True)
     add_command(inventory_app, import_, "import")
     add_command(inventory_app, discover, exits=(4, 7))
     add_command(inventory_app, recover, exits=(4, 9))
@@ -49,7 +46,9 @@ def register(app: typer.Typer) -> None:
 
 def init(
     inventory: options.NewInventory = options.DEFAULT_INVENTORY,
-    topology: Annotated[str, typer.Option("--topology", "-t", help=", ".join(TOPOLOGIES))] = "ha-workers",
+    topology: Annotated[
+        str, typer.Option("--topology", "-t", help=", ".join(TOPOLOGIES), autocompletion=completion.among(TOPOLOGIES))
+    ] = "ha-workers",
     name: Annotated[str, typer.Option(help="Cluster name.")] = _EXAMPLE.name,
     kubernetes: Kubernetes = None,
     vip: Annotated[str, typer.Option(help="Virtual IP address.")] = _EXAMPLE.vip,
@@ -57,7 +56,9 @@ def init(
         str, typer.Option("--endpoint-address", "--load-balancer", help="Name or address of an existing load balancer.")
     ] = _EXAMPLE.load_balancer,
     user: Annotated[str, typer.Option(help="SSH user.")] = _EXAMPLE.user,
-    identity_file: Annotated[str | None, typer.Option(help="SSH private key file.")] = None,
+    identity_file: Annotated[
+        str | None, typer.Option("--ssh-key", "--identity-file", help="SSH private key file.")
+    ] = None,
     control_plane: Addresses = None,
     worker: Addresses = None,
     etcd: Addresses = None,
@@ -77,6 +78,8 @@ def init(
     force: Force = False,
 ) -> None:
     """Create a commented starter inventory."""
+    from kbootstrap.artifacts.catalogue import load_catalogue
+
     text = inventory_text(
         _topology(topology),
         InitOptions(
@@ -132,8 +135,8 @@ def schema(
     markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown tables instead.")] = False,
 ) -> None:
     """Print the inventory's JSON Schema, for editors."""
-    from kbootstrap.model.reference.markdown import render_reference  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.reference.schema import inventory_schema  # noqa: PLC0415
+    from kbootstrap.model.reference.markdown import render_reference
+    from kbootstrap.model.reference.schema import inventory_schema
 
     typer.echo(render_reference() if markdown else json.dumps(inventory_schema(), indent=2), nl=not markdown)
 
@@ -162,9 +165,10 @@ def import_(
     """Create an inventory from an Ansible inventory.
 
     Recognizes the groups of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks."""
-    from kbootstrap.model.ansible.read import import_ansible  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.ansible.settings import Versions  # noqa: PLC0415
-    from kbootstrap.model.ansible.source import MAX_BYTES, Source  # noqa: PLC0415
+    from kbootstrap.artifacts.catalogue import load_catalogue
+    from kbootstrap.model.ansible.read import import_ansible
+    from kbootstrap.model.ansible.settings import Versions
+    from kbootstrap.model.ansible.source import MAX_BYTES, Source
 
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
@@ -194,7 +198,7 @@ def import_(
 
 
 def _topology(name: str) -> Topology:
-    from kbootstrap.model.validation.schema_errors import did_you_mean  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.model.validation.schema_errors import did_you_mean
 
     if name in TOPOLOGIES:
         return TOPOLOGIES[name]
@@ -205,9 +209,10 @@ def _topology(name: str) -> Topology:
 
 def _parse(text: str, path: Path) -> "Cluster":
     """Parse inventory text that has not been written yet. Raises InvalidInput."""
-    from kbootstrap.events import ignore  # noqa: PLC0415
-    from kbootstrap.model.load import load_document  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415
+    from kbootstrap.artifacts.catalogue import load_catalogue
+    from kbootstrap.events import ignore
+    from kbootstrap.model.load import load_document
+    from kbootstrap.model.yaml.document import parse_document
 
     known = tuple(load_catalogue().releases)
     return load_document(parse_document(text, path), environ=os.environ, known=known, local=False, emit=ignore)

@@ -26,10 +26,10 @@ def discover(
 
     Logs in to one control-plane host, and only reads.
     """
-    from kbootstrap.layouts.catalogue import layout_of  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.load import load_document  # noqa: PLC0415
-    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415
-    from kbootstrap.workflows.adoption import discover as workflow  # noqa: PLC0415
+    from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.model.load import load_document
+    from kbootstrap.model.yaml.document import parse_document
+    from kbootstrap.workflows.adoption import discover as workflow
 
     to_stdout = inventory == options.STDIO
     if not to_stdout:

@@ -37,7 +37,10 @@ class SshOptions:
     user: Annotated[str, typer.Option(help="SSH user.")] = "root"
     port: Annotated[int, typer.Option(min=1, max=65535, help="SSH port.")] = 22
     identity_file: Annotated[
-        Path | None, typer.Option(help="SSH private key file. Default: your own keys and the agent's.")
+        Path | None,
+        typer.Option(
+            "--ssh-key", "--identity-file", help="SSH private key file. Default: your own keys and the agent's."
+        ),
     ] = None
     jump: Annotated[
         list[str] | None,
@@ -55,7 +58,7 @@ class SshOptions:
 
     def resolve(self) -> "Ssh":
         """Return the SSH settings. Raises InvalidInput for an unknown choice or an unobtainable password."""
-        from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Ssh, Sudo  # noqa: PLC0415
+        from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Ssh, Sudo
 
         for option, value, choices in (("--sudo", self.sudo, Sudo), ("--host-keys", self.host_keys, HostKeys)):
             if value not in (None, *choices):
@@ -96,9 +99,9 @@ def recover(
 
     Also lists the files and environment variables that it refers to, and where copies of the missing ones may be.
     """
-    from kbootstrap.model.yaml.document import encoding_of, parse_document  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.backups.inventory.recover import from_backup, from_host  # noqa: PLC0415
-    from kbootstrap.workflows.backups.inventory.references import list_references  # noqa: PLC0415
+    from kbootstrap.model.yaml.document import encoding_of, parse_document
+    from kbootstrap.workflows.backups.inventory.recover import from_backup, from_host
+    from kbootstrap.workflows.backups.inventory.references import list_references
 
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
@@ -140,7 +143,7 @@ def read_existing(path: Path) -> bytes | None:
     if content and _PRIVATE_KEY.search(content):
         raise InvalidInput(
             f"{path} is a private key, and -i names the inventory to write",
-            hint="pass an SSH key with --identity-file, or an age key with --identity",
+            hint="pass an SSH key with --ssh-key, or an age key with --identity",
         )
     return content
 

@@ -30,7 +30,7 @@ def register(app: typer.Typer) -> None:
 
 
 def _lifetime(text: str) -> timedelta:
-    from kbootstrap.model.values.units import MAX_DAYS  # noqa: PLC0415 - not for --help
+    from kbootstrap.model.values.units import MAX_DAYS
 
     match = _DURATION.fullmatch(text)
     if match is None or not int(match[1]):
@@ -40,7 +40,7 @@ def _lifetime(text: str) -> timedelta:
 
 def _require_names(*names: str) -> None:
     """Raise BadParameter if a user or group name is reserved, or would not survive in an HTTP header."""
-    from kbootstrap.components.control_plane.authorization import GROUP_PREFIX  # noqa: PLC0415 - not for --help
+    from kbootstrap.components.control_plane.authorization import GROUP_PREFIX
 
     for name in names:
         if name.startswith(GROUP_PREFIX):
@@ -51,7 +51,7 @@ def _require_names(*names: str) -> None:
 
 def _write(text: str, path: Path, *, merge: bool, is_default: bool, force: bool) -> list[Note]:
     """Write a kubeconfig to a file, and return a note about the keys that it replaced, if any."""
-    from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig  # noqa: PLC0415 - not for --help
+    from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig
 
     copy = write_kubeconfig(text, path, current=merge, alone=is_default and not merge, force=force)
     return [Note(f"this replaced a key in {path}; the earlier file is now {copy}", level="warning")] if copy else []
@@ -68,8 +68,8 @@ def _write_oidc(
     force: bool,
 ) -> None:
     """Write a kubeconfig for kubelogin. The arguments are the options of `kubeconfig`."""
-    from kbootstrap.workflows.certificates.membership import find_tenant  # noqa: PLC0415 - not for --help
-    from kbootstrap.workflows.certificates.oidc import choose_issuer, oidc_kubeconfig  # noqa: PLC0415
+    from kbootstrap.workflows.certificates.membership import find_tenant
+    from kbootstrap.workflows.certificates.oidc import choose_issuer, oidc_kubeconfig
 
     cluster = options.load(inventory)
     issuer, name = choose_issuer(cluster, issuer), name or cluster.name
@@ -142,7 +142,9 @@ def kubeconfig(
         bool, typer.Option("--merge", help="Merge into the existing file and set the current context.")
     ] = False,
     name: Annotated[str | None, typer.Option(help="Cluster name in the file. [default: as in the inventory]")] = None,
-    force: Annotated[bool, typer.Option("--force", help="Overwrite the file, regardless of its contents.")] = False,
+    force: Annotated[
+        bool, typer.Option("--overwrite", "--force", help="Replace the file, regardless of its contents.")
+    ] = False,
 ) -> None:
     """Create a kubeconfig for yourself or another user.
 
@@ -151,9 +153,9 @@ def kubeconfig(
     The default user is an administrator. For others, pass --user with --admin, --tenant or --group, or bind roles to
     the user yourself.
     """
-    from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions  # noqa: PLC0415
-    from kbootstrap.workflows.certificates.membership import Membership, membership  # noqa: PLC0415
+    from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER
+    from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
+    from kbootstrap.workflows.certificates.membership import Membership, membership
 
     if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
         raise InvalidInput(

@@ -25,7 +25,7 @@ DEFAULT_NAME = "lab"
 
 
 def register(app: typer.Typer) -> None:
-    lab = typer.Typer(name="lab", help="Manage test hosts on this machine.", no_args_is_help=True)
+    lab = typer.Typer(name="lab", no_args_is_help=True)
     for command in (up, down, status, power_off, power_on, power_status, reinstall):
         add_command(lab, command)
     app.add_typer(lab)
@@ -70,9 +70,9 @@ def up(
 
     Waits until all hosts accept SSH logins.
     """
-    from kbootstrap.lab import inventory as inventories  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.lab import spec as specs  # noqa: PLC0415
-    from kbootstrap.lab.lab import Lab  # noqa: PLC0415
+    from kbootstrap.lab import inventory as inventories
+    from kbootstrap.lab import spec as specs
+    from kbootstrap.lab.lab import Lab
 
     console = Output()
     spec = (
@@ -148,7 +148,7 @@ def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:
 
 
 def _lab(name: str) -> "Lab":
-    from kbootstrap.lab.lab import Lab  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.lab.lab import Lab
 
     return Lab(name)
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
@@ -22,12 +22,16 @@ if TYPE_CHECKING:
     from kbootstrap.workflows.nodes.departure import Departure
     from kbootstrap.workflows.operation.proposal import Proposal
 
-Names = Annotated[list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.")]
-Name = Annotated[str, typer.Argument(metavar="NAME", help="A host name, as in the inventory.")]
+Names = Annotated[
+    list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.", autocompletion=completion.hosts)
+]
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="A host name, as in the inventory.", autocompletion=completion.hosts)
+]
 
 
 def register(app: typer.Typer) -> None:
-    node = typer.Typer(name="node", help="Drain, fence, resume, replace or remove hosts.", no_args_is_help=True)
+    node = typer.Typer(name="node", no_args_is_help=True)
     add_command(node, drain, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, fence, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, expand_options(resume), exits=(CHANGES_PENDING, *CHANGE_EXITS))
@@ -52,8 +56,8 @@ def drain(
 
     Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
     """
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.drain import Drain  # noqa: PLC0415
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.nodes.drain import Drain
 
     cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -79,8 +83,8 @@ def fence(
 
     Once the host is confirmed to be off, its node has the out-of-service taint until `node resume`.
     """
-    from kbootstrap.workflows.hosts.gather import with_short_timeout  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.fence import Fence  # noqa: PLC0415
+    from kbootstrap.workflows.hosts.gather import with_short_timeout
+    from kbootstrap.workflows.nodes.fence import Fence
 
     cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
     screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
@@ -109,7 +113,7 @@ def resume(
 
     The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
     """
-    from kbootstrap.workflows.nodes.resume import Resume  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.nodes.resume import Resume
 
     cluster = source.apply_to(options.load(inventory, foreign=True))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -124,7 +128,10 @@ def replace(
     names: Names,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     force: Annotated[
-        bool, typer.Option("--force", help="Also replace a running host: it is removed and wiped first.")
+        bool,
+        typer.Option(
+            "--force", help="Also replace a running host: evict its pods, even those without a controller, and wipe it."
+        ),
     ] = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     yes: options.Yes = False,
@@ -137,9 +144,9 @@ def replace(
 
     The host's etcd member is also replaced. After a failure, run it again to resume.
     """
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.assessment import NodeRequest  # noqa: PLC0415
-    from kbootstrap.workflows.nodes.departure import Departure  # noqa: PLC0415
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.nodes.assessment import NodeRequest
+    from kbootstrap.workflows.nodes.departure import Departure
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     order = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
@@ -168,9 +175,9 @@ def remove(
 
     The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
     """
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.nodes.assessment import NodeRequest  # noqa: PLC0415
-    from kbootstrap.workflows.nodes.departure import Departure  # noqa: PLC0415
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.nodes.assessment import NodeRequest
+    from kbootstrap.workflows.nodes.departure import Departure
 
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)
@@ -238,9 +245,9 @@ def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:
 
 def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
     """Raise InvalidInput if the inventory would be invalid without these hosts."""
-    from kbootstrap.model.load import load_document  # noqa: PLC0415
-    from kbootstrap.model.yaml.document import parse_document  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
+    from kbootstrap.model.load import load_document
+    from kbootstrap.model.yaml.document import parse_document
+    from kbootstrap.model.yaml.edit_hosts import without_hosts
 
     try:
         text = without_hosts(inventory, names)
@@ -264,8 +271,8 @@ def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
 
 def _edit_inventory(inventory: Path, names: tuple[str, ...], emit: Sink) -> bool:
     """Delete hosts from the inventory. A failure only warns and returns False: they have left the cluster."""
-    from kbootstrap.model.yaml.edit import replace_text  # noqa: PLC0415
-    from kbootstrap.model.yaml.edit_hosts import without_hosts  # noqa: PLC0415
+    from kbootstrap.model.yaml.edit import replace_text
+    from kbootstrap.model.yaml.edit_hosts import without_hosts
 
     try:
         replace_text(inventory, without_hosts(inventory, names))

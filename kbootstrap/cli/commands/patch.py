@@ -40,10 +40,10 @@ def patch(
 
     Exits with 7 if a URL in the inventory's `drills.urls` failed for longer than its budget.
     """
-    from kbootstrap.engine.journal import state_dir  # noqa: PLC0415
-    from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.upgrade.patch import Patch  # noqa: PLC0415
+    from kbootstrap.engine.journal import state_dir
+    from kbootstrap.probes.reports.report import Report
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.upgrade.patch import Patch
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation = Patch(tuple(limit or ()), security_only, reboot, probes=probes)

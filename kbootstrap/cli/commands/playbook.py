@@ -11,13 +11,12 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen, plan_operation, show_plan
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.workflows.operation.request import Kind, Request
 
 File = Annotated[Path, typer.Argument(help="Playbook file.")]
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="playbook", help="Plan and run custom playbooks.", no_args_is_help=True)
+    group = typer.Typer(name="playbook", no_args_is_help=True)
     add_command(group, expand_options(plan), exits=(CHANGES_PENDING, 4, 5, 8))
     add_command(group, expand_options(run), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     app.add_typer(group)
@@ -30,9 +29,10 @@ def plan(
     limit: options.Limit = None,
 ) -> int:
     """Show what a playbook would change."""
-    from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
+    from kbootstrap.workflows.converge import converge as workflow
+    from kbootstrap.workflows.converge.operation import Converge
+    from kbootstrap.workflows.converge.playbooks import load_playbook
+    from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
     goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
@@ -55,10 +55,11 @@ def run(
     json_: options.Json = False,
 ) -> int:
     """Run a playbook."""
-    from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import load_playbook  # noqa: PLC0415
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
+    from kbootstrap.workflows.converge import converge as workflow
+    from kbootstrap.workflows.converge.operation import Converge
+    from kbootstrap.workflows.converge.playbooks import load_playbook
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
     goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))

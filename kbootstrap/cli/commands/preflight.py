@@ -36,7 +36,7 @@ def preflight(
 
     Checks the OS, clock, disks, ports and network, and changes nothing. Exits with 5 if a check fails.
     """
-    from kbootstrap.workflows.preflight.report import run_preflight  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.preflight.report import run_preflight
 
     cluster = replace(options.load(inventory, strict=True), all_pairs=all_pairs)
     with show_progress(Output(stderr=True), f"preflight {cluster.name}") as emit:

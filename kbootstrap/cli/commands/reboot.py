@@ -31,8 +31,8 @@ def reboot(
 
     Each host is drained first. After a failure, `resume` reboots the hosts that are left.
     """
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.upgrade.reboot import RollingReboot  # noqa: PLC0415
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.upgrade.reboot import RollingReboot
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation, allowed = RollingReboot(tuple(limit or ()), only_needed), AllowedLosses(force, delete_emptydir_data)

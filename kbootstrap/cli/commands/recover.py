@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
@@ -26,10 +26,21 @@ def recover(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     without: Annotated[
         list[str] | None,
-        typer.Option("--without", metavar="HOST", help="Abandon this host, which is lost for good (repeatable)."),
+        typer.Option(
+            "--without",
+            metavar="HOST",
+            help="Abandon this host, which is lost for good (repeatable).",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     survivor: Annotated[
-        str | None, typer.Option("--from", metavar="HOST", help="Use this host's etcd data instead of the newest.")
+        str | None,
+        typer.Option(
+            "--from",
+            metavar="HOST",
+            help="Use this host's etcd data instead of the newest.",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     verify: options.Verify = True,
     yes: options.Yes = False,
@@ -42,8 +53,8 @@ def recover(
     Starts a new etcd cluster from the newest data on any member. Refuses while there is a quorum, or a lost host
     responds. Runs all checks and asks for confirmation first.
     """
-    from kbootstrap.layouts.catalogue import layout_of  # noqa: PLC0415
-    from kbootstrap.workflows.backups.restore.recover import Recover  # noqa: PLC0415
+    from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.workflows.backups.restore.recover import Recover
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
     screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)

@@ -2,7 +2,7 @@
 
 import json
 from datetime import UTC, datetime, timedelta
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 from rich.markup import escape
@@ -12,11 +12,13 @@ from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.cluster import Cluster
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
 
 
 def register(app: typer.Typer) -> None:
-    group = typer.Typer(name="registry", help="Maintain the built-in image registry.", no_args_is_help=True)
+    group = typer.Typer(name="registry", no_args_is_help=True)
     add_command(group, clean, exits=(CHANGES_PENDING, 4, 5, 6, 7))
     add_command(group, restore, exits=(4, 5, 6))
     app.add_typer(group)
@@ -35,8 +37,8 @@ def clean(
 
     While this runs, images can be pulled but not pushed.
     """
-    from kbootstrap.model.values.units import MAX_DAYS  # noqa: PLC0415
-    from kbootstrap.workflows.registry.clean import Clean  # noqa: PLC0415
+    from kbootstrap.model.values.units import MAX_DAYS
+    from kbootstrap.workflows.registry.clean import Clean
 
     cluster = _with_registry(options.load(inventory))
     cleaning = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=min(untagged, MAX_DAYS)))
@@ -63,7 +65,7 @@ def restore(
 
     Newer images in the registry are kept.
     """
-    from kbootstrap.workflows.registry.restore import RestoreImages  # noqa: PLC0415
+    from kbootstrap.workflows.registry.restore import RestoreImages
 
     cluster = _with_registry(options.load(inventory))
     screen = Screen(dry_run=False, verbose=False, json_=False)
@@ -71,7 +73,7 @@ def restore(
     screen.print("Images restored; they are now replicating to the other control-plane hosts.")
 
 
-def _with_registry(cluster: Cluster) -> Cluster:
+def _with_registry(cluster: "Cluster") -> "Cluster":
     if not cluster.settings.registry.on:
         raise InvalidInput(
             "the inventory does not enable the built-in image registry",

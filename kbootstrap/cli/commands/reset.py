@@ -42,7 +42,7 @@ def reset(
 
     Asks for confirmation first, and reports anything left behind.
     """
-    from kbootstrap.workflows.reset.reset import Reset  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.reset.reset import Reset
 
     cluster = options.load(inventory, prompts=not (yes or dry_run))
     operation = Reset(cluster, tuple(limit or ()), keep_data, packages)

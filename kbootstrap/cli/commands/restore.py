@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.invocation import RESUMED
 from kbootstrap.cli.arguments.option_groups import expand_options
@@ -29,10 +29,9 @@ from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.versions import Version
 
 if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.backups.restore.restore import Restore
     from kbootstrap.workflows.backups.restore.undo import Undo
     from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
@@ -64,18 +63,31 @@ def restore(
     ] = False,
     node: Annotated[
         str | None,
-        typer.Option("--node", metavar="HOST", help="With --namespace or --object: restore volumes onto this node."),
+        typer.Option(
+            "--node",
+            metavar="HOST",
+            help="With --namespace or --object: restore volumes onto this node.",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     allow_data_loss: options.AllowDataLoss = False,
     suspend_cronjobs: Annotated[
         bool, typer.Option("--suspend-cronjobs", help="Restore CronJobs as suspended, so that none runs again.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Do not test the backup with a temporary apiserver first.")
+        bool,
+        typer.Option(
+            "--skip-validation", "--force", help="Do not test the backup with a temporary apiserver, or compare its CA."
+        ),
     ] = False,
     without: Annotated[
         list[str] | None,
-        typer.Option("--without", metavar="HOST", help="Abandon this host and restore without it (repeatable)."),
+        typer.Option(
+            "--without",
+            metavar="HOST",
+            help="Abandon this host and restore without it (repeatable).",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     undo: Annotated[bool, typer.Option("--undo", help="Roll back to the data from before the last restore.")] = False,
     verify: options.Verify = True,
@@ -89,12 +101,12 @@ def restore(
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
     --object, recreates only those objects, in the running cluster.
     """
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection  # noqa: PLC0415
-    from kbootstrap.workflows.backups.objects.restore import ObjectRestore  # noqa: PLC0415
-    from kbootstrap.workflows.backups.objects.scope import Scope  # noqa: PLC0415
-    from kbootstrap.workflows.backups.restore.restore import Restore  # noqa: PLC0415
-    from kbootstrap.workflows.backups.restore.snapshots import snapshot_name  # noqa: PLC0415
-    from kbootstrap.workflows.backups.restore.undo import Undo  # noqa: PLC0415
+    from kbootstrap.workflows.backups.archives.finding import BackupSelection
+    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
+    from kbootstrap.workflows.backups.objects.scope import Scope
+    from kbootstrap.workflows.backups.restore.restore import Restore
+    from kbootstrap.workflows.backups.restore.snapshots import snapshot_name
+    from kbootstrap.workflows.backups.restore.undo import Undo
 
     if (snapshot := snapshot_name(backup)) and any((namespaces, objects, origin, to, keys)):
         raise InvalidInput(
@@ -104,7 +116,7 @@ def restore(
     if undo and (suspend_cronjobs or volumes_at):
         raise InvalidInput("--suspend-cronjobs and --volumes-at do not apply to --undo")
     if (namespaces or objects) and (undo or without or force):
-        raise InvalidInput("--force, --undo and --without apply to the whole cluster, not to --namespace or --object")
+        raise InvalidInput("--skip-validation, --undo and --without apply to the whole cluster, not to some objects")
     if (overwrite or node or allow_data_loss) and not (namespaces or objects):
         raise InvalidInput("--allow-data-loss, --overwrite and --node need --namespace or --object")
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
@@ -135,7 +147,7 @@ def restore(
         outcome = screen.replace_data(cluster, restoring, lambda: _show(restoring, screen), yes=yes)
         result = "" if restoring.completes else "restored"
         if restoring.record.kubernetes and not dry_run:
-            write_version(inventory, Version.parse(restoring.record.kubernetes), screen.console, json_=json_)
+            write_version(inventory, options.parse_version(restoring.record.kubernetes), screen.console, json_=json_)
     if dry_run:
         return screen.report(outcome)
     return _conclude(screen, outcome, result, verify=verify and bool(result or not undo))
@@ -143,7 +155,7 @@ def restore(
 
 def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
-    from kbootstrap.workflows.backups.restore.workloads import restored_workloads  # noqa: PLC0415
+    from kbootstrap.workflows.backups.restore.workloads import restored_workloads
 
     cluster = screen.run.cluster
     if result:
@@ -174,11 +186,11 @@ class RestoreScreen(Screen):
     """The output that `restore` and `recover` share."""
 
     def replace_data(
-        self, cluster: Cluster, operation: "Operation", show: Callable[[], None], *, yes: bool
+        self, cluster: "Cluster", operation: "Operation", show: Callable[[], None], *, yes: bool
     ) -> "Outcome":
         """Run an operation that replaces etcd's data. `show` says what it does."""
-        from kbootstrap.workflows.backups.restore.stages import drained_hosts  # noqa: PLC0415
-        from kbootstrap.workflows.operation.proposal import Prompt  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.workflows.backups.restore.stages import drained_hosts
+        from kbootstrap.workflows.operation.proposal import Prompt
 
         def review(run: "Run", proposal: "Proposal") -> None:
             show()
@@ -194,7 +206,7 @@ class RestoreScreen(Screen):
             with self.progress("restore") as emit:
                 emit(Note(text, level="warning"))
 
-    def show_result(self, event: str, cluster: Cluster, text: str, **details: object) -> None:
+    def show_result(self, event: str, cluster: "Cluster", text: str, **details: object) -> None:
         """Print the timings and a line of Rich markup, or with --json the final event."""
         if self.json_:
             typer.echo(

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.invocation import LOCAL_OPTIONS, RESUMED
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
@@ -37,7 +37,12 @@ def resume(
     abandon: Annotated[bool, typer.Option("--abandon", help="Give it up, and leave the hosts as they are.")] = False,
     without: Annotated[
         list[str] | None,
-        typer.Option("--without", metavar="HOST", help="Continue a restore without this lost host (repeatable)."),
+        typer.Option(
+            "--without",
+            metavar="HOST",
+            help="Continue a restore without this lost host (repeatable).",
+            autocompletion=completion.hosts,
+        ),
     ] = None,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
@@ -48,10 +53,10 @@ def resume(
 
     Runs the command that the hosts have recorded, with all its options. Of several operations, it takes the newest.
     """
-    from kbootstrap.workflows.operation.admission import way_on  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415
-    from kbootstrap.workflows.resumption import Resumption  # noqa: PLC0415
-    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+    from kbootstrap.workflows.operation.admission import way_on
+    from kbootstrap.workflows.operation.run import Mode
+    from kbootstrap.workflows.resumption import Resumption
+    from kbootstrap.workflows.runner import Operator, run_operation
 
     more = [*(more or ()), *(word for name in without or () for word in ("--without", name))]
     if abandon and (rollback or more):
@@ -97,6 +102,7 @@ def _run(
 ) -> int:
     """Run a recorded command, with those of the `flags` that it has."""
     root: Any = context.find_root().command
+    root.load(arguments[0])
     command, rest = root, [*arguments]
     while rest and rest[0] in getattr(command, "commands", ()):
         command = command.commands[rest.pop(0)]

@@ -42,7 +42,12 @@ def rotate(
         bool, typer.Option("--pause", help="Stop before the old keys are dropped, and list what depends on them.")
     ] = False,
     force: Annotated[
-        bool, typer.Option("--force", help="Go on although pods, Secrets or unlisted nodes depend on an old key.")
+        bool,
+        typer.Option(
+            "--ignore-dependents",
+            "--force",
+            help="Go on although pods, Secrets or unlisted nodes depend on an old key.",
+        ),
     ] = False,
     backup: Annotated[bool, typer.Option("--backup/--no-backup", help="Back up before and afterwards.")] = True,
     dry_run: options.DryRun = False,
@@ -55,7 +60,7 @@ def rotate(
     All hosts first trust the old and the new keys, then switch, and then drop the old ones. After a pause or a
     failure, `resume` continues.
     """
-    from kbootstrap.workflows.rotation.rotate import Rotate  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.rotation.rotate import Rotate
 
     cluster = options.load(inventory)
     rotation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)

@@ -1,4 +1,4 @@
-"""What `drill schedule` and `certs schedule` share: their options, and the handling of their systemd timers."""
+"""What the `schedule` commands share: their options, and the handling of their systemd timers."""
 
 from dataclasses import dataclass
 from enum import StrEnum
@@ -23,10 +23,14 @@ class Every(StrEnum):
 
 _DAYS = {Every.DAY: "*-*-*", Every.WEEK: "Sun *-*-*", Every.MONTH: "*-*-01"}
 
-OnCalendar = Annotated[
-    str | None, typer.Option("--on-calendar", metavar="EVENT", help="systemd calendar event, e.g. 'Sat 05:30'.")
-]
-Off = Annotated[bool, typer.Option("--off", help="Remove the schedule.")]
+OFF = "off"
+SYNTAX = f"A cron expression ('30 5 * * 6'), a systemd calendar event ('Sat 05:30'), or {OFF}."
+
+When = Annotated[str | None, typer.Argument(metavar="WHEN", help=SYNTAX, show_default=False)]
+# The spellings of WHEN in earlier releases.
+EveryOption = Annotated[Every | None, typer.Option("--every", hidden=True)]
+OnCalendar = Annotated[str | None, typer.Option("--on-calendar", hidden=True)]
+Off = Annotated[bool, typer.Option("--off", hidden=True)]
 OperationsHost = Annotated[
     str | None, typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host of the timer. Default: this machine.")
 ]
@@ -41,11 +45,18 @@ OnFailure = Annotated[
 ]
 
 
-def calendar_event(every: Every | None, calendar: str | None, hour: int, *, off: bool) -> str | None:
-    """Return the calendar event that the options specify, if any; `--every` runs at `hour`. Raises InvalidInput."""
-    if sum((every is not None, calendar is not None, off)) > 1:
-        raise InvalidInput("specify only one of --every, --on-calendar, --off")
-    return calendar if every is None else f"{_DAYS[every]} {hour:02}:00:00"
+def one_schedule(*spellings: str | None, off: bool) -> tuple[str | None, bool]:
+    """Return the schedule that was given, if any, and whether to remove the timer instead. Raises InvalidInput."""
+    given = [one for one in (*spellings, OFF if off else None) if one is not None]
+    if given[1:]:
+        raise InvalidInput(f"specify only one schedule, not {' and '.join(map(repr, given))}")
+    when = next(iter(given), None)
+    return (None, True) if when and when.strip().lower() == OFF else (when, False)
+
+
+def at_hour(every: Every | None, hour: int) -> str | None:
+    """Return the calendar event of `--every`, if that was given."""
+    return every and f"{_DAYS[every]} {hour:02}:00:00"
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +81,7 @@ class Schedule:
         only_print: bool = False,
     ) -> str:
         """Install the timer and return its next run time, or with `only_print` return its units."""
-        from kbootstrap.workflows import schedules, timers  # noqa: PLC0415 - heavy; not for --help
+        from kbootstrap.workflows import schedules, timers
 
         with schedules.operations_host(self.cluster, None if only_print else self.host) as systemd:
             there = schedules.find_installation(PurePosixPath(remote_inventory or inventory.absolute()), systemd)
@@ -90,7 +101,7 @@ class Schedule:
 
     def next_time(self, *, remove: bool = False) -> str:
         """Return the timer's next run time, after removing the timer if `remove`; empty if there is none."""
-        from kbootstrap.workflows import schedules, timers  # noqa: PLC0415
+        from kbootstrap.workflows import schedules, timers
 
         with schedules.operations_host(self.cluster, self.host) as systemd:
             if remove:

@@ -16,7 +16,6 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings, timed_progress
-from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Sink, ignore
 
 
@@ -42,6 +41,7 @@ def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callabl
 
 
 if TYPE_CHECKING:
+    from kbootstrap.engine.plan import Plan
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.workflows.converge.losses import Confirm
     from kbootstrap.workflows.guards.blockers import AllowedLosses
@@ -99,10 +99,10 @@ class Screen:
         allowed: "AllowedLosses | None" = None,
     ) -> "Outcome":
         """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
-        from kbootstrap.workflows.guards.blockers import NO_LOSSES  # noqa: PLC0415 - heavy; not for --help
-        from kbootstrap.workflows.operation.proposal import Prompt  # noqa: PLC0415
-        from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415
-        from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+        from kbootstrap.workflows.guards.blockers import NO_LOSSES
+        from kbootstrap.workflows.operation.proposal import Prompt
+        from kbootstrap.workflows.operation.run import Mode
+        from kbootstrap.workflows.runner import Operator, run_operation
 
         began, resumed = time.monotonic(), RESUMED.get()
         RESUMED.set("")
@@ -154,7 +154,7 @@ class Screen:
         for line in self._summary:  # with --json, nobody has seen the plan yet
             typer.echo(line, err=True)
 
-    def show_preview(self, plan: Plan | None, evictions: "Evictions", **details: object) -> int:
+    def show_preview(self, plan: "Plan | None", evictions: "Evictions", **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""
         if self.json_:
             planned = {**plan_value(plan), "withheld": plan.skipped_losses} if plan else {}
@@ -184,9 +184,9 @@ class Screen:
 
 def plan_operation(cluster: "Cluster", operation: "Operation", allowed: "AllowedLosses | None" = None) -> "Outcome":
     """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
-    from kbootstrap.workflows.guards.blockers import NO_LOSSES  # noqa: PLC0415
-    from kbootstrap.workflows.operation.run import Mode  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.runner import Operator, run_operation  # noqa: PLC0415
+    from kbootstrap.workflows.guards.blockers import NO_LOSSES
+    from kbootstrap.workflows.operation.run import Mode
+    from kbootstrap.workflows.runner import Operator, run_operation
 
     with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
         return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed or NO_LOSSES))
@@ -199,7 +199,7 @@ def show_evictions(evictions: "Evictions", console: Output) -> None:
         console.print(f"Drain {node}, evicting {listed}", markup=False)
 
 
-def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
+def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
     """Print the result and timings of a run."""
     if json_:
         finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
@@ -214,13 +214,13 @@ def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, 
     show_losses(SKIPPED, done.skipped_losses, console)
 
 
-def describe_size(plan: Plan) -> str:
+def describe_size(plan: "Plan") -> str:
     """Summarize a plan's size, e.g. "3 changes on 2 hosts"."""
     hosts = len({task.host for task in plan.tasks if task.changes})
     return f"{pluralize(plan.changes, 'change')} on {pluralize(hosts, 'host')}" if plan.changes else "Nothing to change"
 
 
-def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
+def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
     """Print a plan in human-readable form."""
     for task in plan.tasks:
         if task.changes:
@@ -236,7 +236,7 @@ def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
     show_losses(LOSES_DATA, plan.losses, console)
 
 
-def plan_value(plan: Plan) -> dict[str, object]:
+def plan_value(plan: "Plan") -> dict[str, object]:
     """Return a plan as a JSON value. Diffs are masked as in the text output."""
     return {
         "changes": plan.changes,

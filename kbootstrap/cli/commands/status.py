@@ -23,7 +23,6 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, Problem
 from kbootstrap.formats import problems_value, to_value
 from kbootstrap.grouping import grouped, named
-from kbootstrap.model.sections.addons import is_service
 
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
@@ -44,10 +43,10 @@ def status(
     json_: options.Json = False,
 ) -> int:
     """Show cluster health and suggested next steps."""
-    from kbootstrap.workflows.status.diagnosis import diagnose  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.status.status import read_status  # noqa: PLC0415
-    from kbootstrap.workflows.status.volume_diagnosis import claims_without_backup  # noqa: PLC0415
-    from kbootstrap.workflows.status.weak_points import weak_points  # noqa: PLC0415
+    from kbootstrap.workflows.status.diagnosis import diagnose
+    from kbootstrap.workflows.status.status import read_status
+    from kbootstrap.workflows.status.volume_diagnosis import claims_without_backup
+    from kbootstrap.workflows.status.weak_points import weak_points
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
@@ -80,12 +79,12 @@ def status(
 
 
 def _newest_drills(found: "Status") -> "Sequence[DrillResult]":
-    from kbootstrap.workflows.hosts.local_state import own_drills_dir  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.hosts.local_state import own_drills_dir
 
     directory = own_drills_dir(found.identity)
     if not directory.is_dir():
         return ()
-    from kbootstrap.drills.results.store import load_latest  # noqa: PLC0415 - takes 0.1 s; only needed if there are results
+    from kbootstrap.drills.results.store import load_latest
 
     return load_latest(directory)
 
@@ -238,6 +237,8 @@ def _nodes(found: "Status", *, brief: bool) -> Iterator[str]:
 
 
 def _addons(found: "Status") -> Iterator[str]:
+    from kbootstrap.model.sections.addons import is_service
+
     for name, pods in found.addons.items():
         if found.api is None:
             yield f"{UNKNOWN} {escape(name)}: unknown"
@@ -284,16 +285,16 @@ def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]
     if updates.interrupted:
         yield "! unfinished installation (`kbootstrap patch`)", host
     if updates.error:
-        yield f"? {updates.error.splitlines()[-1]} (`kbootstrap patch --plan`)", host
+        yield f"? {updates.error.splitlines()[-1]} (`kbootstrap patch --dry-run`)", host
     elif updates.has_old_lists:
-        yield "? old package lists (`kbootstrap patch --plan`)", f"{host} ({format_duration(updates.list_age or 0)})"
+        yield "? old package lists (`kbootstrap patch --dry-run`)", f"{host} ({format_duration(updates.list_age or 0)})"
     elif not (fixes or updates.held):
         age = f" (as of {format_duration(updates.list_age)} ago)" if updates.list_age else ""
         yield "no security updates", host + age
     if fixes:
         yield "! security updates (`kbootstrap patch`)", f"{host} ({fixes})"
     if updates.held:
-        yield "! held back (`kbootstrap patch --plan`)", f"{host} ({len(updates.held)})"
+        yield "! held back (`kbootstrap patch --dry-run`)", f"{host} ({len(updates.held)})"
 
 
 def _backups(found: "Status") -> Iterator[str]:
@@ -353,7 +354,7 @@ def _remote_drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterato
 
     Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
     """
-    from kbootstrap.workflows.history import CUT_SHORT  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.history import CUT_SHORT
 
     known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
     ours = {result.run for result in drilled}

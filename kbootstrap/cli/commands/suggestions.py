@@ -10,13 +10,14 @@ HINTS = {
     "apply": UP,
     "install": UP,
     "create": "`kbootstrap init` writes an inventory, and `kbootstrap up` creates the cluster",
+    "join": "add the host to the inventory, then run `kbootstrap up`",
     "destroy": RESET,
     "uninstall": RESET,
     "delete": f"{RESET}, and `kbootstrap node remove` removes one host",
 }
 
 
-def register(app: typer.Typer) -> None:
+def add_suggestions(app: typer.Typer) -> None:
     """Register other tools' command names, such as `apply`, as hidden commands that print a hint."""
     for name, hint in HINTS.items():
         add_hint(app, name, hint)

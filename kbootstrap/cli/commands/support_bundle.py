@@ -40,7 +40,7 @@ def support_bundle(
     ] = None,
     since: Annotated[str, typer.Option(metavar="DURATION", help="Maximum age of logs: 30m, 24h, 7d.")] = "24h",
     limit: options.Limit = None,
-    force: Annotated[bool, typer.Option("--force", help="Replace an existing file.")] = False,
+    force: Annotated[bool, typer.Option("--overwrite", "--force", help="Replace an existing file.")] = False,
     json_: options.Json = False,
 ) -> None:
     """Collect diagnostics for a bug report.
@@ -48,7 +48,7 @@ def support_bundle(
     Writes status, versions, journals and configuration into one archive, with secrets masked. Changes nothing, and
     works when the cluster is down. Unreachable hosts are listed and skipped.
     """
-    from kbootstrap.workflows.support.bundle import collect_diagnostics, new_archive  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.support.bundle import collect_diagnostics, new_archive
 
     duration = re.fullmatch(r"([1-9][0-9]{0,3})([smhd])", since)
     if duration is None:
@@ -73,7 +73,7 @@ def support_bundle(
 
 def _status_files(cluster: "Cluster", status: "Status") -> dict[str, str]:
     """Return the output of `status` with secrets masked, as text and as JSON, by file name."""
-    from kbootstrap.workflows.status.diagnosis import diagnose  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.workflows.status.diagnosis import diagnose
 
     problems, text = diagnose(status, cluster.settings), io.StringIO()
     show_status(status, Output(text), wide=True)

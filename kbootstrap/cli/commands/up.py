@@ -15,7 +15,6 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.screen import Screen, plan_operation, plan_value, show_plan
 from kbootstrap.cli.commands.status import show_weak_points
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.workflows.operation.request import Kind, Request
 
 if TYPE_CHECKING:
     from kbootstrap.workflows.status.status import Status
@@ -37,7 +36,9 @@ def register(app: typer.Typer) -> None:
 def plan(
     source: BundleOptions,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    out: Annotated[Path | None, typer.Option("--out", help="Save the plan to this file, for `up --plan`.")] = None,
+    out: Annotated[
+        Path | None, typer.Option("--output", "--out", "-o", help="Save the plan to this file, for `up --plan`.")
+    ] = None,
     limit: options.Limit = None,
     rename_from: RenameFrom = "",
     revert: Revert = False,
@@ -45,10 +46,11 @@ def plan(
     json_: options.Json = False,
 ) -> int:
     """Show what `up` would change on each host (dry run)."""
-    from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
-    from kbootstrap.workflows.converge.saved_plan import to_saved_plan  # noqa: PLC0415
+    from kbootstrap.workflows.converge import converge as workflow
+    from kbootstrap.workflows.converge.operation import Converge
+    from kbootstrap.workflows.converge.playbooks import builtin_playbook
+    from kbootstrap.workflows.converge.saved_plan import to_saved_plan
+    from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory))
     goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
@@ -84,13 +86,14 @@ def up(
 
     Installs a new cluster, resumes a partial installation, or corrects drift.
     """
-    from kbootstrap.workflows.converge import converge as workflow  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.workflows.converge.operation import Converge  # noqa: PLC0415
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook  # noqa: PLC0415
-    from kbootstrap.workflows.converge.saved_plan import load_saved_plan  # noqa: PLC0415
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
-    from kbootstrap.workflows.status.ready import require_healthy_after  # noqa: PLC0415
-    from kbootstrap.workflows.status.weak_points import unprotected  # noqa: PLC0415
+    from kbootstrap.workflows.converge import converge as workflow
+    from kbootstrap.workflows.converge.operation import Converge
+    from kbootstrap.workflows.converge.playbooks import builtin_playbook
+    from kbootstrap.workflows.converge.saved_plan import load_saved_plan
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.operation.request import Kind, Request
+    from kbootstrap.workflows.status.ready import require_healthy_after
+    from kbootstrap.workflows.status.weak_points import unprotected
 
     cluster = source.apply_to(options.load(inventory))
     approved = load_saved_plan(saved_plan) if saved_plan else None

@@ -84,9 +84,9 @@ def upgrade(
 
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
-    from kbootstrap.engine.journal import state_dir  # noqa: PLC0415
-    from kbootstrap.workflows.guards.blockers import AllowedLosses  # noqa: PLC0415
-    from kbootstrap.workflows.upgrade import upgrade as workflow  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.engine.journal import state_dir
+    from kbootstrap.workflows.guards.blockers import AllowedLosses
+    from kbootstrap.workflows.upgrade import upgrade as workflow
 
     if not (only_plan or keep_inventory):
         options.require_file(inventory, options.KEEP_HINT)
@@ -171,7 +171,7 @@ def _show_left_behind(rollout: "Rollout", console: Output) -> None:
 
 
 def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: KbootstrapError | None) -> "Report":
-    from kbootstrap.probes.reports.report import Report  # noqa: PLC0415
+    from kbootstrap.probes.reports.report import Report
 
     route = done.rollout.route
     facts = (
@@ -189,8 +189,8 @@ def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: K
 
 def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
     """Write the report on a rollout's client impact to `file` as HTML and beside it as JSON; print its summary."""
-    from kbootstrap.probes.reports.page import html  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.probes.reports.report import as_json, terminal  # noqa: PLC0415
+    from kbootstrap.probes.reports.page import html
+    from kbootstrap.probes.reports.report import as_json, terminal
 
     options.write(file, html(report).decode())
     options.write(file.with_suffix(".json"), as_json(report) + "\n")
@@ -203,7 +203,7 @@ def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -
 
 def write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
     """Write the new Kubernetes version to the inventory. A failure only warns: the cluster already runs it."""
-    from kbootstrap.model.yaml.edit import set_version  # noqa: PLC0415
+    from kbootstrap.model.yaml.edit import set_version
 
     try:
         changed = set_version(inventory, target)
@@ -251,7 +251,7 @@ def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
 
 def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
     """Build a table of the Kubernetes components' versions after each stage of the upgrade."""
-    from kbootstrap.model.policy.skew import APISERVER, VERSIONED_COMPONENTS  # noqa: PLC0415
+    from kbootstrap.model.policy.skew import APISERVER, VERSIONED_COMPONENTS
 
     # On a narrow terminal, the components that lag the API servers most are dropped last.
     parts = (

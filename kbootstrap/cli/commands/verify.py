@@ -45,9 +45,9 @@ def verify(
     json_: options.Json = False,
 ) -> int:
     """Verify that hosts and cluster match the inventory."""
-    from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
-    from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance  # noqa: PLC0415
-    from kbootstrap.verify.reports.junit import junit as as_junit  # noqa: PLC0415
+    from kbootstrap.verify import verification
+    from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance
+    from kbootstrap.verify.reports.junit import junit as as_junit
 
     if conformance and (limit or hosts_only or live_only):
         raise InvalidInput("--conformance cannot be combined with --limit, --hosts-only or --live-only")
@@ -73,8 +73,8 @@ def verify(
 
 def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
     """Verify the cluster after a repair, unless what that had to leave alone would fail it. Return the exit code."""
-    from kbootstrap.layouts.catalogue import layout_of  # noqa: PLC0415
-    from kbootstrap.workflows.operation.request import Kind  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.workflows.operation.request import Kind
 
     if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
         reason = f"without {', '.join(skipped)}"
@@ -90,7 +90,7 @@ def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
 
 def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
     """Verify the hosts and the cluster after another command, print the report and return whether it passed."""
-    from kbootstrap.verify import verification  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.verify import verification
 
     verification.prepare()
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
@@ -101,7 +101,7 @@ def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
 
 
 def _show(report: "Report", *, json_: bool, verbose: bool) -> None:
-    from kbootstrap.verify.reports.summary import summary  # noqa: PLC0415
+    from kbootstrap.verify.reports.summary import summary
 
     if json_:
         typer.echo(json.dumps(report.as_json()))

@@ -55,7 +55,7 @@ def install_hooks(arguments: Sequence[str]) -> None:
 
 def _write(text: str) -> Path:
     """Append the report to this process's crash file in the state directory and return its path."""
-    from kbootstrap.engine.journal import state_dir  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.engine.journal import state_dir
 
     directory = state_dir("")
     directory.mkdir(parents=True, exist_ok=True)

@@ -71,6 +71,6 @@ def _recorded(file: Path) -> Mapping[str, list[float]]:
 
 
 def _file() -> Path:
-    from kbootstrap.engine.journal import state_dir  # noqa: PLC0415 - heavy; not for --help
+    from kbootstrap.engine.journal import state_dir
 
     return state_dir("") / "durations.json"

@@ -4,15 +4,10 @@ import shlex
 from contextlib import suppress
 from functools import cache
 
-import typer
-
-from kbootstrap.cli.main import build_app
+from kbootstrap.cli.main import whole_command_line
 from tests.simulated.clusters import KEY_FILE
 
-
-@cache
-def _root():
-    return typer.main.get_command(build_app())
+_root = cache(whole_command_line)
 
 
 def _locate(line):

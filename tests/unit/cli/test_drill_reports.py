@@ -108,11 +108,11 @@ def test_a_cronjob_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[
 @pytest.mark.parametrize(
     ("words", "output"),
     [
-        (["--every", "week", "--off"], "specify only one of"),
-        (["--every", "week", "--on-calendar", "Sat"], "specify only one of"),
+        (["--every", "week", "--off"], "specify only one schedule"),
+        (["--every", "week", "--on-calendar", "Sat"], "specify only one schedule"),
         (["--print", "units"], "a schedule is required"),
         (["--print", "cronjob", "--every", "week"], "needs an image"),
-        (["--print", "cronjob", "--image", "x"], "a CronJob needs either"),
+        (["--print", "cronjob", "--image", "x"], "a CronJob needs a cron expression"),
         (["--every", "week", "--metrics", "here.prom"], "not an absolute path"),
         (["--every", "week", "--identity", "backups.key"], "--identity: backups.key is not an absolute path"),
         (["--every", "week", "--host", "cp1"], "is a host of the cluster"),

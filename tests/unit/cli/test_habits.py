@@ -10,10 +10,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import typer
 
 from kbootstrap.cli.commands.suggestions import HINTS
-from kbootstrap.cli.main import build_app, run
+from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.cli.terminal.output import Output
 from tests.unit.model.inventories import BASE
 
@@ -31,7 +30,7 @@ def commands(command: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str,
             yield from commands(one, (*path, name))
 
 
-COMMANDS = dict(commands(typer.main.get_command(build_app())))
+COMMANDS = dict(commands(whole_command_line()))
 
 
 @pytest.mark.parametrize("line", RELEASED)
@@ -52,7 +51,7 @@ def test_released_commands_and_flags_still_exist(line: str) -> None:
 def test_without_a_command_there_is_help(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     assert run(words) in (0, 64)  # 0 with typer 0.15
     output = capsys.readouterr().out
-    assert "Commands:" in output
+    assert ("Commands:" if words else "Back up and recover:") in output
     assert words or all(option in output for option in ("--version", "--install-completion", "--show-completion"))
 
 
@@ -70,7 +69,7 @@ def test_help(name: str, capsys: pytest.CaptureFixture[str]) -> None:
 @pytest.mark.parametrize("group", ["", *sorted({name.split()[0] for name in COMMANDS if " " in name})])
 def test_command_summaries_are_not_truncated(group: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run([*group.split(), "-h"]) == 0
-    assert "..." not in capsys.readouterr().out.partition("Commands:")[2]
+    assert "..." not in capsys.readouterr().out.partition("Options:")[2]
 
 
 def test_help_shows_defaults(capsys: pytest.CaptureFixture[str]) -> None:
@@ -80,13 +79,15 @@ def test_help_shows_defaults(capsys: pytest.CaptureFixture[str]) -> None:
         assert f"[default: {default}]" in output
 
 
-@pytest.mark.parametrize("word", [*HINTS, "node add"])
+@pytest.mark.parametrize("word", [*HINTS, "node add", "backup restore", "certs check-expiration"])
 def test_verbs_of_other_tools_print_a_hint(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     for more in ([], ["-f", "x.yml", "--yes"], ["--help"]):
         assert run([*word.split(), *more]) == 64
         output = capsys.readouterr()
         assert not output.out
-        assert re.fullmatch(rf"unknown command `kbootstrap {word}`: .*`kbootstrap (up|reset|init)`.*\n", output.err)
+        assert re.fullmatch(
+            rf"unknown command `kbootstrap {word}`: .*`kbootstrap (up|reset|init|restore|certs check)`.*\n", output.err
+        )
 
 
 def test_the_version(capsys: pytest.CaptureFixture[str]) -> None:

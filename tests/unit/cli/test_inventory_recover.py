@@ -151,7 +151,7 @@ def test_a_key_passed_with_i_is_never_replaced(store: Store) -> None:
     Path("id").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
     for key in (Path("id"), store.factory.identity):
         assert store.recover(store.backup(BASE), "-i", key, "--force") == 3
-        assert "--identity-file" in store.err
+        assert "--ssh-key" in store.err
 
 
 def test_an_inventory_of_a_newer_release_is_written_and_reported(store: Store) -> None:

@@ -1,30 +1,136 @@
-"""The mapping of commands to modules."""
+"""The catalogue of commands, their lazy loading, former spellings, completion and the manual."""
 
-import importlib
+import subprocess
+import sys
 
 import pytest
-import typer
 
-from kbootstrap.cli.main import MODULES, build_app
+from kbootstrap.cli.arguments.completion import ROLES
+from kbootstrap.cli.commands.catalogue import COMMANDS
+from kbootstrap.cli.main import run, whole_command_line
+from kbootstrap.model.cluster import Role
+from tests.unit.model.inventories import BASE
 
-
-@pytest.mark.parametrize("module", MODULES)
-def test_a_module_registers_the_commands_that_it_is_listed_with(module: str) -> None:
-    app = typer.Typer()
-    app.callback()(lambda: None)
-    importlib.import_module(f"kbootstrap.cli.commands.{module}").register(app)
-    assert _commands(app) == set(MODULES[module])
+HEAVY = {"cryptography", "jinja2", "paramiko", "pydantic", "yaml"}
 
 
-@pytest.mark.parametrize("wanted", ["", "no-such-command", "--help"])
-def test_all_commands_are_loaded_by_default(wanted: str) -> None:
-    assert _commands(build_app(wanted)) == {name for names in MODULES.values() for name in names}
+def test_the_catalogue_agrees_with_the_commands():
+    loaded = {name: one for name, one in whole_command_line().commands.items() if not one.hidden}
+    assert {name: one.help.splitlines()[0] for name, one in loaded.items()} == {
+        name: entry.summary for name, entry in COMMANDS.items()
+    }
+    assert [name for name, one in loaded.items() if not (one.callback or hasattr(one, "commands"))] == []
+    assert sorted(ROLES) == sorted(Role)
 
 
-def test_a_named_command_loads_only_its_module() -> None:
-    assert _commands(build_app("unlock")) == {"history", "unlock"}
+def imported_by(code):
+    script = f"import sys; from kbootstrap.cli.main import *; {code}; print(*sys.modules)"
+    return set(
+        subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    )
 
 
-def _commands(app: typer.Typer) -> set[str]:
-    group = typer.main.get_command(app)
-    return set(group.list_commands(typer.Context(group)))  # type: ignore[attr-defined]
+def test_the_help_loads_no_command():
+    assert imported_by("run(['--help'])") & {"kbootstrap.cli.commands.up", *HEAVY} == set()
+
+
+def test_declaring_a_command_imports_no_heavy_library():
+    light = [name for name in COMMANDS if name != "artifacts"]
+    assert imported_by(f"typer.main.get_command(build_app()).load(*{light})") & HEAVY == set()
+
+
+def test_a_typo_gets_a_suggestion(capsys):
+    assert run(["statsu"]) == 64
+    assert "statsu" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("command", "former", "name"),
+    [
+        ("plan", "--out=x", "--output=x"),
+        ("certs check", "--days=3", "--minimum-days=3"),
+        ("backup rehearse", "--on=w1", "--host=w1"),
+        ("init", "--identity-file=x", "--ssh-key=x"),
+        ("init", "--force", "--overwrite"),
+        ("restore", "--force", "--skip-validation"),
+        ("etcd compact", "--force", "--allow-gap"),
+        ("patch", "--plan", "--dry-run"),
+    ],
+)
+def test_a_former_spelling_works_but_is_hidden(command, former, name, capsys):
+    found = whole_command_line()
+    for word in command.split():
+        found = found.commands[word]
+    none, old, new = (found.make_context(command, words).params for words in ([], [former], [name]))
+    assert none != old == new
+    run([*command.split(), "--help"])
+    words = capsys.readouterr().out.replace(",", " ").split()
+    assert [one.partition("=")[0] in words for one in (former, name)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("command", "printing"), [("certs", "--print"), ("drill", "--print=units --yes-break-production=demo")]
+)
+def test_all_spellings_of_a_schedule_print_the_same_timer(command, printing, inventory, capsys):
+    def units(*words):
+        assert run([command, "schedule", *words, "-i", inventory, *printing.split()]) == 0
+        return capsys.readouterr().out
+
+    assert units("30 5 * * 6") == units("Sat *-*-* 05:30:00") == units("--on-calendar", "Sat *-*-* 05:30:00")
+    assert run([command, "schedule", "off", "--every", "day", "-i", inventory]) == 3
+    assert "only one schedule" in capsys.readouterr().err
+
+
+@pytest.fixture
+def complete(capsys, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+
+    def completions(line):
+        monkeypatch.setenv("_KBOOTSTRAP_COMPLETE", "complete_bash")
+        monkeypatch.setenv("COMP_WORDS", f"kbootstrap {line}")
+        monkeypatch.setenv("COMP_CWORD", str(len(line.split(" "))))
+        with pytest.raises(SystemExit):
+            run([])
+        output = capsys.readouterr()
+        assert not output.err
+        return output.out.split()
+
+    return completions
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("node drain c", ["cp1", "cp2", "cp3"]),
+        ("up --limit c", ["cp1", "cp2", "cp3", "control-plane"]),
+        ("node drain -i other.yml ", ["x1"]),
+        ("drill run etcd-l", ["etcd-leader-kill"]),
+        ("init --topology ha", ["ha", "ha-workers"]),
+        ("plan --ou", ["--output"]),
+        ("manual trou", ["troubleshooting"]),
+    ],
+)
+def test_completion(line, words, complete, tmp_path):
+    (tmp_path / "inventory.yml").write_text(BASE)
+    (tmp_path / "other.yml").write_text("hosts: {x1: }")
+    assert complete(line) == words
+
+
+@pytest.mark.parametrize("text", [None, "", "[", "- a", "hosts:", "hosts: [cp1]", "hosts: 3"])
+def test_completion_ignores_a_broken_inventory(text, complete, tmp_path):
+    if text is not None:
+        (tmp_path / "inventory.yml").write_text(text)
+    assert complete("node drain ") == []
+
+
+@pytest.mark.parametrize("words", [["network", "dns"], ["network", "DNS"], ["../how-to/network.md#dns"]])
+def test_the_manual_prints_one_section(words, capsys):
+    assert run(["manual", *words]) == 0
+    text = capsys.readouterr().out
+    assert (text.startswith("## DNS\n"), text.count("\n## "), "\n### " in text) == (True, 0, True)
+
+
+@pytest.mark.parametrize(("words", "hint"), [(["bakups"], "did you mean backups?"), (["network", "x"], "dual-stack")])
+def test_the_manual_names_what_exists(words, hint, capsys):
+    assert run(["manual", *words]) == 3
+    assert hint in capsys.readouterr().err

@@ -31,4 +31,4 @@ def test_timer_is_installed_and_removed(systemd: LocalSystemd) -> None:
 def test_job_includes_all_options(systemd: LocalSystemd) -> None:
     schedule_rehearsals(replace(timetable(), keys=Path("/root/keys.tar.age"), on="w1"), systemd)
     service = (systemd.directory / "kbootstrap-rehearse-demo.service").read_text()
-    assert '"--from" "offsite" "--keys" "/root/keys.tar.age" "--on" "w1"' in service
+    assert '"--from" "offsite" "--keys" "/root/keys.tar.age" "--host" "w1"' in service
