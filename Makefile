@@ -17,6 +17,7 @@ SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/p
 # More processes than CPUs, because many tests wait.
 UNIT := $(BIN)/pytest --numprocesses=4 --dist=worksteal --ignore=tests/unit/contracts tests/unit tests/golden
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
+PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
@@ -25,10 +26,10 @@ TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream lo
   libcap2-bin tcsh zsh fish busybox-static age jq
 
 .PHONY: help demo demo-down quick test check unit simulated binaries contracts suites bench lock clean lab-packages test-packages installed \
-  check-when-idle test-stages
+  check-when-idle test-stages coverage pythons release-check
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-13s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-15s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 $(VENV)/.installed: requirements.lock pyproject.toml kbootstrap/__init__.py scripts/make-venv
 	@scripts/make-venv $(VENV)
@@ -101,6 +102,18 @@ suites: $(VENV)/.installed ## List the journeys and end-to-end suites, with thei
 
 test-%: installed ## Run a journey or a suite (as root); test-journeys and test-long (many hours) run them all
 	@$(SUITES) $*
+
+coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests cover; details in build/coverage
+	@$(UNIT) tests/simulated --cov=kbootstrap --cov-report=term:skip-covered --cov-report=html:build/coverage
+
+pythons: ## Run the unit tests with each supported Python; python3.11 and the others must be in PATH
+	@for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version; done
+
+release-check: ## Run all that a release needs (as root, many hours); a second run skips the suites that have passed
+	@$(MAKE) test
+	@$(MAKE) pythons
+	@$(MAKE) coverage
+	@$(MAKE) test-release
 
 bench: lab-packages $(VENV)/.installed ## Benchmark against other ways to do the same work; writes docs/benchmarks.md
 	@$(BIN)/python benchmarks/run.py --page

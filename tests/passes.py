@@ -8,6 +8,7 @@ from pathlib import Path
 from xml.etree import ElementTree as ET
 
 FILE = Path(__file__).with_suffix(".json")
+PRODUCT = ("kbootstrap", "addons", "playbooks", "templates")
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +38,12 @@ def clean_commit(file: Path = FILE) -> str | None:
     if git("status", "--porcelain", "--", ":/", f":!{file.name}"):
         return None
     return git("rev-parse", "--short=8", "HEAD").strip() or None
+
+
+def is_current(commit: str, file: Path = FILE) -> bool:
+    """Whether the product in the checkout is that of a commit. Tests and documents may differ."""
+    diff = ["git", "diff", "--quiet", commit, "--", *(f":/{path}" for path in PRODUCT)]
+    return subprocess.run(diff, cwd=file.parent, capture_output=True, check=False).returncode == 0
 
 
 def passed_modules(junit: str) -> dict[str, float]:

@@ -16,8 +16,8 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from tests.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
-from tests.passes import Pass, clean_commit, passed_modules, read_passes, record_passes
-from tests.suites import JOURNEYS, SUITES, TESTS, Suite
+from tests.passes import Pass, clean_commit, is_current, passed_modules, read_passes, record_passes
+from tests.suites import BEFORE_A_RELEASE, JOURNEYS, SUITES, TESTS, Suite
 
 Command = list[str | Path]
 
@@ -76,25 +76,34 @@ def list_suites(passes: dict[str, Pass]) -> Iterator[str]:
     def line(label: str, key: str, estimate: str = "", summary: str = "") -> str:
         last = passes.get(key)
         duration, commit = (f"{math.ceil(last.seconds / 60)} min", last.commit) if last else (estimate, "-")
+        commit += "*" if last and not is_current(last.commit) else ""
         variables = f" ({last.variables})" if last and last.variables else ""
         return f"  {label:<30}{duration:>8}  {commit:<11}{(summary + variables).strip()}".rstrip()
 
-    yield f"  {'COMMAND':<30}{'TIME':>8}  LAST PASS  (~ marks an estimate)"
+    yield f"  {'COMMAND':<30}{'TIME':>8}  LAST PASS  (~ marks an estimate, * a product that has changed since)"
     for name, suite in (JOURNEYS | SUITES).items():
         yield line(f"make test-{name}", name, f"~{suite.minutes} min", suite.summary)
         for part in JOURNEYS[name].parts if name in JOURNEYS else ():
             yield line(f"     PART={part}", f"{name}/{part}")
 
 
+def due_for_release(passes: dict[str, Pass]) -> list[str]:
+    """Return the journeys and suites that a release needs, and that have not passed with this product."""
+    return [name for name in BEFORE_A_RELEASE if name not in passes or not is_current(passes[name].commit)]
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("names", nargs="*", metavar="NAME", help="a suite or a journey; `long` or `journeys` for all")
+    parser.add_argument(
+        "names", nargs="*", metavar="NAME", help="a suite or a journey; `long`, `journeys` or `release`"
+    )
     names = parser.parse_args().names
     if not names:
         print("\n".join(list_suites(read_passes())))
         return 0
     if len(names) == 1:
-        names = {"long": list(SUITES), "journeys": list(JOURNEYS)}.get(names[0], names)
+        groups = {"long": list(SUITES), "journeys": list(JOURNEYS), "release": due_for_release(read_passes())}
+        names = groups.get(names[0], names)
     if unknown := [name for name in names if name not in SUITES | JOURNEYS]:
         parser.exit(2, f"no suite is named {', '.join(unknown)}: `make suites` lists them\n")
     parts = os.environ.get("PART", "").replace(",", " ").split()

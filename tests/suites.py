@@ -452,3 +452,5 @@ JOURNEYS = {
         " pod_range|own_network|dual_stack|metallb|traefik|isolation cloud",
     ),
 }
+
+BEFORE_A_RELEASE = (*JOURNEYS, "takeover", "lvs-nat", "lvs-dr", "vagrant-up", "arm64", "conformance")
