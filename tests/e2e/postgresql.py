@@ -19,7 +19,8 @@ _START = '[ -e "$PGDATA" ] || initdb --data-checksums --no-sync; exec postgres -
 
 
 def documented_manifest() -> str:
-    return re.sub(r"image: postgres:\S+", f"image: {IMAGE}", _PAGE.read_text().split("```yaml")[1].split("```")[0])
+    section = _PAGE.read_text().split("\n## PostgreSQL\n")[1]
+    return re.sub(r"image: postgres:\S+", f"image: {IMAGE}", section.split("```yaml")[1].split("```")[0])
 
 
 def image_archive() -> bytes:

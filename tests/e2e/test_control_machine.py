@@ -61,7 +61,8 @@ def test_the_plan_is_empty_after_recovery_from_a_host(lost: Bed, tmp_path: Path)
     secret = lost.ssh("cp2", f"sed -n 's/^secret_access_key *= *//p' {missing['s3-secret'].split()[0]}")
     (tmp_path / "s3-secret").touch(mode=0o600)
     (tmp_path / "s3-secret").write_text(secret)
-    [command] = re.findall(r"^printf .*?gunzip\)\"", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
+    section = MANUAL.read_text().split("\n## Lost control machine\n")[1].split("\n## ")[0]
+    [command] = re.findall(r"^printf .*?gunzip\)\"", section, re.DOTALL | re.MULTILINE)
     (tmp_path / "shop.yaml").write_text(lost.ssh("cp2", command))
     assert new.plan() == {}
 
