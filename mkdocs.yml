@@ -19,6 +19,7 @@ nav:
       - how-to/install.md
       - how-to/downloads.md
       - how-to/kubeadm.md
+      - how-to/before-production.md
       - how-to/settings.md
       - how-to/host-setup.md
       - how-to/network.md
