@@ -185,6 +185,8 @@ class Cluster:
     """The cluster's earlier names, the latest first, once a run has read them from the hosts."""
     unusable: tuple[tuple[Path | None, Problem], ...] = field(default=(), compare=False)
     """The problems of the local files and variables that cannot be used, each after its file if it has a single one."""
+    groups: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False, compare=False)
+    """The names of each group's hosts."""
 
     def unusable_in(self, *section: str) -> list[Problem]:
         """Return the problems of the local files and variables below these keys of the inventory."""
@@ -225,7 +227,7 @@ class Cluster:
     def around(self, host: Host) -> "Cluster":
         """Return a smaller copy of the cluster, with only `host` and the peers that are probed from it."""
         hosts = sorted((host, *self.peers(host)), key=lambda peer: self._positions[peer.name])
-        return replace(self, hosts=tuple(hosts), inventory="")
+        return replace(self, hosts=tuple(hosts), inventory="", groups={})
 
     @cached_property
     def _positions(self) -> Mapping[str, int]:

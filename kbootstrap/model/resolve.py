@@ -58,7 +58,8 @@ def resolve(inventory: Inventory, paths: PathResolver) -> Cluster:
     settings = Settings.model_construct(
         endpoint=inventory.cluster.endpoint, managed_by=inventory.cluster.managed_by, **sections
     )
-    return Cluster(inventory.cluster.name, inventory.cluster.kubernetes, tuple(hosts), settings)
+    by_group = {name: frozenset(host for host, own in groups.items() if name in own) for name in inventory.groups}
+    return Cluster(inventory.cluster.name, inventory.cluster.kubernetes, tuple(hosts), settings, groups=by_group)
 
 
 def route_jumps(cluster: Cluster) -> Cluster:

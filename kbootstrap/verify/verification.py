@@ -7,16 +7,18 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from pathlib import Path
 from threading import Lock
 
-from kbootstrap.engine.selectors import apply_limit
+from kbootstrap.engine.selectors import SELECTORS, apply_limit
 from kbootstrap.errors import ArtifactError, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.validation.local_checks import check_tests
 from kbootstrap.transport.connection import Connection
 from kbootstrap.verify.catalogue import cluster_suites, host_suites, live_suites
-from kbootstrap.verify.reports.report import CLUSTER, LIVE, Outcome, OutcomeStatus, Reason, Report, failed
+from kbootstrap.verify.reports.report import CLUSTER, LIVE, USER, Outcome, OutcomeStatus, Reason, Report, failed
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import CLEANUP_SECONDS, SessionPool, prepare
 from kbootstrap.verify.support.api import open_api
@@ -35,6 +37,8 @@ MAX_LIVE_FAILURES = 50
 MINIMUM_DAYS = 14
 """Certificates with fewer days left fail (short-lived ones: a third of their validity); `up` renews much earlier."""
 
+_LIMITED = "With --limit, the cluster-wide tests and the live checks are skipped."
+
 
 @dataclass(frozen=True, slots=True)
 class Scope:
@@ -48,6 +52,8 @@ class Scope:
     """Sentences that explain what is not verified."""
     needs_image: bool = True
     """Whether it is a failure, and not a skip, if no source has the image of the live checks."""
+    host_suites: bool = True
+    """Whether the built-in suites run on `hosts`. The user's tests always do."""
 
 
 def scope(
@@ -61,13 +67,16 @@ def scope(
     chosen = apply_limit(cluster, limit)
     days = min(MINIMUM_DAYS, cluster.settings.certificates.days // 3) if minimum_days is None else minimum_days
     if tool := layout_of(cluster).tool:
-        if limit:
+        tested = chosen if hosts and cluster.settings.verify.tests else ()
+        if limit and not tested:
             raise InvalidInput(f"--limit selects the hosts' suites, and those do not apply to a cluster of {tool}")
-        note = f"The hosts' suites are skipped: {tool} manages this cluster."
-        return Scope((), hosts, live, days, (note, *(() if live else ("Live checks are skipped.",))))
+        note = f"The hosts' {'built-in ' if tested else ''}suites are skipped: {tool} manages this cluster."
+        if limit:
+            return Scope(tested, False, False, days, (note, _LIMITED), host_suites=False)
+        notes = (note, *(() if live else ("Live checks are skipped.",)))
+        return Scope(tested, hosts, live, days, notes, host_suites=False)
     if limit:
-        note = "With --limit, the cluster-wide tests and the live checks are skipped."
-        return Scope(chosen, cluster=False, live=False, minimum_days=days, left_out=(note,))
+        return Scope(chosen, cluster=False, live=False, minimum_days=days, left_out=(_LIMITED,))
     left_out = () if hosts and live else ("Live checks are skipped." if hosts else "The hosts' suites are skipped.",)
     return Scope(cluster.hosts if hosts else (), hosts, live, days, left_out)
 
@@ -131,12 +140,16 @@ def verify(
     outcomes, lock = [], Lock()
 
     def collect(outcome: Outcome) -> None:
+        if outcome.finding and outcome.suite.startswith(USER):
+            # A user's test may read anything, and only this process knows the inventory's secrets.
+            outcome = replace(outcome, finding=outcome.finding.masked())
         with lock:
             outcomes.append(outcome)
             on_outcome(outcome)
 
     for name, error in unreachable.items():
         collect(failed(name, "ssh", "SSH login to the host succeeds", Reason.of(error)))
+    user_tests = _usable_tests(cluster, collect) if scope.hosts else []
     pool = SessionPool(cluster.settings.timeouts.scale)
     with ExitStack() as stack:
         api = open_api(cluster, connections, stack) if scope.cluster or scope.live else "it is not in scope"
@@ -144,7 +157,8 @@ def verify(
             LIVE, live_suites(cluster), cluster, tuple(connections), scope.minimum_days, datetime.now(UTC), api
         )
         executor = stack.enter_context(ThreadPoolExecutor(MAX_SESSIONS, thread_name_prefix="verify"))
-        sessions = [executor.submit(pool.run, spec, connections, collect) for spec in _session_specs(base, scope)]
+        specs = _session_specs(base, scope, user_tests)
+        sessions = [executor.submit(pool.run, spec, connections, collect) for spec in specs]
         if scope.live:
             sessions.append(executor.submit(_run_live_checks, base, pool, connections, image, collect, scope))
         _wait(sessions, pool)
@@ -156,15 +170,38 @@ def verify(
     return Report(cluster.name, _sort_outcomes(cluster, outcomes), time.monotonic() - began, left_out)
 
 
-def _session_specs(base: SessionSpec, scope: Scope) -> Iterator[SessionSpec]:
+def _usable_tests(cluster: Cluster, on_outcome: Callable[[Outcome], None]) -> list[Path]:
+    """Return the entries of `verify.tests` that have test modules, and report each of the others as a failure."""
+    usable = []
+    for path in dict.fromkeys(cluster.settings.verify.tests):
+        if problem := next(check_tests(("verify", "tests"), path), None):
+            reason = Reason(problem.message, hint=problem.hint)
+            outcome = failed(CLUSTER, USER, "the path in `verify.tests` has tests", reason)
+            on_outcome(replace(outcome, test=f"test_path[{path}]"))
+        else:
+            usable.append(path)
+    return usable
+
+
+def _session_specs(base: SessionSpec, scope: Scope, user_tests: Sequence[Path]) -> Iterator[SessionSpec]:
+    cluster = base.cluster
     if scope.cluster:
-        yield replace(base, subject=CLUSTER, suites=cluster_suites(base.cluster))
-    for host in scope.hosts:
-        if host.name in base.hosts:
-            subset, suites = base.cluster.around(host), host_suites(base.cluster, host)
-            yield replace(
-                base, subject=host.name, suites=suites, cluster=subset, hosts=(host.name,), api="not in scope"
-            )
+        yield replace(base, subject=CLUSTER, suites=cluster_suites(cluster))
+    for host in (host for host in scope.hosts if host.name in base.hosts):
+        own = replace(base, subject=host.name, cluster=cluster.around(host), hosts=(host.name,), api="not in scope")
+        if scope.host_suites:
+            yield replace(own, suites=host_suites(cluster, host))
+        for path in user_tests:
+            yield replace(own, suites=(), user_tests=path, selectors=_selectors(cluster, host))
+
+
+def _selectors(cluster: Cluster, host: Host) -> dict[str, bool]:
+    """Return whether each group, host name and role selects the host. As with --limit, a role's name comes first."""
+    return {
+        **{name: host.name in members for name, members in cluster.groups.items()},
+        **{other.name: other.name == host.name for other in cluster.hosts},
+        **{role: selects(cluster, host) for role, selects in SELECTORS.items()},
+    }
 
 
 def _run_live_checks(
@@ -220,4 +257,6 @@ def _wait(sessions: Sequence[Future[None]], pool: SessionPool) -> None:
 def _sort_outcomes(cluster: Cluster, outcomes: Sequence[Outcome]) -> tuple[Outcome, ...]:
     """Sort outcomes by subject: the hosts in inventory order, then the cluster, then the live checks."""
     places = {name: place for place, name in enumerate([*(host.name for host in cluster.hosts), CLUSTER, LIVE])}
-    return tuple(sorted(outcomes, key=lambda outcome: places[outcome.subject]))
+    # The user's suites run at the same time as the built-in ones. They are listed after those, by name.
+    by_suite = sorted(outcomes, key=lambda outcome: outcome.suite if outcome.suite.startswith(USER) else "")
+    return tuple(sorted(by_suite, key=lambda outcome: places[outcome.subject]))

@@ -36,7 +36,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 ssh ssh.user ssh.port ssh.identity_file ssh.agent ssh.config_file ssh.known_hosts ssh.host_keys
                 ssh.jump ssh.sudo ssh.sudo_password groups.ssh hosts.ssh hosts.ssh_address artifacts artifacts.source
                 artifacts.mirror artifacts.delivery artifacts.servers artifacts.packages artifacts.images
-                artifacts.allow_next_minor
+                artifacts.allow_next_minor verify verify.tests
                 hooks hooks.before_host hooks.before_host.run hooks.before_host.where hooks.before_host.timeout_seconds
                 hooks.after_host hooks.after_host.run hooks.after_host.where hooks.after_host.timeout_seconds
             """,

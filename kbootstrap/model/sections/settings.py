@@ -43,6 +43,7 @@ from kbootstrap.model.sections.registries import Registry, registry_name
 from kbootstrap.model.sections.runtimes import RUNC, Runtime, RuntimeName
 from kbootstrap.model.sections.service_accounts import ISSUER_FLAG, ServiceAccounts
 from kbootstrap.model.sections.tenants import PodSecurity, Tenant
+from kbootstrap.model.sections.verify import Verify
 from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.families import FirstAddress, SecondAddress
 from kbootstrap.model.values.fields import (
@@ -425,6 +426,7 @@ class Tuning(Section):
     backup: Backup = Backup()
     power: Power = Power()
     drills: Drills = Drills()
+    verify: Verify = Verify()
     load_balancer: LoadBalancer = LoadBalancer()
     ingress_controllers: dict[DnsLabel, IngressController] = Field(
         {}, description="ingress controllers that applications can use, by name"

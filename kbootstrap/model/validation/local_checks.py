@@ -31,6 +31,7 @@ from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.flag_files import SECTIONS
 from kbootstrap.model.sections.image_registry import MAX_PASSWORD_BYTES
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.sections.verify import TEST_FILES
 from kbootstrap.model.validation.alertmanager_file import check_alertmanager_config
 from kbootstrap.model.validation.audit_policy import check_audit_policy
 from kbootstrap.model.validation.ca_checks import check_cas
@@ -106,6 +107,10 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
     settings = cluster.settings
     yield from _check_manifests(settings, is_checked)
     yield from _check_apiserver_files(settings, is_checked)
+    for index, tests in enumerate(settings.verify.tests):
+        # Only warnings, because no change to a host depends on them. `verify` reports them as failures.
+        of_tests = check_tests(("verify", "tests", index), tests) if is_checked(tests) else iter(())
+        yield from (replace(one, warning=True) for one in of_tests)
     yield from on_each_host(lambda merged: _check_host_files(merged.settings, is_checked, local=local), cluster)
     charts: dict[Location, Chart] = {("charts", name): chart for name, chart in settings.charts.items()}
     charts |= {one.location: one.chart for one in enabled_addons(settings.addons) if one.chart}
@@ -124,6 +129,17 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
             where = ("applications", name, "certificate")
             issues = _check_certificate(where, application.certificate, application.server_names)
             yield from _of_file(application.certificate, issues)
+
+
+def check_tests(where: Location, path: Path) -> Iterator[Problem]:
+    """Check that an entry of `verify.tests` is a Python file, or a directory with test modules. It runs no code."""
+    if not os.path.isdir(path):  # noqa: PTH112 - unlike Path.is_dir, it never raises
+        if issues := [*_check_file(where, path)]:
+            yield from issues
+        elif path.suffix != ".py":
+            yield Problem.at(where, f"{path} is not a Python file", f"name a .py file or a directory with {TEST_FILES}")
+    elif not any(path.rglob(TEST_FILES)):
+        yield Problem.at(where, f"{path} has no file named {TEST_FILES}", "add one, or remove it from `verify.tests`")
 
 
 def check_supplied_cas(cluster: Cluster, *, local: bool) -> Iterator[Problem]:

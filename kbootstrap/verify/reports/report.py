@@ -7,12 +7,16 @@ from operator import attrgetter
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.formats import to_value
 from kbootstrap.grouping import grouped
+from kbootstrap.masking.text import mask
 
 CLUSTER = "cluster"
 """The subject of the cluster-wide tests."""
 
 LIVE = "live"
 """The subject of the checks that run test pods."""
+
+USER = "user"
+"""The prefix of the user's own suites, which distinguishes them from the built-in ones: `user-files`."""
 
 
 class OutcomeStatus(StrEnum):
@@ -38,6 +42,11 @@ class Reason:
     def of(cls, error: KbootstrapError) -> "Reason":
         """Create the reason for a test failure from an expected error, omitting the host, which the outcome names."""
         return cls(error.message, command=error.command, output=error.output, hint=error.hint)
+
+    def masked(self) -> "Reason":
+        """Return a copy in which all that may be a secret is masked."""
+        values = (self.expected, self.found, self.command, self.output, self.hint)
+        return Reason(mask(self.message), *(value and mask(value) for value in values))
 
     @property
     def details(self) -> tuple[tuple[str, str], ...]:

@@ -4,10 +4,12 @@ import inspect
 from collections.abc import Callable, Generator, Mapping
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field, replace
+from pathlib import Path
 
 import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.masking.text import mask
 from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason, failed
 from kbootstrap.verify.runner.backend import LastCommand
 
@@ -16,6 +18,12 @@ SHOWN_OUTPUT = 2000
 
 SHOWN_VALUE = 500
 """The maximum number of characters to show of an expected or found value."""
+
+UNEXPLAINED = "the check failed"
+"""The message for an assertion that has none."""
+
+_COMMAND_FAILED = ("Unexpected exit code", "Unexpected output")
+"""How testinfra's own errors begin."""
 
 _OPERATORS = {
     "==": "{}",
@@ -76,13 +84,16 @@ class OutcomeReporter:
             verdict, finding = self._classify(verdict, call.excinfo.value, in_setup=report.when == "setup")
         return Outcome(
             subject=self.subject,
-            suite=item.path.stem.removeprefix("test_").replace("_", "-"),
+            suite=self._suite(item.path),
             test=item.name if report.when != "teardown" else f"{item.name}:teardown",
             title=title(item) if report.when != "teardown" else f"cleanup succeeds after: {title(item)}",
             verdict=verdict,
             seconds=round(call.duration, 3),
             finding=finding,
         )
+
+    def _suite(self, path: Path) -> str:
+        return suite_name(path)
 
     def _classify(
         self, verdict: OutcomeStatus, error: BaseException, *, in_setup: bool
@@ -101,6 +112,8 @@ class OutcomeReporter:
                 return Reason(error.msg or "skipped")
             case pytest.fail.Exception():
                 return self._with_command(error.msg or "failed")
+            case AssertionError() | RuntimeError() if str(error).startswith(_COMMAND_FAILED):
+                return self._with_command("a command failed")
             case AssertionError():
                 return self._assertion(str(error))
             case KbootstrapError():
@@ -113,13 +126,14 @@ class OutcomeReporter:
     def _assertion(self, text: str) -> Reason:
         """Convert a failed assertion to a Reason; `text` is its message, followed by pytest's own explanation."""
         message = text.partition("\nassert ")[0]
-        if message.startswith("Unexpected exit code"):  # testinfra's own
-            return self._with_command("a command failed")
         if message.startswith("assert "):
-            message = "the check failed"
+            message = UNEXPLAINED
         if self._compared is None:
             return self._with_command(message)
         op, left, right = self._compared
+        if op in ("in", "not in") and isinstance(right, str):
+            expected = f"text {'with' if op == 'in' else 'without'} {format_value(left)}"
+            return self._with_command(message, expected, format_value(mask(right)))
         return self._with_command(
             message, _OPERATORS.get(op, f"{op} {{}}").format(format_value(right)), format_value(left)
         )
@@ -141,6 +155,11 @@ def _is_empty(call: pytest.CallInfo[None]) -> bool:
     """Whether this is pytest's placeholder for a test with an empty parameter set."""
     error = call.excinfo.value if call.excinfo else None
     return isinstance(error, pytest.skip.Exception) and (error.msg or "").startswith("got empty parameter set")
+
+
+def suite_name(path: Path) -> str:
+    """Return the name of a test module's suite: `control-plane` for test_control_plane.py."""
+    return path.stem.removeprefix("test_").replace("_", "-")
 
 
 def title(item: pytest.Item) -> str:
@@ -165,5 +184,5 @@ def format_value(value: object) -> str:
 
 
 def _tail(output: str) -> str | None:
-    output = output.strip()
+    output = mask(output).strip()  # before it is cut, which could make a secret unrecognizable
     return (output if len(output) <= SHOWN_OUTPUT else f"… {output[-SHOWN_OUTPUT:]}") or None

@@ -38,6 +38,10 @@ class SessionSpec:
     """The reference of the image that live checks run."""
     image_problems: Mapping[str, str] = field(default_factory=dict)
     """Why the image could not be delivered to a host, by host."""
+    user_tests: Path | None = None
+    """An entry of `verify.tests`, to run instead of `suites`."""
+    selectors: Mapping[str, bool] = field(default_factory=dict)
+    """For `user_tests`: the name of each role, group and host of the whole cluster, and whether it has the subject."""
 
 
 SPEC = pytest.StashKey[SessionSpec]()
@@ -58,18 +62,20 @@ def run_session(spec: SessionSpec, remotes: Mapping[str, Remote], on_outcome: Ca
 
 
 def _arguments(spec: SessionSpec) -> list[str]:
-    """The pytest arguments, which ignore the user's configuration files and installed plugins."""
+    suites = (str(SUITES / suite) for suite in spec.suites)
+    return [*pytest_options(SUITES), "--import-mode=importlib", "--capture=no", *suites]
+
+
+def pytest_options(root: Path) -> list[str]:
+    """The pytest options for the tests below `root`, which ignore configuration files and installed plugins."""
     unwanted = ("cacheprovider", "logging", "warnings", "faulthandler", "threadexception", "unraisableexception")
     return [
         *(f"-pno:{plugin}" for plugin in unwanted),
         "--disable-plugin-autoload",
-        "--import-mode=importlib",
-        "--capture=no",
         "--tb=native",  # tracebacks are not shown, and pytest's own are slow to generate
         f"--config-file={os.devnull}",
-        f"--rootdir={SUITES}",
-        f"--confcutdir={SUITES}",
-        *(str(SUITES / suite) for suite in spec.suites),
+        f"--rootdir={root}",
+        f"--confcutdir={root}",
     ]
 
 

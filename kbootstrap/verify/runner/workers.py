@@ -24,6 +24,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.verify.remote import MAX_CONCURRENT, borrow_connections, serve_commands
 from kbootstrap.verify.reports.report import Outcome, Reason, failed
 from kbootstrap.verify.runner.session import SessionSpec, run_session
+from kbootstrap.verify.runner.user_tests import run_user_tests
 
 SESSION_SECONDS = 240.0
 """Timeout for a session, before the inventory's timeout scale; a whole verification takes less than half a minute."""
@@ -83,7 +84,8 @@ class SessionPool:
             with self._lock:
                 self._running.discard(process)
         if problem and not self._interrupted:
-            on_outcome(failed(spec.subject, "session", "the suites run to completion", Reason(problem)))
+            what = f"the tests of {spec.user_tests}" if spec.user_tests else "the suites"
+            on_outcome(failed(spec.subject, "session", f"{what} run to completion", Reason(problem)))
 
     def interrupt(self, number: signal.Signals = signal.SIGINT) -> None:
         """Send a signal to all pytest processes, and start no more. After SIGINT they clean up and exit."""
@@ -142,6 +144,10 @@ def _session_main(spec: SessionSpec, pipes: Sequence[Pipe], writer: Pipe) -> Non
         with suppress(OSError):  # the parent was killed, and this session will end soon
             writer.send(outcome)
 
+    remotes = borrow_connections(spec.hosts, pipes)
     with suppress(KeyboardInterrupt):
-        run_session(spec, borrow_connections(spec.hosts, pipes), on_outcome)
+        if spec.user_tests is None:
+            run_session(spec, remotes, on_outcome)
+        else:
+            run_user_tests(spec.user_tests, spec, remotes[spec.subject], on_outcome)
     writer.close()

@@ -48,6 +48,7 @@ _COPIES = {
     "authentication.issuers.*.ca_file": f"{kube_apiserver.ISSUER_CAS}/{{2}}.crt on control-plane hosts",
     "kube_apiserver.audit_policy": f"{kube_apiserver.AUDIT_POLICY} on control-plane hosts",
     **{f"{name}.*files.*": f"{files_directory(name)}/{{2}} on control-plane hosts" for name in SECTIONS},
+    "verify.tests.*": "not on the cluster; restore it from your repository, or remove it from the inventory",
     "host.files.*": "{2} on the hosts",
     "manifests.*": f"its objects: the Secret with the label {RECORD_LABEL}={{1}} in {RECORD_NAMESPACE}",
     "charts.*.chart": "its files, without subcharts: Helm's Secret with the label name={1}",
