@@ -67,10 +67,10 @@ def main() -> None:
     """Run the CLI and exit with its exit code."""
     gc.set_threshold(COLLECT_AFTER)
     crash.install_hooks(sys.argv[1:])
-    code = run(sys.argv[1:])
-    # Skip the final garbage collection, which takes about 0.1 s; the memory is freed on exit anyway.
-    gc.freeze()
-    sys.exit(code)
+    try:
+        sys.exit(run(sys.argv[1:]))
+    finally:  # skip the final garbage collection, which takes about 0.1 s; the memory is freed on exit anyway
+        gc.freeze()
 
 
 def run(arguments: list[str]) -> int:

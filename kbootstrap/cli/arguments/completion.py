@@ -8,13 +8,23 @@ import typer
 
 from kbootstrap.errors import KbootstrapError
 
+# Importing the model or the drills would take a second. A test compares these names with theirs.
 ROLES = ("control-plane", "etcd", "load-balancer", "worker")
-"""The values of `model.cluster.Role`, whose import takes longer than a completion should."""
+DRILLS = """
+    apiserver-stop apiserver-kill vip-handover keepalived-stop nginx-stop edge-stop real-server-kill
+    etcd-leader-kill controller-manager-kill scheduler-kill etcd-hang apiserver-hang kubelet-hang containerd-hang
+    nginx-hang keepalived-hang network-loss network-delay partition partition-inbound partition-outbound
+    control-plane-partition vip-holder-power-off control-plane-power-off worker-power-off announcer-power-off
+    disk-full etcd-member-wipe cold-restart quorum-loss-restore quorum-loss-recover total-loss-restore
+""".split()  # noqa: SIM905 - shorter than a literal
 
 
 def among(names: Iterable[str]) -> Callable[[str], list[str]]:
     """Return a function that completes one of these names."""
     return lambda incomplete: [name for name in names if name.startswith(incomplete)]
+
+
+drills = among(DRILLS)
 
 
 def hosts(context: typer.Context, incomplete: str) -> list[str]:
@@ -25,13 +35,6 @@ def hosts(context: typer.Context, incomplete: str) -> list[str]:
 def selectors(context: typer.Context, incomplete: str) -> list[str]:
     """Complete the name of a host or a role."""
     return among((*_host_names(context), *ROLES))(incomplete)
-
-
-def drills(incomplete: str) -> list[str]:
-    """Complete a drill's name."""
-    from kbootstrap.drills.catalogue import DRILLS
-
-    return among(drill.name for drill in DRILLS)(incomplete)
 
 
 def _host_names(context: typer.Context) -> list[str]:

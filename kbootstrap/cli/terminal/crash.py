@@ -9,7 +9,6 @@ import traceback
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from importlib import metadata
 from pathlib import Path
 
 from kbootstrap.cli.terminal.failures import show_failure
@@ -91,6 +90,8 @@ def masked(arguments: Sequence[str]) -> Iterator[str]:
 
 def _dependencies() -> Iterator[str]:
     """Yield the name and version of each installed dependency."""
+    from importlib import metadata
+
     try:
         wanted = metadata.requires("kbootstrap") or []
     except metadata.PackageNotFoundError:

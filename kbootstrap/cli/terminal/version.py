@@ -3,7 +3,6 @@
 import json
 import subprocess
 from contextlib import suppress
-from importlib.metadata import PackageNotFoundError, distribution
 from pathlib import Path
 
 import kbootstrap
@@ -16,6 +15,8 @@ def version_line() -> str:
 
 
 def _commit() -> str:
+    from importlib.metadata import PackageNotFoundError, distribution
+
     root = Path(kbootstrap.__file__).parents[1]
     with suppress(OSError, subprocess.SubprocessError, PackageNotFoundError, ValueError, KeyError):
         if (root / ".git").exists():

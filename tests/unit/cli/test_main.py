@@ -5,9 +5,10 @@ import sys
 
 import pytest
 
-from kbootstrap.cli.arguments.completion import ROLES
+from kbootstrap.cli.arguments import completion
 from kbootstrap.cli.commands.catalogue import COMMANDS
 from kbootstrap.cli.main import run, whole_command_line
+from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.model.cluster import Role
 from tests.unit.model.inventories import BASE
 
@@ -20,7 +21,11 @@ def test_the_catalogue_agrees_with_the_commands():
         name: entry.summary for name, entry in COMMANDS.items()
     }
     assert [name for name, one in loaded.items() if not (one.callback or hasattr(one, "commands"))] == []
-    assert sorted(ROLES) == sorted(Role)
+
+
+def test_completion_has_all_roles_and_drills():
+    assert sorted(completion.ROLES) == sorted(Role)
+    assert [drill.name for drill in DRILLS] == completion.DRILLS
 
 
 def imported_by(code):
