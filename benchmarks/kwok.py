@@ -15,11 +15,11 @@ from benchmarks.bed import TIMEOUT, Bed, run
 from kbootstrap.artifacts.go.module import go_environment
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.errors import CheckFailed, CommandFailed
-from kbootstrap.probes.api import Api, Object
-from kbootstrap.probes.http.tls import tls_context
+from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
+from kbootstrap.kube.client import Client, Object
+from kbootstrap.probes.application import create_api
 from kbootstrap.probes.spec import Target
 from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.credentials import CLUSTER_CA, issue_credentials
 from kbootstrap.workflows.probing.probing import USER
 
 KWOK, KWOK_VERSION, KWOK_GO = "sigs.k8s.io/kwok", "v0.8.0", "1.26.0"
@@ -29,7 +29,7 @@ WRITERS = 8
 
 
 @contextmanager
-def simulated_nodes(bed: Bed, count: int) -> Iterator[Api]:
+def simulated_nodes(bed: Bed, count: int) -> Iterator[Client]:
     """Build kwok, run it against the cluster, and create the nodes. Yield a client of the first apiserver."""
     directory, go = bed.directory, str(find_go(KWOK_GO).path)
     in_module = partial(run, cwd=directory, environment=go_environment(CGO_ENABLED="0"))
@@ -51,7 +51,7 @@ def simulated_nodes(bed: Bed, count: int) -> Iterator[Api]:
             process.kill()
 
 
-def create_objects(api: Api, path: str, make: Callable[[int], Object], count: int) -> None:
+def create_objects(api: Client, path: str, make: Callable[[int], Object], count: int) -> None:
     """Create the objects that `make` returns for the numbers below `count`."""
     with ThreadPoolExecutor(WRITERS) as pool:
         shares = ([*map(make, range(writer, count, WRITERS))] for writer in range(WRITERS))
@@ -67,19 +67,19 @@ def wait_until(is_done: Callable[[], bool], what: str) -> None:
         time.sleep(2)
 
 
-def connect(api: Api) -> HTTPSConnection:
-    """Return a connection for several requests: `Api` makes a TLS handshake for each."""
-    return HTTPSConnection(api.target.host, api.target.port, timeout=60, context=tls_context(api.credentials))
+def connect(api: Client) -> HTTPSConnection:
+    """Return a connection for several requests: `Client` makes a TLS handshake for each."""
+    return HTTPSConnection(api.access.host, api.access.port, timeout=60, context=api.tls)
 
 
-def _client(bed: Bed) -> Api:
+def _client(bed: Bed) -> Client:
     cluster, first = bed.cluster, bed.cluster.first_control_plane
     with connect_hosts(cluster) as connections:
         credentials = issue_credentials(connections[first.name], CLUSTER_CA, USER, cluster.endpoint_host)
-    return Api(Target(str(first.address), cluster.apiserver_port), credentials)
+    return create_api(Target(str(first.address), cluster.apiserver_port), credentials)
 
 
-def _create(api: Api, path: str, objects: Sequence[Object]) -> None:
+def _create(api: Client, path: str, objects: Sequence[Object]) -> None:
     with closing(connect(api)) as connection:
         for item in objects:
             connection.request("POST", path, json.dumps(item).encode(), {"Content-Type": "application/json"})

@@ -8,7 +8,7 @@ from benchmarks import kwok
 from benchmarks.bed import made_bed
 from benchmarks.contest import Candidate, Comparison
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 
 NODES, PODS = 200, 20_000
 CHANGES_PENDING = 2

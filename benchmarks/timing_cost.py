@@ -17,7 +17,7 @@ from kbootstrap.components.endpoint import health
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
-from kbootstrap.probes.api import Api
+from kbootstrap.kube.client import Client
 from kbootstrap.workflows.hosts.access import connect_hosts
 
 SIMULATED, PODS = 500, "10.64.0.0/14"
@@ -79,7 +79,7 @@ def _change_timing(bed: Bed, timing: str, *options: str) -> None:
     bed.kbootstrap("up", *options)
 
 
-def _open_watches(api: Api, pods: int, stack: ExitStack) -> None:
+def _open_watches(api: Client, pods: int, stack: ExitStack) -> None:
     """Open the watches of simulated CoreDNS pods. Each has a connection, where a real pod needs one for all."""
     for path in DNS_WATCHES:
         version = api.get(path, limit="1")["metadata"]["resourceVersion"]

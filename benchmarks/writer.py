@@ -8,16 +8,16 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 
 from kbootstrap.facts.kubernetes.objects import object_path
+from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
+from kbootstrap.kube.client import Client
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.api import Api
-from kbootstrap.probes.application import NAMESPACES
+from kbootstrap.probes.application import NAMESPACES, create_api
 from kbootstrap.probes.ledger import ReadBack, build_ledger
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import KEEP_ALIVE_CONNECTIONS, Probe, Spec, Target
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.cleanup import prefixes
-from kbootstrap.workflows.probing.credentials import CLUSTER_CA, issue_credentials
 from kbootstrap.workflows.probing.etcd_writes import etcdctl
 from kbootstrap.workflows.probing.probing import USER
 
@@ -31,7 +31,7 @@ SECRET = json.dumps({"metadata": {"name": "{name}"}, "stringData": {"content": "
 class Writer:
     """A client that creates RATE Secrets a second in its own namespace."""
 
-    api: Api
+    api: Client
     namespace: str
     recording: Recording
 
@@ -40,7 +40,7 @@ class Writer:
         """Issue the client's certificate and create its namespace."""
         host = connections[cluster.control_planes[0].name]
         credentials = issue_credentials(host, CLUSTER_CA, USER, cluster.endpoint_host)
-        api = Api(Target(cluster.endpoint_host, cluster.settings.endpoint.port), credentials)
+        api = create_api(Target(cluster.endpoint_host, cluster.settings.endpoint.port), credentials)
         name = f"writer-{secrets.token_hex(3)}"
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}
         api.apply(object_path(namespace), namespace, "writer")
@@ -56,7 +56,7 @@ class Writer:
         """Write during the `with` block, however slowly the cluster responds."""
         probe = Probe(
             PROBE,
-            (self.api.target,),
+            (Target(self.api.access.host, self.api.access.port),),
             self.path,
             KEEP_ALIVE_CONNECTIONS,
             body=SECRET,
@@ -64,7 +64,7 @@ class Writer:
             slow_after=sys.maxsize,
             throttled=False,
         )
-        with probing(Spec("", self.api.credentials, (probe,)), self.recording):
+        with probing(Spec("", self.api.access.credentials, (probe,)), self.recording):
             yield
 
     def read_back(self) -> ReadBack:

@@ -63,6 +63,7 @@ JSON_FIELDS = {
     "facts.system.restarts.Restarts": "ages error",
     "facts.system.updates.Update": "name installed version security",
     "facts.system.updates.Updates": "packages held interrupted list_age error",
+    "kube.tls.Credentials": "server_name authority=ca certificate key",
     "lab.lab.HostStatus": "name address ssh_port roles vm on ssh",
     "probes.ledger.ReadBack": "where acknowledged failed unknown lost unexpected unknown_present problem",
     "probes.pace.Jitter": "probe median p99 longest",
@@ -71,7 +72,6 @@ JSON_FIELDS = {
     "probes.recording.Span": "phase host began ended error",
     "probes.reports.summary.Replicas": "wanted lowest looks=counts blind=longest_gap",
     "probes.spec.ReplicaCount": "target path interval",
-    "probes.spec.Credentials": "server_name authority=ca certificate key",
     "probes.spec.Probe": (
         "name targets path kept=connections secure body rate many=slow_after prefix credentials strict throttled"
     ),
@@ -135,7 +135,7 @@ TEMPLATE_ALIASES = {
 TYPE_NAMES = {
     "errors.UnusableFiles": "InvalidInput",
     "facts.fact.IncompleteOutput": "Incomplete",
-    "probes.api.ApiError": "Refused",
+    "kube.client.ApiError": "Refused",
     "drills.model.errors.DrillRefused": "Refused",
     "transport.connection.CommandNotStarted": "RunsNothing",
 }

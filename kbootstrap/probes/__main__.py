@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from kbootstrap.compat import raise_file_limit
+from kbootstrap.kube.tls import tls_context
 from kbootstrap.priority import go_first
-from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.probes.prober import Prober
 from kbootstrap.probes.spec import Spec
 

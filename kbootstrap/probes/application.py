@@ -13,7 +13,8 @@ import yaml
 from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.objects import object_path
-from kbootstrap.probes.api import Api, ApiError, Object
+from kbootstrap.kube.client import ApiAccess, ApiError, Client, Object
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.probes.spec import Target
 from kbootstrap.render.renderer import render
 
@@ -47,6 +48,10 @@ READY_SECONDS = 150.0
 """Timeout from creation until every node's port responds; kube-proxy's rules lag behind pod readiness. If the
 EndpointSlice controller finds its cache stale seven times, as after an apiserver failure on busy hosts, it retries
 after 64 s (73 s were observed)."""
+
+RETRY_SECONDS = 30.0
+"""Seconds for which an API request is retried, because the cluster may still be recovering from a disruption."""
+USER_AGENT = "kbootstrap-probe"
 
 DELETE_SECONDS = 10.0
 """How long to wait for the namespace to go: enough for a few objects. Minutes of writes take minutes to delete."""
@@ -132,8 +137,13 @@ def _taints(node: Object) -> set[str]:
     return {taint["key"] for taint in node["spec"].get("taints", ()) if taint["effect"] != "PreferNoSchedule"}
 
 
+def create_api(target: Target, credentials: Credentials, retry_seconds: float = RETRY_SECONDS) -> Client:
+    """Create the API client that deploys the application and reads back what the probes wrote."""
+    return Client(ApiAccess(target.port, credentials, target.host), USER_AGENT, retry_seconds=retry_seconds)
+
+
 @contextmanager
-def deployed_application(api: Api, application: Application, namespace: str, emit: Sink) -> Iterator[ProbeNamespace]:
+def deployed_application(api: Client, application: Application, namespace: str, emit: Sink) -> Iterator[ProbeNamespace]:
     """Deploy the application in its own namespace, and delete it on exit. A failed deletion is reported to `emit`.
 
     Leftovers of killed runs are deleted first: the caller holds the cluster lock, so no other run is probing.
@@ -146,7 +156,7 @@ def deployed_application(api: Api, application: Application, namespace: str, emi
         _remove(api, namespace, emit)
 
 
-def _deploy(api: Api, application: Application, namespace: str) -> int:
+def _deploy(api: Client, application: Application, namespace: str) -> int:
     labels = {LABEL: "true", "pod-security.kubernetes.io/enforce": "restricted"}
     own = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace, "labels": labels}}
     api.apply(object_path(own), own, OWNER)
@@ -158,7 +168,7 @@ def _deploy(api: Api, application: Application, namespace: str) -> int:
     return int(applied["Service", application.name]["spec"]["ports"][0]["nodePort"])
 
 
-def await_address(api: Api, stage: ProbeNamespace, scale: float) -> str:
+def await_address(api: Client, stage: ProbeNamespace, scale: float) -> str:
     """Return the address of the application's Service of type LoadBalancer. Raises CheckFailed if it gets none."""
     deadline = time.monotonic() + ADDRESS_SECONDS * scale
     while time.monotonic() < deadline:
@@ -201,7 +211,7 @@ def responds(target: Target, path: str) -> bool:
         return False
 
 
-def _remove(api: Api, namespace: str, emit: Sink) -> None:
+def _remove(api: Client, namespace: str, emit: Sink) -> None:
     """Delete the namespace and wait briefly until it is gone. Leftovers are reported but are not an error."""
     deadline = time.monotonic() + DELETE_SECONDS
     path = f"{NAMESPACES}/{namespace}"

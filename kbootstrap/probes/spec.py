@@ -2,10 +2,11 @@
 
 import json
 from base64 import b64encode
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Self
 
 from kbootstrap.formats import from_value, to_value
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.probes.throttle import MIN_RATE
 
 RATE = 50.0
@@ -34,19 +35,6 @@ class Target:
     host: str
     port: int
     name: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class Credentials:
-    """TLS settings in PEM: the trusted CA, the expected server name, and an optional client certificate.
-
-    Without a CA (`ca`), any server certificate is accepted and no client certificate is sent.
-    """
-
-    server_name: str
-    ca: str
-    certificate: str = ""
-    key: str = field(default="", repr=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,7 @@ import json
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -19,7 +19,7 @@ from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrS
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
-from kbootstrap.workflows.backups.serving.apiserver import USER, Api
+from kbootstrap.workflows.backups.serving.apiserver import USER, is_ready
 from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, free_ports, wait_until_ready
 from kbootstrap.workflows.converge.service_cidr import stranded_services
 from tests.e2e.small_cluster import SmallCluster, small_cluster
@@ -41,7 +41,7 @@ class Trial:
     kubeconfig: Path = field(init=False)
 
     def __post_init__(self) -> None:
-        self.speak_to(self.cluster.api.port)
+        self.speak_to(self.cluster.api.access.port)
 
     def speak_to(self, port: int) -> None:
         """Point kubectl and the controller-manager at this port."""
@@ -68,7 +68,8 @@ class Trial:
         (port,) = free_ports(1)
         same = [word for word in running[5:] if not word.startswith("--secure-port")]
         self.cluster.scratch.start("second", (*same, f"--secure-port={port}", f"--service-cluster-ip-range={range_}"))
-        wait_until_ready(self.cluster.scratch, "second", Api(port, self.cluster.api.tls).is_ready, seconds=240)
+        second = replace(self.cluster.api, access=replace(self.cluster.api.access, port=port))
+        wait_until_ready(self.cluster.scratch, "second", lambda: is_ready(second), seconds=240)
         self.speak_to(port)
 
     def without_the_first(self) -> None:

@@ -3,9 +3,7 @@
 import base64
 import gzip
 import hashlib
-import http.client
 import json
-import ssl
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -20,13 +18,15 @@ from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
+from kbootstrap.kube.client import ApiAccess, Client
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.backups.archives.changes import Changes, Value
-from kbootstrap.workflows.backups.serving.apiserver import Api, start_apiserver
+from kbootstrap.workflows.backups.serving.apiserver import start_apiserver
 from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials
 from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
 from kbootstrap.workflows.backups.serving.replay import replay
@@ -54,15 +54,11 @@ class SmallCluster:
     etcd: str
     maker: BackupFactory
     member: Member
-    api: Api
+    api: Client
 
     def post(self, path: str, body: dict[str, Any]) -> None:
         """Create an object."""
-        line = http.client.HTTPSConnection(LOOPBACK, self.api.port, context=self.api.tls)
-        line.request("POST", path, json.dumps(body), {"Content-Type": "application/json"})
-        answer = line.getresponse()
-        assert answer.status == http.HTTPStatus.CREATED, answer.read()
-        line.close()
+        self.api.create(path, body)
 
     def secret(self, name: str) -> None:
         self.post("/api/v1/namespaces/default/secrets", {"metadata": {"name": name}, "stringData": {"password": name}})
@@ -75,13 +71,9 @@ class SmallCluster:
         replay(self.scratch, self.member, self.maker.pki, changes)
 
     def raise_alarm(self, alarm: str) -> None:
-        tls = ssl.create_default_context(cafile=self.member.ca)
-        tls.load_cert_chain(self.member.certificate, self.member.key)
-        request = json.dumps({"action": "ACTIVATE", "memberID": "1", "alarm": alarm}).encode()
-        status, body = Api(int(self.member.url.rpartition(":")[2]), tls).request(
-            "POST", "/v3/maintenance/alarm", request, {}
-        )
-        assert status == http.HTTPStatus.OK, body
+        pem = (Path(file).read_text() for file in (self.member.ca, self.member.certificate, self.member.key))
+        gateway = Client(ApiAccess(int(self.member.url.rpartition(":")[2]), Credentials(LOOPBACK, *pem)), "test")
+        gateway.create("/v3/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": alarm})
 
     def backup(self) -> BackupFactory:
         """Return a factory of real backups of the current state."""

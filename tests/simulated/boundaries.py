@@ -22,10 +22,11 @@ from kbootstrap.engine.delivery import ArtifactDelivery
 from kbootstrap.errors import Unreachable
 from kbootstrap.events import ChangeMade, PhaseFinished
 from kbootstrap.facts import fact
-from kbootstrap.probes import process
+from kbootstrap.kube.client import Client
+from kbootstrap.probes import application, process
 from kbootstrap.transport import ssh
 from kbootstrap.workflows.backups.objects import readiness
-from kbootstrap.workflows.backups.serving import apiserver, on_host, placement
+from kbootstrap.workflows.backups.serving import on_host, placement
 from kbootstrap.workflows.hosts import access, power
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
@@ -67,9 +68,12 @@ def _refuse(*_, **__):
     raise ConnectionRefusedError("a simulation has no network")
 
 
-def _request(api, method, path, body, headers):
-    api.port.host.world.settle()
-    server = network.connect(api.port.host, Kubeconfig(api.port.url, None, None))
+def _exchange(api, method, path, body, headers):
+    if api.user_agent == application.USER_AGENT:
+        _refuse()  # the probes are not simulated
+    port = api.access.port
+    port.host.world.settle()
+    server = network.connect(port.host, Kubeconfig(port.url, None, None))
     status, text = server.request(method, path, body, headers.get("Accept", ""))
     return status, text.encode()
 
@@ -134,7 +138,7 @@ def simulated_boundaries(world, scheduler, after_phase):
             (verify.run_verification, "__code__", (lambda *_, **__: True).__code__),
             (process, "subprocess", SimpleNamespace(**vars(subprocess) | {"Popen": _refuse})),
             (power, "subprocess", SimpleNamespace(**vars(subprocess) | {"run": bmc})),
-            (apiserver.Api, "request", _request),
+            (Client, "_exchange", _exchange),
             (obtain._Run, "cached", _cached_artifacts),
             (ArtifactDelivery, "__call__", lambda *_: ""),
             (readiness, "POLL_SECONDS", readiness.READY_SECONDS),  # simulated pods start at once or never

@@ -11,6 +11,7 @@ import time
 from dataclasses import dataclass
 from http import HTTPStatus
 
+from kbootstrap.kube.tls import tls_context
 from kbootstrap.model.values.families import url_host
 from kbootstrap.probes.http.connection import (
     ConnectionClosed,
@@ -20,7 +21,6 @@ from kbootstrap.probes.http.connection import (
     open_connection,
 )
 from kbootstrap.probes.http.response import Response
-from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.probes.spec import Probe, Target
 
 MESSAGE_LENGTH = 160

@@ -1,28 +1,20 @@
-"""Reads and writes Kubernetes objects as plain JSON, and runs commands in pods."""
+"""The API client of `verify`, which also runs commands in pods, and the readiness of objects."""
 
 import json
-import socket
-import ssl
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, field, replace
-from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException
-from typing import cast
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import replace
 from urllib.parse import urlencode
 
 import websocket
 
-from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.kubernetes.api import AS_TABLE
-from kbootstrap.probes.api import REQUEST_SECONDS, ApiError, Object
-from kbootstrap.probes.http.tls import tls_context
+from kbootstrap.kube.client import REQUEST_SECONDS, ApiError, Client, Object
 from kbootstrap.verify.support.api import USER, ApiAccess
 
 __all__ = ["Kube", "Object", "conditions", "create_client", "is_ready", "unready_reason"]
-
-LOOPBACK = "127.0.0.1"
 
 EXEC_PROTOCOL = "v4.channel.k8s.io"
 """Each message begins with the number of its channel: 1 is stdout, 2 is stderr, and 3 has the final Status."""
@@ -33,22 +25,15 @@ class ApiRefused(ApiError):
     """An apiserver's error response to a request of `verify`; a subclass so that `--json` shows its own type."""
 
 
-@dataclass(frozen=True, slots=True)
-class Kube:
-    """An API client that never retries. Raises ApiError for an error response, and Unreachable if there is none."""
+class Kube(Client):
+    """The API client of `verify`. It never retries, because a failed request is a finding."""
 
-    access: ApiAccess
-    tls: ssl.SSLContext
-    seconds: float
-    """Timeout for each response."""
-    headers: Mapping[str, str] = field(default_factory=dict)
+    error_type = ApiRefused
+    api_name = "the API"
 
     def impersonating(self, group: str) -> "Kube":
         """Return a copy of this client that impersonates a member of `group`."""
         return replace(self, headers={"Impersonate-User": f"{USER.common_name}-member", "Impersonate-Group": group})
-
-    def get(self, path: str, **query: str) -> Object:
-        return cast(Object, json.loads(self.text(f"{path}?{urlencode(query)}" if query else path)))
 
     def items(self, path: str, **query: str) -> list[Object]:
         """Return the items of the API list at `path`."""
@@ -56,18 +41,8 @@ class Kube:
 
     def rows(self, path: str) -> list[list[str]]:
         """Return the rows that `kubectl get` prints for the API list at `path`: far smaller than its items."""
-        table = replace(self, headers={**self.headers, "Accept": AS_TABLE}).get(path, includeObject="None")
+        table = self.send("GET", f"{path}?includeObject=None", accept=AS_TABLE)
         return [row["cells"] for row in table["rows"] or ()]
-
-    def create(self, path: str, body: Object) -> Object:
-        return cast(Object, json.loads(self._request("POST", path, json.dumps(body))))
-
-    def delete(self, path: str) -> None:
-        self._request("DELETE", path)
-
-    def text(self, path: str) -> str:
-        """Get a response that is not JSON, such as a log."""
-        return self._request("GET", path)
 
     def run(self, namespace: str, pod: str, command: Sequence[str]) -> str:
         """Run a command in a pod and describe the result: `exit code 0`, followed by any output.
@@ -76,47 +51,25 @@ class Kube:
         """
         path = f"/api/v1/namespaces/{namespace}/pods/{pod}/exec"
         query = urlencode({"command": command, "stdout": "true", "stderr": "true"}, doseq=True)
-        request, url = f"GET {path}", f"wss://{LOOPBACK}:{self.access.port}{path}?{query}"
-        with self._connect(request) as sock:
-            try:
-                session = websocket.create_connection(
-                    url, self.seconds, socket=sock, header=dict(self.headers), subprotocols=[EXEC_PROTOCOL]
-                )
-            except websocket.WebSocketBadStatusException as error:
-                raise ApiRefused(request, error.status_code, error.resp_body or b"") from error
-            with closing(session):
-                status, output = _read_exec_result(session, self.seconds)
-        ended = f"exit code {_exit_code(status, request)}" if status else f"timed out after {self.seconds:.0f} s"
-        return f"{ended}: {output}" if output else ended
-
-    def _request(self, method: str, path: str, body: str | None = None) -> str:
-        headers = {"Accept": "application/json, */*", "Content-Type": "application/json", **self.headers}
-        connection = HTTPConnection(LOOPBACK, self.access.port)
-        with self._connect(f"{method} {path}") as connection.sock:
-            connection.request(method, path, body, {"User-Agent": USER.common_name, **headers})
-            with connection.getresponse() as response:
-                content = response.read()
-        if response.status >= HTTPStatus.BAD_REQUEST:
-            raise ApiRefused(f"{method} {path}", response.status, content)
-        return content.decode(errors="replace")
-
-    @contextmanager
-    def _connect(self, request: str) -> Iterator[ssl.SSLSocket]:
-        """Open a TLS connection through the tunnel, and convert network errors during its use to Unreachable."""
+        request, url = f"GET {path}", f"wss://{self.access.host}:{self.access.port}{path}?{query}"
         try:
-            with (
-                socket.create_connection((LOOPBACK, self.access.port), self.seconds) as plain,
-                self.tls.wrap_socket(plain, server_hostname=self.access.credentials.server_name) as sock,
-            ):
-                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, True)
-                yield sock
-        except (OSError, HTTPException, websocket.WebSocketException) as error:
-            raise Unreachable(f"the API does not respond: {error}", command=request) from error
+            with self._connect() as sock:
+                session = websocket.create_connection(
+                    url, self.timeout, socket=sock, header=dict(self.headers), subprotocols=[EXEC_PROTOCOL]
+                )
+                with closing(session):
+                    status, output = _read_exec_result(session, self.timeout)
+        except websocket.WebSocketBadStatusException as error:
+            raise ApiRefused(request, error.status_code, error.resp_body or b"") from error
+        except (OSError, websocket.WebSocketException) as error:
+            raise self._unreachable(request, error) from error
+        ended = f"exit code {_exit_code(status, request)}" if status else f"timed out after {self.timeout:.0f} s"
+        return f"{ended}: {output}" if output else ended
 
 
 def create_client(access: ApiAccess, scale: float = 1.0) -> Kube:
     """Create an API client whose timeout is multiplied by `scale`."""
-    return Kube(access, tls_context(access.credentials), REQUEST_SECONDS * scale)
+    return Kube(access, USER.common_name, REQUEST_SECONDS * scale)
 
 
 def _read_exec_result(session: websocket.WebSocket, seconds: float) -> tuple[Object | None, str]:

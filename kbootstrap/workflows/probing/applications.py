@@ -5,11 +5,12 @@ import ssl
 from collections.abc import Iterable, Iterator, Mapping
 
 from kbootstrap.events import Note, Sink
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.local_files import read_file
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.probes.http.exchange import destination_for, send_once
 from kbootstrap.probes.kinds import EDGE, probe_name
-from kbootstrap.probes.spec import Credentials, Probe
+from kbootstrap.probes.spec import Probe
 from kbootstrap.workflows.probing.routes import Routes
 
 RESPONSE_SECONDS = 5.0

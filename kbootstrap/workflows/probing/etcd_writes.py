@@ -13,15 +13,16 @@ from kbootstrap.components.control_plane.etcd import CLIENT_PORT
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.kube.access import ETCD_CA, issue_credentials
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.layouts.kubeadm import ApiserverFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes.application import PREFIX, ProbeNamespace
 from kbootstrap.probes.kinds import ETCD_WRITE
-from kbootstrap.probes.spec import Credentials, Probe, Target
+from kbootstrap.probes.spec import Probe, Target
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.probing.credentials import ETCD_CA, issue_credentials
 from kbootstrap.workflows.probing.routes import LOOPBACK, TUNNEL_RATE, Routes
 
 CLIENT = CertificateSpec("kbootstrap-probe", client=True)

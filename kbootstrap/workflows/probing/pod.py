@@ -15,16 +15,17 @@ from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.facts.network.dns import api_service_name
+from kbootstrap.kube.client import Client
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT
 from kbootstrap.probes import kinds
-from kbootstrap.probes.api import Api
 from kbootstrap.probes.application import NAME, NAMESPACES, OWNER, PATH, Application, ProbeNamespace
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.relay import find_container, relay_command
 from kbootstrap.probes.replicas import is_ready
-from kbootstrap.probes.spec import REQUEST_TIMEOUT, Credentials, Probe, Spec, Target
+from kbootstrap.probes.spec import REQUEST_TIMEOUT, Probe, Spec, Target
 from kbootstrap.probes.throttle import IDLE_RATE, pod_limit
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.isolated import isolated_tunnels
@@ -50,7 +51,8 @@ class Deployed:
     """The probe application in its namespace, and the access to its cluster."""
 
     routes: Routes
-    api: Api
+    endpoint: Target
+    api: Client
     application: Application
     stage: ProbeNamespace
 
@@ -84,7 +86,7 @@ def probe_from_pod(
                 raise CheckFailed("the relay cannot be reached: sshd must allow TCP forwarding", host=node)
             own = Recording(tuple(probe.name for probe in responding))
             limit = pod_limit(recording.limit)
-            spec = Spec("", deployed.api.credentials, responding, timeout=pace.timeout, limit=limit)
+            spec = Spec("", deployed.api.access.credentials, responding, timeout=pace.timeout, limit=limit)
             stack.enter_context(probing(spec, own))
             recording.from_pods.append(own)
             urls = deployed.routes.cluster.settings.drills.urls
@@ -136,7 +138,10 @@ def _probes(deployed: Deployed, rate: float) -> Iterator[tuple[str, Probe]]:
     yield "", Probe(kinds.RELAY, (), "/", secure=False, rate=IDLE_RATE)
     yield api_service_name(settings.network.domain), Probe(kinds.POD_DNS, (), "/", secure=False, rate=rate)
     yield service(stage.namespace, NAME), Probe(kinds.POD_SERVICE, (), PATH, secure=False, rate=rate)
-    yield service("default", "kubernetes"), Probe(kinds.POD_API, (), stage.read, rate=rate, credentials=api.credentials)
+    yield (
+        service("default", "kubernetes"),
+        Probe(kinds.POD_API, (), stage.read, rate=rate, credentials=api.access.credentials),
+    )
     for name, entry in settings.drills.urls.items():
         url = urlsplit(entry.url)
         host, secure = url.hostname or "", url.scheme == "https"

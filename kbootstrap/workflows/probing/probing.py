@@ -10,6 +10,9 @@ from pathlib import Path
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
+from kbootstrap.kube.client import Client
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import cluster_wide_controllers
@@ -17,13 +20,13 @@ from kbootstrap.model.sections.applications import HTTP_PORT
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes import kinds
-from kbootstrap.probes.api import Api
 from kbootstrap.probes.application import (
     HOST,
     PREFIX,
     Application,
     ProbeNamespace,
     await_address,
+    create_api,
     deployed_application,
     fit_to_nodes,
     wait_until_responding,
@@ -38,7 +41,6 @@ from kbootstrap.probes.spec import (
     KEEP_ALIVE_CONNECTIONS,
     RATE,
     REQUEST_TIMEOUT,
-    Credentials,
     Probe,
     ReplicaCount,
     Spec,
@@ -50,7 +52,6 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.probing import applications, etcd_writes
 from kbootstrap.workflows.probing.cleanup import delete_probe_objects
-from kbootstrap.workflows.probing.credentials import CLUSTER_CA, issue_credentials
 from kbootstrap.workflows.probing.image import serve_image
 from kbootstrap.workflows.probing.pod import Deployed, PodPace, client_node, probe_from_pod
 from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Entry, Origin, Routes
@@ -125,7 +126,7 @@ def probe_cluster(
         routes = Routes(cluster, connections, settings.through, stack)
         deployed = deploy_application(routes, settings, emit)
         api, application, stage = deployed.api, deployed.application, deployed.stage
-        endpoint = api.target
+        endpoint = deployed.endpoint
         ports = routes.to_application(settings.entry, stage.node_port)
         scale = cluster.settings.timeouts.scale
         # Never through a tunnel: a node would translate the address itself.
@@ -147,7 +148,7 @@ def probe_cluster(
         )
         spec = Spec(
             samples="",
-            credentials=api.credentials,
+            credentials=api.access.credentials,
             probes=probes,
             replicas=ReplicaCount(endpoint, stage.pods),
             watch=Watch(endpoint, stage.objects) if settings.watch else None,
@@ -178,14 +179,14 @@ def deploy_application(routes: Routes, settings: ProbeSettings, emit: Sink) -> D
     cluster, connections, stack = routes.cluster, routes.connections, routes.stack
     endpoint = routes.endpoint()
     credentials = issue_credentials(_control_plane(cluster, connections), CLUSTER_CA, USER, cluster.endpoint_host)
-    api = Api(endpoint, credentials)
+    api = create_api(endpoint, credentials)
     nodes = api.get(NODES, resourceVersion="0")["items"] or ()
     application = fit_to_nodes(_application(cluster, connections, emit), nodes, settings.drains)
     application = replace(application, address_pool=settings.address_pool)
     if not application.ready_always and settings.drains:
         emit(Note("no other node can take the pods of a drained one: applications will be down", level="warning"))
     stage = stack.enter_context(deployed_application(api, application, f"{PREFIX}-{secrets.token_hex(3)}", emit))
-    return Deployed(routes, api, application, stage)
+    return Deployed(routes, endpoint, api, application, stage)
 
 
 def _control_plane(cluster: Cluster, connections: Mapping[str, Connection]) -> Connection:
@@ -280,7 +281,7 @@ def _delete_writes(
         delete_probe_objects(members, stage, recording.samples().tracks, emit, layout_of(routes.cluster).etcdctl)
 
 
-def _read_back(recording: Recording, api: Api, readers: Mapping[str, Reader], stage: ProbeNamespace) -> None:
+def _read_back(recording: Recording, api: Client, readers: Mapping[str, Reader], stage: ProbeNamespace) -> None:
     """Record which acknowledged writes are still stored: check the API for its own writes, and each reader for all."""
     recording.ledgers = (
         _compare_writes(recording, kinds.API_WRITES, "the API", lambda stage: api.names(stage.objects), stage),

@@ -109,7 +109,7 @@ def loopback_cluster(directory: Path) -> Iterator[Loopback]:
             base64.b64encode(part).decode() for part in issue_certificate(ca, USER, datetime.now(UTC), 1)
         )
         ca_file = small.scratch.write("ca.pem", ca.certificate)
-        server = {"server": f"https://127.0.0.1:{small.api.port}", "certificate-authority": str(ca_file)}
+        server = {"server": f"https://127.0.0.1:{small.api.access.port}", "certificate-authority": str(ca_file)}
         config = {
             "clusters": [{"name": "here", "cluster": server}],
             "users": [{"name": "admin", "user": {"client-certificate-data": certificate, "client-key-data": key}}],

@@ -3,7 +3,7 @@
 import os
 import socket
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from unittest.mock import Mock
 
@@ -15,13 +15,14 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.installed import kms
 from kbootstrap.facts.installed.kms import ABSENT, DENIED, NOT_V2, KmsFailures
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.client import ApiError
 from kbootstrap.model.sections.settings import ApiServer
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import new_secret, secretbox
 from kbootstrap.pki.kms import configured_encryption
 from kbootstrap.workflows.backups import rehearse as rehearsal
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.serving.apiserver import START_SECONDS, start_apiserver
+from kbootstrap.workflows.backups.serving.apiserver import START_SECONDS, count_objects, start_apiserver
 from kbootstrap.workflows.backups.serving.scratch import LocalScratch, wait_until_ready
 from kbootstrap.workflows.rotation.api import Hosts
 from kbootstrap.workflows.rotation.reencryption import reencrypt, refresh_kms_values
@@ -104,7 +105,7 @@ def test_a_rotation_gives_all_secrets_the_current_version_of_the_key(loopback, t
         small.secret("outdated")
         member, kubeconfig, config = small.member, loopback.paths[ADMIN_CONF], small.maker.pki.encryption
         kubeconfig.write_text(
-            kubeconfig.read_text().replace(f":{loopback.control_plane.api.port}", f":{small.api.port}")
+            kubeconfig.read_text().replace(f":{loopback.control_plane.api.access.port}", f":{small.api.access.port}")
         )
         tls = f"--cacert={member.ca} --cert={member.certificate} --key={member.key}"
         loopback.paths[ETCDCTL] = f"{small.programs['etcdctl']} --endpoints={member.url} {tls}"
@@ -115,7 +116,8 @@ def test_a_rotation_gives_all_secrets_the_current_version_of_the_key(loopback, t
             return values.count(b"version-2")
 
         def has_new_version():
-            small.api.get("/readyz")  # queries the plugin, at most every 20 s
+            with suppress(ApiError):
+                small.api.text("/readyz")  # queries the plugin, at most every 20 s
             small.secret(f"probe-{time.monotonic_ns()}")
             return current() > 0
 
@@ -123,7 +125,7 @@ def test_a_rotation_gives_all_secrets_the_current_version_of_the_key(loopback, t
         wait_until_ready(small.scratch, "etcd", has_new_version, seconds=90)
         assert refresh_kms_values(hosts, config) == []
         assert reencrypt(hosts, config, secretbox(new_secret())) == 1
-        assert current() == small.api.count(SECRETS)
+        assert current() == count_objects(small.api, SECRETS)
         refused = [f"{SECRETS}/outdated"]
         assert hosts.patch([f"{SECRETS}/deleted", *refused], {"type": "immutable-field"}) == refused
 

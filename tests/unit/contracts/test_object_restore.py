@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ChangeMade, Event, Note, Sink, ignore
-from kbootstrap.probes.api import ApiError
+from kbootstrap.kube.client import ApiError
 from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.backups.objects.apply import apply_steps
 from kbootstrap.workflows.backups.objects.backup import read_unlisted
@@ -40,7 +40,7 @@ class Cluster:
     """The loopback cluster, with the steps of a restore as methods."""
 
     def __init__(self, host: Loopback) -> None:
-        self.kubectl, self.has, self.api = host.kubectl, host.has, ObjectApi(host.control_plane.api)
+        self.kubectl, self.has, self.api = host.kubectl, host.has, ObjectApi.of(host.control_plane.api.access)
 
     def create(self, *objects: dict[str, Any]) -> None:
         self.kubectl("apply --server-side --validate=ignore --filename=-", *objects)

@@ -36,7 +36,7 @@ def api(tmp_path_factory, monkeypatch):
 
 
 def test_a_host_reads_only_its_own_certificates(api, site):
-    server = f"127.0.0.1:{api.control_plane.api.port}"
+    server = f"127.0.0.1:{api.control_plane.api.access.port}"
     signer, worker = Host(site, "cp1", 10), Host(site, "w1", -1)
     command = kubectl('"$@"', timeout=60)
     for theirs, ours in api.paths.items():

@@ -6,9 +6,9 @@ from http import HTTPStatus
 import pytest
 
 from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.kube.client import ApiError
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.pki.issue import issue_certificate
-from kbootstrap.probes.api import ApiError
-from kbootstrap.probes.spec import Credentials
 from kbootstrap.verify.suites.cluster import test_api as suite
 from kbootstrap.verify.support import intrusions, manifests
 from kbootstrap.verify.support.api import USER, ApiAccess
@@ -25,7 +25,7 @@ def kube(loopback: Loopback) -> Kube:
     ca = loopback.control_plane.maker.pki.kubernetes
     certificate, key = issue_certificate(ca, USER, datetime.now(UTC), 1)
     credentials = Credentials("127.0.0.1", ca.certificate.decode(), certificate.decode(), key.decode())
-    return create_client(ApiAccess(loopback.control_plane.api.port, credentials), SCALE)
+    return create_client(ApiAccess(loopback.control_plane.api.access.port, credentials), SCALE)
 
 
 def test_the_live_objects_are_created_and_deleted(kube: Kube) -> None:

@@ -14,10 +14,11 @@ from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Literal
 
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.probes.spec import Credentials, Target
+from kbootstrap.probes.spec import Target
 
 NOW = datetime.now(UTC)
 LOOPBACK = IPv4Address("127.0.0.1")

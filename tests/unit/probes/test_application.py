@@ -10,12 +10,13 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.events import Event
+from kbootstrap.kube.client import ApiError, Client
 from kbootstrap.probes import application
-from kbootstrap.probes.api import Api, ApiError
 from kbootstrap.probes.application import (
     NAMESPACES,
     Application,
     ProbeNamespace,
+    create_api,
     deployed_application,
     fit_to_nodes,
     manifests,
@@ -123,8 +124,8 @@ def listed(names: tuple[str, ...], place: str = "") -> Reaction:
     return Reaction(answer(body=json.dumps({"items": items, "metadata": {"continue": place}}).encode()))
 
 
-def api(server: Server, timeout: float = 10.0) -> Api:
-    return Api(server.target, server.credentials, timeout)
+def api(server: Server, timeout: float = 10.0) -> Client:
+    return create_api(server.target, server.credentials, timeout)
 
 
 def test_the_application_is_deployed_and_removed(tmp_path: Path) -> None:

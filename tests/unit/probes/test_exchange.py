@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.kube.tls import tls_context
 from kbootstrap.probes.http import exchange
 from kbootstrap.probes.http.connection import HttpConnection, connect_tcp, open_connection
 from kbootstrap.probes.http.exchange import ConnectionPool, Destination, Outcome, send_once
-from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.probes.spec import Target
 from tests.unit.probes.server import OK, SHUTTING_DOWN, React, Reaction, Request, Server, answer, serving
 

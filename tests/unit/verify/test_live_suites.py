@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import CheckFailed, Unreachable
+from kbootstrap.kube.client import ApiError
 from kbootstrap.model.cluster import Role
-from kbootstrap.probes.api import ApiError
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import live_suites
 from kbootstrap.verify.reports.report import LIVE, Outcome, OutcomeStatus

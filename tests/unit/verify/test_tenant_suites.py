@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from kbootstrap.probes.api import ApiError
+from kbootstrap.kube.client import ApiError
 from kbootstrap.verify.reports.report import CLUSTER, LIVE
 from kbootstrap.verify.support import sandbox, waiting
 from kbootstrap.verify.support.kube import Object

@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.kube.client import ApiError
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
-from kbootstrap.probes.api import ApiError
-from kbootstrap.probes.spec import Credentials
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.reports.report import Outcome, OutcomeStatus
 from kbootstrap.verify.runner.session import SessionSpec, run_session

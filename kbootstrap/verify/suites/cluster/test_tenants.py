@@ -5,9 +5,9 @@ from http import HTTPStatus
 
 import pytest
 
+from kbootstrap.kube.client import ApiError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.tenants import LABEL
-from kbootstrap.probes.api import ApiError
 from kbootstrap.verify.runner.session import SPEC
 from kbootstrap.verify.support import intrusions
 from kbootstrap.verify.support.kube import Kube

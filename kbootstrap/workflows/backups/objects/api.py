@@ -1,25 +1,21 @@
 """A client for objects of every kind that is stored in etcd, for a backup's apiserver and for the cluster's."""
 
-import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
-from http import HTTPStatus
-from http.client import HTTPException
 from typing import NamedTuple, Self
-from urllib.parse import quote, urlencode
+from urllib.parse import quote
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, items
+from kbootstrap.kube.access import api_tunnel
+from kbootstrap.kube.client import ApiAccess, ApiError, Client, Object
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.probes.api import ApiError, Object
-from kbootstrap.probes.http.tls import tls_context
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.serving.apiserver import COUNTED, PAGE_SIZE, Api
+from kbootstrap.workflows.backups.serving.apiserver import COUNTED, RESPONSE_SECONDS
 from kbootstrap.workflows.backups.serving.scratch import LOOPBACK
-from kbootstrap.workflows.probing.credentials import CLUSTER_CA, issue_credentials
 
 USER = CertificateSpec("kbootstrap-restore", ("system:masters",), client=True)
 """The user that appears in the cluster's audit log."""
@@ -27,8 +23,6 @@ USER = CertificateSpec("kbootstrap-restore", ("system:masters",), client=True)
 PARALLEL_REQUESTS = 4
 
 RBAC = "rbac.authorization.k8s.io"
-
-_GO_ESCAPES = {ord(character): f"\\u{ord(character):04x}" for character in "<>&\u2028\u2029"}
 
 Kind = tuple[str, str]
 """An API group and a kind in it."""
@@ -106,39 +100,20 @@ class Listing:
     unreadable: dict[Kind, str] = field(default_factory=dict)
 
 
-@dataclass(frozen=True, slots=True)
-class ObjectApi:
-    """Reads and writes objects as JSON. Raises ApiError for an error response, and Unreachable if there is none."""
+class ObjectApi(Client):
+    """An API client that discovers resources, and reads objects of every kind in a version that works."""
 
-    server: Api
-
-    def send(self, method: str, path: str, body: Object | None = None, accept: str = "application/json") -> Object:
-        """Send one request. The body of a PATCH is a JSON merge patch."""
-        content_type = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        headers = {"Accept": accept, "Content-Type": content_type, "User-Agent": USER.common_name}
-        try:
-            status, content = self.server.request(method, path, _encode(body) if body else None, headers)
-        except (OSError, HTTPException) as error:
-            raise Unreachable(f"the Kubernetes API does not respond: {error}", command=f"{method} {path}") from error
-        if status >= HTTPStatus.BAD_REQUEST:
-            raise ApiError(f"{method} {path}", status, content)
-        return dict(json.loads(content))
-
-    def find(self, path: str) -> Object | None:
-        """Return an object, or None if it does not exist."""
-        try:
-            return self.send("GET", path)
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return None
+    @classmethod
+    def of(cls, access: ApiAccess) -> Self:
+        """Create a client with the user agent of a restore."""
+        return cls(access, USER.common_name, RESPONSE_SECONDS)
 
     def get_unconverted(self, resource: Resource, namespace: str, name: str) -> Object:
         """Return an object in the first version that works: without a conversion webhook, the stored one."""
         for version in resource.versions[:-1]:
             with suppress(ApiError):
-                return self.send("GET", resource.path(namespace, name, version))
-        return self.send("GET", resource.path(namespace, name, resource.versions[-1]))
+                return self.get(resource.path(namespace, name, version))
+        return self.get(resource.path(namespace, name, resource.versions[-1]))
 
     def read(self, namespaces: Collection[str] | None, skipped: Collection[Kind], like: Listing | None) -> Listing:
         """Read the cluster-scoped objects and those of `namespaces` (None: all), except for the `skipped` kinds.
@@ -146,7 +121,7 @@ class ObjectApi:
         The API versions of `like` are preferred. Aggregated APIs are left out: their objects are not in etcd.
         Roles and their bindings are read from all namespaces, because they may be for the accounts of another.
         """
-        found = [*self._builtin_resources(), *map(Resource.of_crd, self._items(COUNTED["customresourcedefinitions"]))]
+        found = [*self._builtin_resources(), *map(Resource.of_crd, self.paginate(COUNTED["customresourcedefinitions"]))]
         listing = Listing({(resource.group, resource.kind): resource for resource in found if resource.versions})
 
         def read_kind(kind: Kind) -> None:
@@ -168,7 +143,7 @@ class ObjectApi:
             if listing.objects.get(key, other)["apiVersion"] != other["apiVersion"]:
                 path = listing.resources[key.group_kind].path(key.namespace, key.name, version_of(other))
                 with suppress(ApiError):  # the objects are then compared in different versions
-                    listing.objects[key] = self.send("GET", path)
+                    listing.objects[key] = self.get(path)
         return listing
 
     def list(
@@ -179,19 +154,10 @@ class ObjectApi:
         for version in versions or resource.versions:
             kind = {"apiVersion": f"{resource.group}/{version}".lstrip("/"), "kind": resource.kind}
             try:
-                return [kind | item for item in self._items(resource.path(namespace, version=version), **selectors)]
+                return [kind | item for item in self.paginate(resource.path(namespace, version=version), **selectors)]
             except ApiError as error:
                 errors.append(error)
         raise errors[0]
-
-    def _items(self, path: str, **selectors: str) -> Iterator[Object]:
-        query = {"limit": PAGE_SIZE, **selectors}
-        while True:
-            page = self.send("GET", f"{path}?{urlencode(query)}")
-            yield from map(dict, items(page))
-            if not page["metadata"].get("continue"):
-                return
-            query["continue"] = page["metadata"]["continue"]
 
     def _builtin_resources(self) -> Iterator[Resource]:
         groups = [group for path in ("/api", "/apis") for group in items(self.send("GET", path, accept=AS_DISCOVERY))]
@@ -207,11 +173,6 @@ class ObjectApi:
                         )  # fmt: skip
 
 
-def _encode(body: Object) -> bytes:
-    """Encode JSON exactly as Go does. A ControllerRevision's data is stored as sent, and compared byte by byte."""
-    return json.dumps(body, separators=(",", ":"), ensure_ascii=False).translate(_GO_ESCAPES).encode()
-
-
 @contextmanager
 def cluster_api(cluster: Cluster, connections: Mapping[str, Connection]) -> Iterator[ObjectApi]:
     """Open an SSH tunnel to the first apiserver of the cluster that is ready. Raises Unreachable if none is."""
@@ -221,11 +182,9 @@ def cluster_api(cluster: Cluster, connections: Mapping[str, Connection]) -> Iter
             try:
                 if (connection := connections.get(host.name)) is None:
                     raise Unreachable("the host is unreachable")
-                tls = tls_context(issue_credentials(connection, CLUSTER_CA, USER, LOOPBACK))
-                tls.check_hostname = False  # SSH has identified the host; kubeadm's certificates lack 127.0.0.1
-                port = stack.enter_context(connection.tunnel(str(host.address), cluster.apiserver_port))
-                api = ObjectApi(Api(port, tls))
-                api.send("GET", f"{COUNTED['namespaces']}/default")
+                api = ObjectApi.of(stack.enter_context(api_tunnel(cluster, host, connection, USER, LOOPBACK)))
+                api.tls.check_hostname = False  # SSH has identified the host; kubeadm's certificates lack 127.0.0.1
+                api.get(f"{COUNTED['namespaces']}/default")
             except KbootstrapError as error:
                 problems.append(f"{host.name}: {error.message}")
                 continue

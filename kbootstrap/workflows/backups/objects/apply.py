@@ -13,7 +13,7 @@ from copy import deepcopy
 from http import HTTPStatus
 
 from kbootstrap.events import ChangeMade, Note, Sink
-from kbootstrap.probes.api import ApiError, Object
+from kbootstrap.kube.client import ApiError, Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import USER, Key, Listing, ObjectApi, version_of
 from kbootstrap.workflows.backups.objects.plan import (
@@ -138,7 +138,7 @@ class _Writer:
         if key.group_kind == kinds.JOB and kinds.is_finished(stored):
             self.api.send("PATCH", f"{path}/status{query}", {"status": stored["status"]})
             patch["spec"] = {"suspend": stored["spec"].get("suspend", False)}
-        if kinds.partition(stored) and has_first_manifest(live := self.api.send("GET", path)):
+        if kinds.partition(stored) and has_first_manifest(live := self.api.get(path)):
             if not live["status"].get("currentRevision"):
                 raise ApiError(f"GET {path}", HTTPStatus.CONFLICT, b"the StatefulSet controller has not seen it yet")
             self._send("PUT", path, key, live | {"spec": stored["spec"]})

@@ -14,12 +14,12 @@ from pathlib import Path
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
+from kbootstrap.kube.client import ApiError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.private import private_dir
-from kbootstrap.probes.api import ApiError
 from kbootstrap.workflows.backups.archives.opening import OpenBackup
 from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.backups.objects.kinds import TRANSIENT
@@ -39,7 +39,7 @@ _SIGNAL_EXIT = 128
 def read_backup(cluster: Cluster, backup: OpenBackup, scope: Scope, emit: Sink) -> Listing:
     """Read the cluster-scoped objects of a backup, and those of the scope's namespaces. Raises BackupUnusable."""
     with scratch_etcd(cluster, backup, emit) as etcd:
-        api = ObjectApi(scratch_apiserver(etcd, emit))
+        api = ObjectApi.of(scratch_apiserver(etcd, emit).access)
         with reported_phase(emit, "read"):
             listing = api.read(scope.namespaces or None, TRANSIENT, None)
             read_unlisted(listing, api, partial(etcd.member.run_etcdctl, etcd.scratch), scope)

@@ -5,7 +5,7 @@ from datetime import UTC, datetime
 
 from kbootstrap.components.cluster.changes import update_loss
 from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import RBAC, Key, Listing
 from kbootstrap.workflows.backups.objects.cronjobs import due_cronjobs

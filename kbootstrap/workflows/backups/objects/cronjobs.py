@@ -5,8 +5,8 @@ from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from kbootstrap.kube.client import Object
 from kbootstrap.model.values.calendar import cron_fires
-from kbootstrap.probes.api import Object
 from kbootstrap.workflows.backups.objects.api import Key, Resource
 from kbootstrap.workflows.backups.objects.kinds import CRONJOB, is_kind, is_terminating
 

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator
 
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import RBAC, Key, Kind, Listing
 from kbootstrap.workflows.backups.objects.kinds import ACCOUNT, CLAIM, NAMESPACE, SECRET, SERVICE

@@ -8,9 +8,9 @@ from typing import Literal
 import yaml
 
 from kbootstrap.events import Sink
+from kbootstrap.kube.client import Object
 from kbootstrap.masking.data import mask_versions
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.api import Object
 from kbootstrap.workflows.backups.archives.deletions import find_deletion
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
 from kbootstrap.workflows.backups.archives.opening import open_backup

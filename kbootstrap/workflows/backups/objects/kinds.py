@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 
 from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects.api import Key, Kind
 
 NAMESPACE = ("", "Namespace")

@@ -3,7 +3,7 @@
 from copy import deepcopy
 
 from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects.kinds import CLAIM, JOB, POD, VOLUME, is_kind
 
 _METADATA = ("name", "generateName", "namespace", "labels", "annotations", "finalizers")

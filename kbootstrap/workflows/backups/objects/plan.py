@@ -7,7 +7,7 @@ from typing import Literal
 
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
 from kbootstrap.workflows.backups.objects.consequences import describe_grant, find_loss, find_warnings

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.facts.kubernetes.nodes import replicas
-from kbootstrap.probes.api import ApiError, Object
+from kbootstrap.kube.client import ApiError, Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import Key, Kind, ObjectApi, Resource
 

@@ -9,8 +9,8 @@ from functools import partial
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, KbootstrapError, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted
+from kbootstrap.kube.client import Object
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.probes.api import Object
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.backups.archives.deletions import find_deletion
 from kbootstrap.workflows.backups.archives.finding import BackupSelection

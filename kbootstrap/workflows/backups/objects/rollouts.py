@@ -4,7 +4,7 @@ Only its status says which template the pods below the partition have, and the c
 So the StatefulSet is created with that template and no replicas, and gets its own spec once the controller has seen it.
 """
 
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import Key, Listing
 from kbootstrap.workflows.backups.objects.manifests import to_manifest

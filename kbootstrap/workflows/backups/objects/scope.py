@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from difflib import get_close_matches
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.probes.api import Object
+from kbootstrap.kube.client import Object
 from kbootstrap.workflows.backups.archives.deletions import Deletion
 from kbootstrap.workflows.backups.archives.moments import REVISION, describe_time
 from kbootstrap.workflows.backups.objects.api import Key, Kind, Listing, Resource

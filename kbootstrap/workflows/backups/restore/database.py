@@ -5,10 +5,10 @@ from contextlib import ExitStack, contextmanager
 
 from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note
+from kbootstrap.kube.client import Client
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.kms import for_reading
 from kbootstrap.workflows.backups.archives.opening import OpenBackup
-from kbootstrap.workflows.backups.serving.apiserver import Api
 from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES
 from kbootstrap.workflows.backups.serving.placement import NotRunnableHere, scratch_here
 from kbootstrap.workflows.backups.serving.serve import (
@@ -27,7 +27,7 @@ from kbootstrap.workflows.planning.artifacts import release_of
 @contextmanager
 def served(
     run: Run, backup: OpenBackup, pki: Pki, *, force: bool = False
-) -> Iterator[tuple[ScratchEtcd | None, Api | None]]:
+) -> Iterator[tuple[ScratchEtcd | None, Client | None]]:
     """Write `backup.prepared`, read its Secrets, and yield its etcd and API server. Raises BackupUnusable.
 
     A dry run copies nothing to a host, so it leaves out what cannot run on this machine. Nor is there an API server

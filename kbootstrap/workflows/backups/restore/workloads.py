@@ -7,13 +7,13 @@ from datetime import UTC, datetime
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink
+from kbootstrap.kube.client import Client
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.workflows.backups.objects.api import ObjectApi, cluster_api
 from kbootstrap.workflows.backups.objects.cronjobs import CRONJOBS, due_cronjobs
 from kbootstrap.workflows.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
-from kbootstrap.workflows.backups.serving.apiserver import Api
 from kbootstrap.workflows.backups.serving.serve import ScratchEtcd
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -22,7 +22,7 @@ from kbootstrap.workflows.operation.run import Run
 
 
 def plan_cronjobs(
-    run: Run, etcd: ScratchEtcd | None, server: Api | None, *, suspend: bool
+    run: Run, etcd: ScratchEtcd | None, server: Client | None, *, suspend: bool
 ) -> tuple[list[Stage], list[str]]:
     """Return the stage that suspends the backup's CronJobs, if wanted, and warnings. Raises InvalidInput, ApiError."""
     if not (etcd and server):
@@ -30,7 +30,7 @@ def plan_cronjobs(
             hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
             raise InvalidInput("--suspend-cronjobs: the backup's objects cannot be read", hint=hint)
         return [], []
-    api = ObjectApi(server)
+    api = ObjectApi.of(server.access)
     active = [item for item in api.list(CRONJOBS, "") if not item["spec"].get("suspend")]
     if not (suspend and active):
         again = "was due after the backup, and runs again at once; --suspend-cronjobs prevents that."

@@ -10,11 +10,10 @@ from itertools import zip_longest
 from typing import Any
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.kube.tls import Credentials, tls_context
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.probes.http.tls import tls_context
-from kbootstrap.probes.spec import Credentials
 from kbootstrap.workflows.backups.archives.changes import Changes, Value
 from kbootstrap.workflows.backups.archives.errors import Unproven
 from kbootstrap.workflows.backups.serving.etcd import CERTIFICATE_DAYS, COMMAND_SECONDS, NAME, Member

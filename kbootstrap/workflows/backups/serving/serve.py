@@ -13,6 +13,7 @@ from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.kms import KmsFailures, failure_of
+from kbootstrap.kube.client import Client
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
@@ -23,7 +24,7 @@ from kbootstrap.workflows.backups.archives.backup_keys import backup_pki, keys_w
 from kbootstrap.workflows.backups.archives.errors import Unproven
 from kbootstrap.workflows.backups.archives.moments import replay_start
 from kbootstrap.workflows.backups.archives.opening import OpenBackup
-from kbootstrap.workflows.backups.serving.apiserver import Api, read_objects, start_apiserver
+from kbootstrap.workflows.backups.serving.apiserver import read_objects, start_apiserver
 from kbootstrap.workflows.backups.serving.etcd import (
     COMMAND_SECONDS,
     ETCD_BINARIES,
@@ -108,7 +109,7 @@ def save_database(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> None:
             etcd.scratch.take_file(backup.prepared.name, backup.prepared)
 
 
-def scratch_apiserver(etcd: ScratchEtcd, emit: Sink) -> Api:
+def scratch_apiserver(etcd: ScratchEtcd, emit: Sink) -> Client:
     """Start an API server on a scratch etcd; it stops with that etcd. Raises Unproven."""
     keys = {paths.ENCRYPTION_CONFIG: etcd.pki.encryption.content}
     with reported_phase(emit, "apiserver"), _kms_aware(etcd.pki):
@@ -117,7 +118,7 @@ def scratch_apiserver(etcd: ScratchEtcd, emit: Sink) -> Api:
         return start_apiserver(etcd.scratch, etcd.binaries[APISERVER], keys, etcd.pki, etcd.member, read_only=True)
 
 
-def require_readable(etcd: ScratchEtcd, emit: Sink) -> tuple[Api, dict[str, int]]:
+def require_readable(etcd: ScratchEtcd, emit: Sink) -> tuple[Client, dict[str, int]]:
     """Start an API server and read every Secret. Return it, and the number of objects by kind. Raises Unproven."""
     api = scratch_apiserver(etcd, emit)
     with reported_phase(emit, "objects"), _kms_aware(etcd.pki):

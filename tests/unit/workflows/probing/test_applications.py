@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.events import Event, Note
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.sections.applications import Application
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.probes.spec import Credentials, Probe, Target
+from kbootstrap.probes.spec import Probe, Target
 from kbootstrap.workflows.probing import applications as workflow
 from kbootstrap.workflows.probing.routes import Routes
 from tests.golden.contexts import TOPOLOGIES

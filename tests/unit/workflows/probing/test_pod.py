@@ -14,13 +14,14 @@ from pydantic import ValidationError
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.events import PhaseStarted
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.sections.drills import Drills, ProbedUrl
 from kbootstrap.probes.application import Application, ProbeNamespace
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.page import html
 from kbootstrap.probes.reports.report import Report
 from kbootstrap.probes.samples import Samples, relayed_tracks
-from kbootstrap.probes.spec import Credentials
+from kbootstrap.probes.spec import Target
 from kbootstrap.workflows.probing import applications, pod, reboots
 from kbootstrap.workflows.probing.routes import Routes
 from tests.unit.drills.stage import VIP, observation, track
@@ -75,9 +76,9 @@ def deployed(lines, **urls):
 
     drills = Drills(urls={name: ProbedUrl(url=url, budget_seconds=0) for name, url in urls.items()})
     cluster = replace(VIP, settings=VIP.settings.model_copy(update={"drills": drills}))
-    api = SimpleNamespace(get=get, apply=lambda *_: {}, credentials=Credentials("api", ""))
+    api = SimpleNamespace(get=get, apply=lambda *_: {}, access=SimpleNamespace(credentials=Credentials("api", "")))
     routes = Routes(cluster, {"w1": SimpleNamespace(hold=hold)}, "", ExitStack())
-    return pod.Deployed(routes, api, Application("image"), ProbeNamespace("probe", 0))
+    return pod.Deployed(routes, Target("127.0.0.1", 1), api, Application("image"), ProbeNamespace("probe", 0))
 
 
 def test_requests_come_from_the_pods_network(tmp_path, monkeypatch):

@@ -1,10 +1,23 @@
-"""TLS contexts for probes, with an optional client certificate that is held only in memory."""
+"""TLS credentials and contexts, with an optional client certificate that is held only in memory."""
 
 import ssl
+from dataclasses import dataclass, field
 from tempfile import NamedTemporaryFile
 
 from kbootstrap.compat import verifying_context
-from kbootstrap.probes.spec import Credentials
+
+
+@dataclass(frozen=True, slots=True)
+class Credentials:
+    """TLS settings in PEM: the trusted CA, the expected server name, and an optional client certificate.
+
+    Without a CA (`ca`), any server certificate is accepted and no client certificate is sent.
+    """
+
+    server_name: str
+    ca: str
+    certificate: str = ""
+    key: str = field(default="", repr=False)
 
 
 def tls_context(credentials: Credentials) -> ssl.SSLContext:
