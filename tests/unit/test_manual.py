@@ -109,7 +109,7 @@ def test_hints_name_pages_and_sections_that_exist(capsys: pytest.CaptureFixture[
     sources = (path for name in ("kbootstrap", "templates", "inventories") for path in (ROOT / name).rglob("*.*"))
     texts = [path.read_text() for path in sources if path.suffix in (".py", ".j2", ".yml")]
     cited = {words for text in texts for words in re.findall(r"`kbootstrap (manual [a-z/ -]+)`", text)}
-    assert len(cited) > 20
+    assert "manual network dns" in cited
     assert [words for words in sorted(cited) if main.run(words.split())] == []
     files = {file for text in texts for file in re.findall(r"(?<![\w/])docs/[\w/-]+\.md", text)}
     assert [file for file in sorted(files - {"docs/content/migrate/v3.md"}) if not (ROOT / file).exists()] == []

@@ -13,7 +13,7 @@ from rich.markup import escape, render
 from kbootstrap.cli.arguments.invocation import ARGUMENTS, RESUMED
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.cli.terminal.console import show_progress
-from kbootstrap.cli.terminal.formatting import pluralize
+from kbootstrap.cli.terminal.formatting import phase_label, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings, timed_progress
 from kbootstrap.events import Sink, ignore
@@ -224,7 +224,7 @@ def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
     """Print a plan in human-readable form."""
     for task in plan.tasks:
         if task.changes:
-            console.print(f"[bold]{escape(task.host)}[/] [dim]{task.phase}[/]")
+            console.print(f"[bold]{escape(task.host)}[/] [dim]{phase_label(task.phase)}[/]")
         for change in task.changes:
             console.print(f"  {'!' if change.losses else '~'} {escape(change.title)}")
             for line in change.diff.splitlines() if diffs else ():

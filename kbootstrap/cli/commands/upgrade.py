@@ -21,7 +21,7 @@ from kbootstrap.cli.commands.screen import (
     show_evictions,
 )
 from kbootstrap.cli.commands.verify import run_verification
-from kbootstrap.cli.terminal.formatting import pluralize
+from kbootstrap.cli.terminal.formatting import phase_label, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError
 from kbootstrap.table import Column, Table
@@ -241,7 +241,7 @@ def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
             continue
         titles = dict.fromkeys(change.title for task in tasks for change in task.changes if change.disrupts)
         table.row(
-            phase.phase,
+            phase_label(phase.phase),
             str(sum(len(task.changes) for task in tasks)),
             ", ".join(titles) or "-",
             (", " if not phase.rolling else " -> ").join(task.host for task in tasks),

@@ -14,7 +14,7 @@ from rich.markup import escape
 from rich.text import Text
 
 from kbootstrap.cli.terminal.durations import FETCHING, expected_duration, record_duration
-from kbootstrap.cli.terminal.formatting import format_duration, pluralize
+from kbootstrap.cli.terminal.formatting import format_duration, phase_label, pluralize
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted, Progress, Sink
 from kbootstrap.formats import to_value, type_name
@@ -110,7 +110,7 @@ class _Display:
             case ChangeMade(phase, host, title):
                 self._running[(phase, host)] = (self._running[(phase, host)][0], title)
                 if self._verbose:
-                    return f"[dim]{escape(host):>12} {phase}: {escape(title)}[/]"
+                    return f"[dim]{escape(host):>12} {phase_label(phase)}: {escape(title)}[/]"
             case PhaseFinished():
                 self._running.pop((event.phase, event.host), None)
                 return _finished_line(event)
@@ -135,7 +135,7 @@ class _Display:
     def lines(self) -> Iterator[str]:
         """Yield the current progress as plain lines, for logs."""
         with self._lock:
-            running = [f"{host} {phase}" for phase, host in self._running]
+            running = [f"{host} {phase_label(phase)}" for phase, host in self._running]
             tasks = [*self._progress.values()]
         if self._title or running:
             yield f"… {': '.join(filter(None, (self._heading(), ', '.join(running))))}"
@@ -157,7 +157,7 @@ class _Display:
         table = Table("host", "phase", Column("time", right=True), "change", wide=True)
         with self._lock:
             for (phase, host), (since, title) in self._running.items():
-                table.row((host, "cyan"), phase, f"{time.monotonic() - since:.1f} s", (title, "dim"))
+                table.row((host, "cyan"), phase_label(phase), f"{time.monotonic() - since:.1f} s", (title, "dim"))
             if self._running:
                 shown.append(table)
             shown += [Text(f"{task.event.subject}: {task}") for task in self._progress.values()]
@@ -193,7 +193,7 @@ def _elapsed(seconds: float, expected: float | None) -> str:
 def _finished_line(event: PhaseFinished) -> str:
     mark = "[red]✗[/]" if event.error else "[green]✓[/]"
     outcome = f"[red]{escape(event.error)}[/]" if event.error else pluralize(event.changes, "change")
-    return f"{mark} {escape(event.host):<12} {event.phase:<14} {event.seconds:6.1f} s  {outcome}"
+    return f"{mark} {escape(event.host):<12} {phase_label(event.phase):<14} {event.seconds:6.1f} s  {outcome}"
 
 
 def _amount(progress: Progress) -> str:

@@ -2,6 +2,13 @@
 
 GOOD, BAD, UNKNOWN = "[green]✓[/]", "[red]✗[/]", "[yellow]?[/]"
 
+_PHASE_LABELS = {"well": "health-gate", "returns": "upstreams", "in-step": "etcd-in-sync"}
+
+
+def phase_label(name: str) -> str:
+    """Return what the terminal shows for a phase. JSON and playbooks keep the names that were released."""
+    return _PHASE_LABELS.get(name, name)
+
 
 def format_duration(seconds: float) -> str:
     """Format a duration as seconds, minutes, hours or days."""

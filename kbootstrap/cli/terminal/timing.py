@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.formatting import phase_label
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.events import Event, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.table import Column, Table
@@ -57,7 +58,9 @@ class Timings:
         )
         for phase, span in self._spans.items():
             times = f"{span.began:.1f} s", f"{span.ended:.1f} s"
-            table.row(phase, *times, str(span.hosts), str(span.changes), f"{span.slowest} {span.seconds:.1f} s")
+            table.row(
+                phase_label(phase), *times, str(span.hosts), str(span.changes), f"{span.slowest} {span.seconds:.1f} s"
+            )
         return table
 
 

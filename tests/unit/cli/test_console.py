@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import sys
 import time
 from pathlib import Path
@@ -119,3 +120,12 @@ def test_quiet_suppresses_progress(json_lines: bool, monkeypatch: pytest.MonkeyP
     finally:
         QUIET.set(False)
     assert sys.stdout.getvalue() == ""  # type: ignore[attr-defined]
+
+
+@pytest.mark.parametrize(("json_lines", "shown"), [(False, "etcd-in-sync"), (True, "in-step")])
+def test_only_json_has_the_released_name_of_a_phase(json_lines, shown):
+    text = io.StringIO()
+    with show_progress(Output(text), "restore", json_lines=json_lines) as emit:
+        emit(PhaseStarted("in-step", "cp1"))
+        emit(PhaseFinished("in-step", "cp1", 1.0, 1))
+    assert set(re.findall("in-step|etcd-in-sync", text.getvalue())) == {shown}
