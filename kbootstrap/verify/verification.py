@@ -190,7 +190,7 @@ def _session_specs(base: SessionSpec, scope: Scope, user_tests: Sequence[Path]) 
     for host in (host for host in scope.hosts if host.name in base.hosts):
         own = replace(base, subject=host.name, cluster=cluster.around(host), hosts=(host.name,), api="not in scope")
         if scope.host_suites:
-            yield replace(own, suites=host_suites(cluster, host))
+            yield replace(own, suites=host_suites(cluster, host), prefetch=True)
         for path in user_tests:
             yield replace(own, suites=(), user_tests=path, selectors=_selectors(cluster, host))
 

@@ -1,11 +1,14 @@
 """A testinfra backend that uses kbootstrap's connection to a host."""
 
+import shlex
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from testinfra.backend.base import BaseBackend, CommandResult
 from testinfra.host import Host
 
+from kbootstrap.errors import CommandFailed
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.remote import Remote
 
@@ -43,6 +46,23 @@ class RecordingRemote:
             self._results[command] = result
         self.log.last = result
         return result
+
+    def prefetch(self, commands: Iterable[str], *, timeout: float) -> None:
+        """Run read-only commands that print text in one round trip, and cache the results of those that succeed.
+
+        A command that fails runs again when a test needs it, so that the test gets its exit code and errors.
+        """
+        wanted = list(dict.fromkeys(commands))
+        each = r"""if (eval "$one") 2>/dev/null; then printf '\0ok\0'; else printf '\0failed\0'; fi"""
+        try:
+            batch = self.remote.run(f"for one in {shlex.join(wanted)}; do {each}; done", timeout=timeout)
+        except CommandFailed:  # one of them hangs, and only its own test should fail
+            return
+        fields = batch.stdout.split(b"\0")[:-1]
+        if len(fields) == 2 * len(wanted):
+            for command, output, status in zip(wanted, fields[::2], fields[1::2], strict=True):
+                if status == b"ok":
+                    self._results[command] = Result(self.name, command, 0, output, b"", 0.0)
 
     def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         result = self.remote.run_script(script, timeout=timeout)

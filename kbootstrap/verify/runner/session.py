@@ -38,6 +38,8 @@ class SessionSpec:
     """The reference of the image that live checks run."""
     image_problems: Mapping[str, str] = field(default_factory=dict)
     """Why the image could not be delivered to a host, by host."""
+    prefetch: bool = False
+    """Whether to run the short commands of a host's suites in one batch. Recordings have each command by itself."""
     user_tests: Path | None = None
     """An entry of `verify.tests`, to run instead of `suites`."""
     selectors: Mapping[str, bool] = field(default_factory=dict)
@@ -45,7 +47,7 @@ class SessionSpec:
 
 
 SPEC = pytest.StashKey[SessionSpec]()
-REMOTES = pytest.StashKey[Mapping[str, Remote]]()
+REMOTES = pytest.StashKey[Mapping[str, RecordingRemote]]()
 
 
 def run_session(spec: SessionSpec, remotes: Mapping[str, Remote], on_outcome: Callable[[Outcome], None]) -> None:
@@ -84,7 +86,7 @@ class _Context:
     """Gives the suites' fixtures (see their conftest.py) the session's spec and connections."""
 
     spec: SessionSpec
-    remotes: Mapping[str, Remote]
+    remotes: Mapping[str, RecordingRemote]
 
     def pytest_configure(self, config: pytest.Config) -> None:
         config.stash[SPEC] = self.spec

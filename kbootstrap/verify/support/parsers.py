@@ -1,7 +1,7 @@
 """Parsers for the output of commands on hosts, as pure functions."""
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbootstrap.verify.layout import ANYWHERE
@@ -37,20 +37,11 @@ def is_loopback(address: str) -> bool:
     return address.startswith("127.") or address == "::1"
 
 
-def properties(text: str) -> dict[str, dict[str, str]]:
-    """Parse the output of `systemctl show --property=Id,…` for several units, by unit."""
-    blocks = [_pairs(block.splitlines()) for block in text.strip().split("\n\n")]
-    return {block["Id"]: block for block in blocks if "Id" in block}
-
-
-def _pairs(lines: Iterable[str], separator: str = "=") -> dict[str, str]:
-    return {key: value for key, _, value in (line.partition(separator) for line in lines) if key}
-
-
 def flags(cmdline: str) -> dict[str, str]:
     """The flags in a /proc/PID/cmdline; the last one wins, as with the daemons."""
     words = cmdline.split("\0")[1:]
-    return _pairs(word.lstrip("-") for word in words if word.startswith("--"))
+    pairs = (word.lstrip("-").partition("=") for word in words if word.startswith("--"))
+    return {name: value for name, _, value in pairs if name}
 
 
 def ipvs_service(text: str, service: str) -> tuple[str, dict[str, str]]:
@@ -63,11 +54,6 @@ def ipvs_service(text: str, service: str) -> tuple[str, dict[str, str]]:
             flag = next((word for word in words if word in ("-g", "-i", "-m")), "")
             servers[words[4]] = f"{flag} {words[words.index('-w') + 1]}"
     return scheduler, servers
-
-
-def key_values(text: str) -> dict[str, str]:
-    """Parse lines that consist of a key, a space and a value."""
-    return _pairs(text.splitlines(), " ")
 
 
 def differing(values: Mapping[str, str]) -> dict[str, str]:

@@ -1,11 +1,16 @@
-"""The curl and etcdctl commands with which suites query the daemons on hosts."""
+"""The commands with which suites query hosts and their daemons."""
+
+import shlex
+from collections.abc import Iterator
 
 from testinfra.host import Host as Remote
 
+from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.facts.curl import CURL
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
+from kbootstrap.verify import layout
 
 RESPONSE_SECONDS = 5
 """Timeout for a response, before the inventory's timeout scale; a healthy daemon takes milliseconds."""
@@ -31,3 +36,31 @@ def readyz(host: Remote, cluster: Cluster, server: str, *options: str) -> str:
     words = (f"{CURL} --show-error --fail", max_time(cluster), f"--cacert {paths.CA_CERTIFICATE}", *options)
     result = host.run(" ".join((*words, f"https://{server}/readyz")))
     return str(result.stdout or result.stderr).strip()
+
+
+def module_commands(cluster: Cluster, host: Host) -> Iterator[str]:
+    """Yield the commands that testinfra's modules will run for a host's suites, to fetch them in one round trip.
+
+    The list affects only speed: a command that is missing, or that testinfra spells differently, runs by itself.
+    """
+    yield from ("uname -s", "uname -m", "cat /etc/os-release", "test -d /run/systemd/system/")
+    yield from ("command -v command", "command -v sysctl")
+    private = [entry.path for entry in (*layout.secrets(cluster, host), *layout.directories(cluster, host))]
+    units, versioned = layout.units(cluster, host), filter(has_cluster_version, layout.binaries(cluster, host))
+    arguments = {
+        "dpkg-query -f '${Status}' -W": wanted_packages(cluster, host),
+        "/usr/sbin/sysctl -n": [sysctl.name for sysctl in layout.sysctls(cluster, host)],
+        "test -e": private,
+        "stat -Lc %U": private,
+        "stat -Lc %a": private,
+        "realpath": [f"/opt/kbootstrap/{name}/current" for name in versioned],
+        "cat --": [*layout.cas(cluster, host), *(one.path for one in layout.certificates(cluster, host))],
+        "systemctl is-active": units,
+        "systemctl show": (*units, "nginx", "keepalived"),
+    }
+    yield from (f"{command} {shlex.quote(word)}" for command, words in arguments.items() for word in words)
+
+
+def has_cluster_version(component: str) -> bool:
+    """Whether a component's version is that of Kubernetes in the inventory, and not one from the catalog."""
+    return component.startswith("kube") and component != "kube-router"

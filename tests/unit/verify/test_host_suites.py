@@ -7,9 +7,12 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from kbootstrap.errors import CommandFailed
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import host_suites
 from kbootstrap.verify.reports.report import OutcomeStatus
+from kbootstrap.verify.runner.backend import LastCommand, RecordingRemote
+from kbootstrap.verify.support.queries import module_commands
 from tests.local_host import shell
 from tests.unit.verify.world import (
     Answer,
@@ -34,22 +37,14 @@ def recorded_output(pattern: str) -> str:
     return str(found[0])
 
 
-SHOW = "^systemctl show --property=Id,.* etcd"
+KUBELET = recorded_output("^systemctl show kubelet$")
 SS = recorded_output("^ss ")
-PRIVATE = recorded_output("^stat .*/etc/kubernetes")
-DIRECTORIES = recorded_output("^stat .*/var/lib/etcd")
 OTHER_CA = recorded_output("cat .*/etcd/ca.crt")
 ETCD_SERVER = recorded_output("cat .*/etcd/server.crt")
 SCHEDULER_CONF = recorded_output("grep .*/scheduler.conf")
 READYZ = recorded_output("readyz.verbose")
 CMDLINE = recorded_output("/cmdline")
 INFO = recorded_output("crictl .*info")
-
-
-def shown_units(changed: str, old: str, new: str) -> str:
-    """The recorded units, one of them changed."""
-    blocks = recorded_output(SHOW).split("\n\n")
-    return "\n\n".join(block.replace(old, new) if f"Id={changed}." in block else block for block in blocks)
 
 
 def without_network() -> str:
@@ -81,30 +76,22 @@ FAULTS = [
     broken("system", "^dpkg-query .*keepalived", "test_package[keepalived]", exit_code=1),
     broken("system", "ip_forward", "test_sysctl[net.ipv4.ip_forward]", stdout="0\n"),
     broken("system", "nf_conntrack_count", "test_tracked_connections", stdout="4094\n4096\n"),
-    broken("system", "/proc/swaps", "test_swap", stdout="/dev/sda2 partition 1048572 0 -2\n"),
+    broken(
+        "system",
+        "/proc/swaps",
+        "test_swap",
+        stdout="Filename Type Size Used Priority\n/dev/sda2 partition 1048572 0 -2\n",
+    ),
     broken("system", "getent", "test_names", stdout="w1 198.18.8.99 STREAM w1\n"),
     broken("system", "getent", "test_names", stdout="w1\n"),
-    broken(
-        "files",
-        "^stat .*/etc/kubernetes",
-        "test_secret[/etc/kubernetes/pki/ca.key]",
-        stdout=PRIVATE.replace("/etc/kubernetes/pki/ca.key root 600", "/etc/kubernetes/pki/ca.key root 644"),
-    ),
-    broken(
-        "files",
-        "^stat .*/etc/kubernetes",
-        "test_secret[/etc/kubernetes/pki/etcd/peer.key]",
-        stdout=PRIVATE.replace("/etc/kubernetes/pki/etcd/peer.key etcd 600\n", ""),
-    ),
-    broken(
-        "files",
-        "^stat .*/var/lib/etcd",
-        "test_folder[/var/lib/etcd]",
-        stdout=DIRECTORIES.replace("/var/lib/etcd etcd 700", "/var/lib/etcd etcd 755"),
-    ),
+    broken("files", f"%a {PKI}/ca.key", f"test_secret[{PKI}/ca.key]", stdout="644\n"),
+    broken("files", f"%U {PKI}/ca.key", f"test_secret[{PKI}/ca.key]", stdout="etcd\n"),
+    broken("files", f"-e {PKI}/etcd/peer.key", f"test_secret[{PKI}/etcd/peer.key]", exit_code=1),
+    broken("files", "%a /var/lib/etcd$", "test_folder[/var/lib/etcd]", stdout="755\n"),
+    broken("files", "%U /var/lib/etcd$", "test_folder[/var/lib/etcd]", stdout="root\n"),
     broken("files", "PRIVATE KEY", "test_no_world_readable_key", stdout="/tmp/admin.conf\n"),
     broken("files", "-perm /g=w", "test_only_root_changes_configuration", stdout="/etc/kubernetes/x.yaml\n"),
-    broken("binaries", "readlink .*kubelet", "test_version[kubelet]", stdout="1.35.8\n"),
+    broken("binaries", "realpath .*kubelet", "test_version[kubelet]", stdout="/opt/kbootstrap/kubelet/1.35.8\n"),
     broken(
         "binaries",
         "cd /opt/kbootstrap/etcd/",
@@ -143,18 +130,17 @@ FAULTS = [
         "test_certificate[/etc/kubernetes/pki/front-proxy-client.crt]",
         stdout="nonsense",
     ),
-    broken("units", SHOW, "test_runs[etcd]", stdout=shown_units("etcd", "ActiveState=active", "ActiveState=failed")),
-    broken(
-        "units",
-        SHOW,
-        "test_starts_at_boot[kubelet]",
-        stdout=shown_units("kubelet", "UnitFileState=enabled", "UnitFileState=disabled"),
+    broken("units", "is-active etcd$", "test_runs[etcd]", stdout="failed\n", exit_code=3),
+    *(
+        broken("units", "show kubelet$", test, stdout=KUBELET.replace(old, new))
+        for test, old, new in (
+            ("test_starts_at_boot[kubelet]", "State=enabled", "State=disabled"),
+            ("test_starts_at_boot[kubelet]", "State=enabled", "State=enabled-runtime"),
+            ("test_current", "Reload=no", "Reload=yes"),
+        )
     ),
-    broken("units", SHOW, "test_current", stdout=shown_units("kubelet", "NeedDaemonReload=no", "NeedDaemonReload=yes")),
     broken("units", "readlink", "test_current", stdout="/opt/kbootstrap/etcd/3.6.0/etcd (deleted)\n"),
-    broken(
-        "units", "^systemctl show .* nginx.service", "test_strangers", stdout="Id=nginx.service\nActiveState=active\n"
-    ),
+    broken("units", "show nginx$", "test_strangers", stdout="ActiveState=failed\n"),
     broken("sockets", "^ss ", "test_port[etcd, 2380]", "test_nothing_else", stdout=SS.replace(":2380", ":2999")),
     broken("sockets", "^ss ", "test_port[etcd, 2381]", stdout=SS.replace("127.0.0.1:2381", "*:2381")),
     broken(
@@ -281,6 +267,46 @@ def test_a_missing_module_is_detected_outside_of_containers() -> None:
     )
     outcomes = outcomes_of(HOST, ["hosts/test_system.py"], {HOST: host})
     assert failed_tests(outcomes) == {"test_module[br_netfilter]"}
+
+
+def test_packages_of_the_rhel_family_are_found_by_what_they_provide() -> None:
+    host = recorded_host(HOST, Answer("ID_LIKE", "rocky rhel"), Answer("rpm .*keepalived", exit_code=1), Answer("^rpm"))
+    assert failed_tests(outcomes_of(HOST, ["hosts/test_system.py"], {HOST: host})) == {"test_package[keepalived]"}
+
+
+def test_the_prefetched_commands_are_those_that_testinfra_runs() -> None:
+    """Otherwise each of them is a round trip again, and only the time would show it."""
+    cluster, host = recorded_cluster(), recorded_host(HOST)
+    outcomes_of(HOST, host_suites(cluster, cluster.host(HOST)), {HOST: host})
+    prefetched = set(module_commands(cluster, cluster.host(HOST)))
+    assert prefetched - set(host.commands) == set()
+    assert len(set(host.commands) - prefetched) <= 50
+
+
+def test_a_prefetch_caches_only_what_succeeds() -> None:
+    class Local(RecordedHost):
+        def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+            self.commands.append(command)
+            return shell(command)
+
+    host, good, bad = Local(HOST, {}), "printf '%s\\n\\n' '${a} b'", "echo no >&2; exit 3"
+    remote = RecordingRemote(host, LastCommand(), cache=True)
+    remote.prefetch([bad, good, "true"], timeout=5)
+    assert (remote.run(good).stdout, remote.run("true").stdout) == (b"${a} b\n\n", b"")
+    assert (remote.run(bad).exit_code, remote.run(bad).errors) == (3, "no")
+    assert host.commands[1:] == [bad]
+
+
+def test_commands_run_separately_after_a_prefetch_times_out() -> None:
+    class Hanging(RecordedHost):
+        def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+            if command.startswith("for one"):
+                raise CommandFailed("timed out", host=HOST)
+            return super().run(command, timeout=timeout)
+
+    remote = RecordingRemote(Hanging(HOST, recorded("hosts")[HOST]), LastCommand(), cache=True)
+    remote.prefetch(["uname -s"], timeout=5)
+    assert remote.run("uname -s").text == "Linux"
 
 
 def test_private_keys_are_never_read() -> None:

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.layout import ANYWHERE
-from kbootstrap.verify.support.parsers import Listener, differing, flags, listeners, properties
+from kbootstrap.verify.support.parsers import Listener, differing, flags, listeners
 from kbootstrap.verify.support.probes import Probe, failed_targets, script
 from tests.local_host import shell
 
@@ -29,12 +29,6 @@ def test_listeners() -> None:
         Listener(ANYWHERE, 80, ""),
         Listener("127.0.0.53", 53, ""),
     ]
-
-
-def test_properties() -> None:
-    shown = properties("Id=a.service\nMainPID=1\n\nMainPID=2\nId=b.service\n")
-    assert shown == {"a.service": {"Id": "a.service", "MainPID": "1"}, "b.service": {"MainPID": "2", "Id": "b.service"}}
-    assert properties("") == {}
 
 
 def test_flags() -> None:

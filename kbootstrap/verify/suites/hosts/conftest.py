@@ -8,8 +8,9 @@ from testinfra.host import Host as Remote
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.model.cluster import Host
 from kbootstrap.verify import layout
-from kbootstrap.verify.runner.backend import create_host
+from kbootstrap.verify.runner.backend import COMMAND_SECONDS, create_host
 from kbootstrap.verify.runner.session import REMOTES, SPEC
+from kbootstrap.verify.support.queries import module_commands
 
 EXPECTATIONS: dict[str, Any] = {
     "package": wanted_packages,
@@ -45,6 +46,10 @@ def subject(request: pytest.FixtureRequest) -> Host:
 
 @pytest.fixture(scope="session")
 def host(request: pytest.FixtureRequest) -> Remote:
-    """The testinfra host."""
+    """The testinfra host. Its modules run a command for each property, so most of those are fetched at once."""
     spec = request.config.stash[SPEC]
-    return create_host(request.config.stash[REMOTES][spec.subject], spec.cluster.settings.timeouts.scale)
+    remote, scale = request.config.stash[REMOTES][spec.subject], spec.cluster.settings.timeouts.scale
+    if spec.prefetch:
+        commands = module_commands(spec.cluster, spec.cluster.host(spec.subject))
+        remote.prefetch(commands, timeout=COMMAND_SECONDS * scale)
+    return create_host(remote, scale)

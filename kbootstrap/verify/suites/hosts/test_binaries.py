@@ -4,6 +4,7 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.verify.support.queries import has_cluster_version
 
 _VERIFY_DIGESTS = (
     "cd /opt/kbootstrap/%s/current && test -s SHA256SUMS && if command -v openssl >/dev/null;"
@@ -15,10 +16,10 @@ _VERIFY_DIGESTS = (
 
 def test_version(host: Remote, component: str, cluster: Cluster) -> None:
     """The active version matches the inventory."""
-    if not component.startswith("kube") or component == "kube-router":
+    if not has_cluster_version(component):
         pytest.skip("its version comes from the catalog")
-    link = host.check_output("readlink /opt/kbootstrap/%s/current", component)
-    assert link == str(cluster.kubernetes), f"{component} has the wrong version"
+    link = host.file(f"/opt/kbootstrap/{component}/current").linked_to
+    assert "/".join(link.split("/")[-2:]) == f"{component}/{cluster.kubernetes}", f"{component} has the wrong version"
 
 
 def test_content(host: Remote, component: str) -> None:

@@ -21,8 +21,8 @@ CA_DAYS = 90
 
 def test_certificate(host: Remote, certificate: CertificateFile, now: datetime, minimum_days: int) -> None:
     """The certificate is valid."""
-    pem = _read(host, certificate.path)
-    _check_valid(pem, _read(host, certificate.ca), certificate.ca, now, minimum_days)
+    pem = host.file(certificate.path).content
+    _check_valid(pem, host.file(certificate.ca).content, certificate.ca, now, minimum_days)
     _check_attributes(parse_certificate(pem), certificate)
 
 
@@ -32,7 +32,7 @@ def test_kubeconfig(host: Remote, kubeconfig: CertificateFile, now: datetime, mi
         "grep --extended-regexp '^ +(server|certificate-authority-data|client-certificate-data):' %s", kubeconfig.path
     )
     credentials = parse_credentials(public.encode())
-    ca = _read(host, kubeconfig.ca)
+    ca = host.file(kubeconfig.ca).content
     same = credentials.ca.strip() == ca.strip()
     assert same, f"{kubeconfig.path} trusts a CA other than {kubeconfig.ca}"
     _check_valid(credentials.certificate, ca, kubeconfig.ca, now, minimum_days)
@@ -41,14 +41,8 @@ def test_kubeconfig(host: Remote, kubeconfig: CertificateFile, now: datetime, mi
 
 def test_authority(host: Remote, ca: str, now: datetime) -> None:
     """The CA is not about to expire."""
-    left = days_left(parse_certificate(_read(host, ca)).not_after, now)
+    left = days_left(parse_certificate(host.file(ca).content).not_after, now)
     assert left >= CA_DAYS, f"the CA {ca} expires soon (days left)"
-
-
-def _read(host: Remote, path: str) -> bytes:
-    read = host.run("cat %s", path)
-    assert read.succeeded, f"{path} cannot be read"
-    return bytes(read.stdout_bytes)
 
 
 def _check_valid(pem: bytes, ca: bytes, ca_path: str, now: datetime, minimum_days: int) -> None:

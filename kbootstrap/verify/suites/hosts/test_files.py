@@ -1,13 +1,8 @@
 """File permissions: secrets are private, and only root can change the daemons' configuration."""
 
-from collections.abc import Iterable
-
 from testinfra.host import Host as Remote
 
-from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.verify import layout
 from kbootstrap.verify.layout import PrivatePath
-from kbootstrap.verify.support.parsers import key_values
 
 KEY_DIRECTORIES = (
     "/etc /opt/kbootstrap /usr/local/bin /usr/local/etc /var/lib/kbootstrap /var/lib/kubelet/pki /var/lib/kube-proxy "
@@ -26,20 +21,20 @@ CONFIG_PATHS = (
 )
 
 
-def test_secret(host: Remote, subject: Host, cluster: Cluster, secret: PrivatePath) -> None:
+def test_secret(host: Remote, secret: PrivatePath) -> None:
     """Only root or the daemon's user can access the secret."""
-    found = _owners_and_modes(host, layout.secrets(cluster, subject))
-    assert found.get(secret.path, "missing") in {"root 600", f"{secret.owner} 600"}, (
-        f"{secret.path} has the wrong owner or mode"
-    )
+    file = host.file(secret.path)
+    assert file.exists, f"{secret.path} is missing"
+    assert file.user in {"root", secret.owner}, f"{secret.path} has the wrong owner"
+    assert f"{file.mode:04o}" == "0600", f"{secret.path} has the wrong mode"
 
 
-def test_folder(host: Remote, subject: Host, cluster: Cluster, directory: PrivatePath) -> None:
+def test_folder(host: Remote, directory: PrivatePath) -> None:
     """Only the owner can access the directory."""
-    found = _owners_and_modes(host, layout.directories(cluster, subject))
-    assert found.get(directory.path, "missing") == f"{directory.owner} 700", (
-        f"{directory.path} has the wrong owner or mode"
-    )
+    file = host.file(directory.path)
+    assert file.exists, f"{directory.path} is missing"
+    assert file.user == directory.owner, f"{directory.path} has the wrong owner"
+    assert f"{file.mode:04o}" == "0700", f"{directory.path} has the wrong mode"
 
 
 def test_no_world_readable_key(host: Remote) -> None:
@@ -58,9 +53,3 @@ def test_only_root_changes_configuration(host: Remote) -> None:
         "\\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) 2>/dev/null"
     )
     assert found.stdout.splitlines() == [], "users other than root can change these files"
-
-
-def _owners_and_modes(host: Remote, paths: Iterable[PrivatePath]) -> dict[str, str]:
-    """The owner and mode (`etcd 600`) of each path that exists, read with one command."""
-    names = " ".join(entry.path for entry in paths)
-    return key_values(host.run(f"stat --dereference --format='%n %U %a' {names}").stdout)

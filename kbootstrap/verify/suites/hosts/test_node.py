@@ -51,7 +51,7 @@ def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
 def test_name_servers(host: Remote, subject: Host, cluster: Cluster) -> None:
     """Pods are configured with a name server that they can reach."""
     path = cluster.settings_for(subject).kubelet.config.get("resolvConf", "/etc/kubernetes/resolv.conf")
-    lines = [line.split() for line in host.check_output("cat %s", path).splitlines()]
+    lines = [line.split() for line in host.file(path).content_string.splitlines()]
     servers = [words[1] for words in lines if words[:1] == ["nameserver"] and len(words) > 1]
     unusable = [] if any(not is_loopback(server) for server in servers) else servers or ["no server"]
     assert unusable == [], f"{path} has no usable name server; `kbootstrap up` writes it"
@@ -61,7 +61,7 @@ def test_pod_network(host: Remote, cluster: Cluster) -> None:
     """The host has a pod CIDR."""
     if cluster.settings.network.cni != "flannel":
         pytest.skip("the pod network is not flannel")
-    written = host.check_output("cat /run/flannel/subnet.env")
+    written = host.file("/run/flannel/subnet.env").content_string
     subnet = next((line.partition("=")[2] for line in written.splitlines() if line.startswith("FLANNEL_SUBNET=")), "")
     assert subnet != "", "flannel has no CIDR for this host; on the host: journalctl -u flanneld"
     network = cluster.settings.network

@@ -1,4 +1,7 @@
-"""Sockets: listening on the right addresses and on no others."""
+"""Sockets: listening on the right addresses and on no others.
+
+`host.socket` is not strict enough: it accepts a wildcard for any address, and does not know a socket's process.
+"""
 
 from testinfra.host import Host as Remote
 

@@ -4,6 +4,7 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.distros.catalogue import PRINT_IDS, distro_with
+from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.layout import Sysctl
@@ -22,8 +23,10 @@ def distro(host: Remote) -> Distro:
 def test_package(host: Remote, distro: Distro, package: str) -> None:
     """The package is installed."""
     [name] = distro.package_names([package])
-    listed = host.run(f"{distro.list_packages} | grep -q '^{name} '")
-    assert listed.succeeded, f"{name} is not installed; `kbootstrap up` installs it"
+    # `host.package` misses an RPM that another one provides, and a Debian package installed for two architectures.
+    listed = f"{distro.list_packages} | grep -q '^{name} '"
+    installed = (distro is DEBIAN and host.package(name).is_installed) or host.run(listed).succeeded
+    assert installed, f"{name} is not installed; `kbootstrap up` installs it"
 
 
 def test_module(host: Remote, module: str) -> None:
@@ -37,8 +40,7 @@ def test_module(host: Remote, module: str) -> None:
 
 def test_sysctl(host: Remote, sysctl: Sysctl) -> None:
     """The kernel parameter has the expected value."""
-    value = host.check_output("sysctl --values %s", sysctl.name)
-    assert value.split() == sysctl.value.split(), f"{sysctl} has the wrong value"
+    assert str(host.sysctl(sysctl.name)).split() == sysctl.value.split(), f"{sysctl} has the wrong value"
 
 
 def test_tracked_connections(host: Remote) -> None:
@@ -55,7 +57,7 @@ def test_swap(host: Remote, subject: Host, cluster: Cluster) -> None:
     """Swap is off."""
     if cluster.settings_for(subject).host.swap == "allow":
         pytest.skip("the inventory allows swap")
-    swaps = host.check_output("tail --lines=+2 /proc/swaps").splitlines()
+    swaps = host.file("/proc/swaps").content_string.splitlines()[1:]
     assert swaps == [], "swap is on, so kubelet's memory limits are not enforced"
 
 
