@@ -2,11 +2,10 @@
 
 import time
 
-from tenacity import RetryError, Retrying, retry_if_exception_type, retry_if_result, stop_after_delay, wait_fixed
-
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll
 
 READ_TIMEOUT = 10.0
 POLL_SECONDS = 0.5
@@ -23,25 +22,22 @@ def wait_for_reboot(connection: Connection, before: str, timeout: float) -> None
     """Wait until the host's boot ID differs from `before`, reconnecting as needed. Raises CheckFailed."""
     deadline = time.monotonic() + timeout
 
-    def poll() -> str:
+    def has_rebooted() -> bool:
         try:
-            return read_boot_id(connection)
+            return read_boot_id(connection) != before
         except KbootstrapError:
             connection.reconnect(timeout=max(1.0, deadline - time.monotonic()))
-            return read_boot_id(connection)
+            return read_boot_id(connection) != before
 
-    attempts = Retrying(
-        retry=retry_if_result(lambda now: now == before) | retry_if_exception_type((Unreachable, CommandFailed)),
-        stop=stop_after_delay(timeout),
-        wait=wait_fixed(POLL_SECONDS),
-    )
+    last: KbootstrapError | None = None
     try:
-        attempts(poll)
-    except RetryError as error:
-        last = error.last_attempt.exception()
-        raise CheckFailed(
-            f"did not come back from the reboot within {timeout:.0f} s",
-            host=connection.name,
-            output=str(last) if last else "the host responds, but has not rebooted",
-            hint="check its console; once it is reachable, run the same command again",
-        ) from last
+        if poll(has_rebooted, timeout, POLL_SECONDS, ignoring=(Unreachable, CommandFailed)):
+            return
+    except (Unreachable, CommandFailed) as error:
+        last = error
+    raise CheckFailed(
+        f"did not come back from the reboot within {timeout:.0f} s",
+        host=connection.name,
+        output=str(last) if last else "the host responds, but has not rebooted",
+        hint="check its console; once it is reachable, run the same command again",
+    ) from last

@@ -1,7 +1,6 @@
 """The sample application that probes request: two replicas on different hosts, a PodDisruptionBudget and a NodePort."""
 
 import http.client
-import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
@@ -13,10 +12,11 @@ import yaml
 from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.objects import object_path
-from kbootstrap.kube.client import ApiAccess, ApiError, Client, Object
+from kbootstrap.kube.client import ApiAccess, Client, Object
 from kbootstrap.kube.tls import Credentials
 from kbootstrap.probes.spec import Target
 from kbootstrap.render.renderer import render
+from kbootstrap.waiting import poll, poll_until_empty
 
 PREFIX = "kbootstrap-probe"
 LABEL = "kbootstrap.io/probe"
@@ -170,12 +170,10 @@ def _deploy(api: Client, application: Application, namespace: str) -> int:
 
 def await_address(api: Client, stage: ProbeNamespace, scale: float) -> str:
     """Return the address of the application's Service of type LoadBalancer. Raises CheckFailed if it gets none."""
-    deadline = time.monotonic() + ADDRESS_SECONDS * scale
-    while time.monotonic() < deadline:
-        status = api.get(f"{NAMESPACES}/{stage.namespace}/services/{PUBLIC}")["status"]
-        if assigned := status.get("loadBalancer", {}).get("ingress"):
-            return str(assigned[0]["ip"])
-        time.sleep(INTERVAL)
+    path = f"{NAMESPACES}/{stage.namespace}/services/{PUBLIC}"
+    seconds = ADDRESS_SECONDS * scale
+    if assigned := poll(lambda: api.get(path)["status"].get("loadBalancer", {}).get("ingress"), seconds, INTERVAL):
+        return str(assigned[0]["ip"])
     raise CheckFailed(
         "the probe application's Service of type LoadBalancer got no address: its pool may have none left",
         hint="kubectl -n metallb-system logs deployment/metallb-controller",
@@ -189,16 +187,18 @@ def manifests(application: Application) -> list[dict[str, Any]]:
 
 def wait_until_responding(targets: Sequence[Target], path: str, scale: float) -> None:
     """Wait until every target has responded. Raises CheckFailed on timeout."""
-    deadline = time.monotonic() + READY_SECONDS * scale
-    waiting = list(targets)
-    while waiting := [target for target in waiting if not responds(target, path)]:
-        if time.monotonic() > deadline:
-            names = ", ".join(target.name or target.host for target in waiting)
-            raise CheckFailed(
-                f"the probe application does not respond on {names} within {READY_SECONDS * scale:.0f} s",
-                hint=Advice("are the nodes ready, and does {} pass?", "verify"),
-            )
-        time.sleep(INTERVAL)
+    seconds, waiting = READY_SECONDS * scale, list(targets)
+
+    def still_waiting() -> list[Target]:
+        waiting[:] = [target for target in waiting if not responds(target, path)]
+        return waiting
+
+    if poll_until_empty(still_waiting, seconds, INTERVAL):
+        names = ", ".join(target.name or target.host for target in waiting)
+        raise CheckFailed(
+            f"the probe application does not respond on {names} within {seconds:.0f} s",
+            hint=Advice("are the nodes ready, and does {} pass?", "verify"),
+        )
 
 
 def responds(target: Target, path: str) -> bool:
@@ -213,16 +213,12 @@ def responds(target: Target, path: str) -> bool:
 
 def _remove(api: Client, namespace: str, emit: Sink) -> None:
     """Delete the namespace and wait briefly until it is gone. Leftovers are reported but are not an error."""
-    deadline = time.monotonic() + DELETE_SECONDS
     path = f"{NAMESPACES}/{namespace}"
     try:
         api.delete(path)
         # The application has no clients left, so skip the grace period. The rest is deleted with the namespace.
         api.delete(f"{path}/pods", gracePeriodSeconds="0")
-        while time.monotonic() < deadline:
-            api.get(path)
-            time.sleep(INTERVAL)
-        emit(Note(f"the probe namespace {namespace} is being deleted; this takes a while"))
+        if not poll(lambda: api.find(path) is None, DELETE_SECONDS, INTERVAL):
+            emit(Note(f"the probe namespace {namespace} is being deleted; this takes a while"))
     except KbootstrapError as error:
-        if not (isinstance(error, ApiError) and error.status == HTTPStatus.NOT_FOUND):
-            emit(Note(f"the namespace {namespace} could not be deleted: {error}", level="warning"))
+        emit(Note(f"the namespace {namespace} could not be deleted: {error}", level="warning"))

@@ -1,7 +1,6 @@
 """The drill that powers off the node that announces the address of a Service of type LoadBalancer."""
 
 import json
-import time
 
 from kbootstrap.drills.faults.power import power_off_fault
 from kbootstrap.drills.model.context import DrillContext
@@ -14,6 +13,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import address_pools
 from kbootstrap.probes.application import PREFIX, PUBLIC
 from kbootstrap.probes.kinds import LOAD_BALANCER
+from kbootstrap.waiting import poll
 
 FAILOVER_SECONDS = 15
 """The speakers declare a silent peer dead after about 5 s, and later in larger clusters (memberlist's LAN defaults)."""
@@ -38,14 +38,14 @@ def _needs(cluster: Cluster) -> str | None:
 
 
 def _power_off_announcer(ctx: DrillContext) -> Fault:
-    deadline = time.monotonic() + STATUS_SECONDS * ctx.scale
-    while time.monotonic() < deadline:
+    def announcers() -> list[str]:
         found = json.loads(ctx.try_run(ctx.api(), request_script([_STATUSES])) or "{}")
         statuses = (item.get("status", {}) for item in found.get("items") or ())
-        nodes = [status["node"] for status in statuses if status.get("serviceNamespace", "").startswith(PREFIX)]
-        if len(nodes) == 1:
-            return power_off_fault(ctx, nodes[0], seconds=FAILOVER_SECONDS + 5)
-        time.sleep(0.5)
+        return [status["node"] for status in statuses if status.get("serviceNamespace", "").startswith(PREFIX)]
+
+    nodes = poll(announcers, STATUS_SECONDS * ctx.scale, 0.5, until=lambda found: len(found) == 1)
+    if len(nodes) == 1:
+        return power_off_fault(ctx, nodes[0], seconds=FAILOVER_SECONDS + 5)
     raise DrillRefused(
         "MetalLB does not report one node that announces the probe application's address",
         hint="kubectl -n metallb-system get servicel2statuses",

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from http import HTTPStatus
 
 from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.facts.kubernetes.api import NODES
@@ -16,6 +15,7 @@ from kbootstrap.model.values.families import url_host
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.kube import Kube, Object, is_ready
 from kbootstrap.verify.support.waiting import INTERVAL
+from kbootstrap.waiting import poll
 
 DELETE_SECONDS = 60.0
 PODS_SECONDS = 60.0
@@ -158,16 +158,9 @@ def _create_services(api: Kube, namespace: str, host_port: int | None, suffix: s
 
 def _remove(api: Kube, name: str, seconds: float) -> None:
     """Delete the namespace and wait until it is gone, so that cleanup is not reported too early."""
-    deadline = time.monotonic() + seconds
-    try:
-        api.delete(f"{NAMESPACES}/{name}")
-        while time.monotonic() < deadline:
-            api.get(f"{NAMESPACES}/{name}")
-            time.sleep(INTERVAL)
-    except ApiError as error:
-        if error.status == HTTPStatus.NOT_FOUND:
-            return
-        raise
+    api.delete(f"{NAMESPACES}/{name}")
+    if poll(lambda: api.find(f"{NAMESPACES}/{name}") is None, seconds, INTERVAL):
+        return
     raise CheckFailed(
         f"the test namespace {name} still exists {seconds:.0f} s after it was deleted",
         hint=f"see what blocks it: kubectl get namespace {name} --output=yaml",

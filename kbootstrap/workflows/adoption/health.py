@@ -7,6 +7,7 @@ from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem,
 from kbootstrap.events import Sink
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.hosts.access import require_all
 from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -45,12 +46,13 @@ def wait_until_healthy(
     cluster: Cluster, connections: Mapping[str, Connection], host: str, emit: Sink, *, only_host: bool = False
 ) -> None:
     """Wait until the cluster, or only the host, is healthy after its turn. Raises Unhealthy."""
-    deadline = time.monotonic() + cluster.settings.timeouts.scaled(HEALTHY_SECONDS)
+
+    def find_problems() -> list[Problem]:
+        return [one for one in _problems(cluster, connections) if one.where == host or not only_host]
+
     with reported_phase(emit, "health", host):
-        while problems := [one for one in _problems(cluster, connections) if one.where == host or not only_host]:
-            if time.monotonic() > deadline:
-                error = Unhealthy(f"the cluster is not healthy after the turn of {host}", problems)
-                error.hint = Advice("{} continues; {} hands it back", "resume", f"adopt --undo --limit {host}")
-                raise error
-            time.sleep(1)
+        if problems := poll_until_empty(find_problems, cluster.settings.timeouts.scaled(HEALTHY_SECONDS), 1):
+            error = Unhealthy(f"the cluster is not healthy after the turn of {host}", problems)
+            error.hint = Advice("{} continues; {} hands it back", "resume", f"adopt --undo --limit {host}")
+            raise error
         time.sleep(SETTLE_SECONDS * cluster.host(host).is_control_plane)

@@ -3,7 +3,6 @@
 import base64
 import re
 import sys
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -15,6 +14,7 @@ import yaml
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.model.yaml.edit import replace_text
 from kbootstrap.pki.pem import first_certificate
+from kbootstrap.waiting import retry
 
 MODE = 0o600
 LOCK_SECONDS = 10
@@ -187,18 +187,13 @@ def _entries(section: object) -> list[object]:
 def _locked(path: Path) -> Iterator[None]:
     """Hold the lock file that kubectl and other tools create next to a kubeconfig before they change it."""
     lock = path.with_name(f"{path.name}.lock")
-    deadline = time.monotonic() + LOCK_SECONDS
-    while True:
-        try:
-            lock.touch(MODE, exist_ok=False)
-            break
-        except FileExistsError:
-            if time.monotonic() > deadline:
-                raise KbootstrapError(
-                    f"{path} is locked by another process: {lock} exists",
-                    hint=f"if kubectl is not running, the lock is stale: rm {lock}",
-                ) from None
-            time.sleep(0.1)
+    try:
+        retry(lambda: lock.touch(MODE, exist_ok=False), LOCK_SECONDS, 0.1, FileExistsError)
+    except FileExistsError:
+        raise KbootstrapError(
+            f"{path} is locked by another process: {lock} exists",
+            hint=f"if kubectl is not running, the lock is stale: rm {lock}",
+        ) from None
     try:
         yield
     finally:

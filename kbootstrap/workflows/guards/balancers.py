@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from kbootstrap.components.control_plane.kube_apiserver import STOP_MARGIN_SECONDS
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
@@ -10,6 +11,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import has_proxy
 from kbootstrap.pki import paths
+from kbootstrap.waiting import retry
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -44,9 +46,9 @@ def out_of_balancers(ctx: GuardContext) -> Iterator[None]:
     if not ctx.host.is_control_plane or len(ctx.cluster.control_planes) == 1 or not is_apiserver_ready(ctx):
         yield
         return
-    retrying = ctx.retrying(KbootstrapError, REMOVE_SECONDS, PAUSE_SECONDS)
+    remove = partial(_update_proxies, ctx, "out", MAX_REMOVED_SECONDS, "could not remove the apiserver from the proxy")
     try:
-        retrying(_update_proxies, ctx, "out", MAX_REMOVED_SECONDS, "could not remove the apiserver from the proxy")
+        retry(remove, REMOVE_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
     except KbootstrapError:
         with suppress(KbootstrapError):  # undo the partial removal: the apiserver will not be touched
             _update_proxies(ctx, "in", RESTORE_SECONDS, "could not add the apiserver back to the proxy")

@@ -1,6 +1,5 @@
 """Find everything that blocks a drain or makes it irreversible, before the first pod is evicted."""
 
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
@@ -15,6 +14,7 @@ from kbootstrap.facts.kubernetes.pods import PodState, PodStates, on_node
 from kbootstrap.facts.kubernetes.webhooks import Webhook, Webhooks
 from kbootstrap.grouping import grouped
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll
 
 T = TypeVar("T")
 
@@ -94,12 +94,10 @@ def wait_for_blockers(check: Callable[[], tuple[Sequence[Problem], Sequence[Prob
 
     Returns at once if a blocker is permanent.
     """
-    deadline = time.monotonic() + TRANSIENT_SECONDS * scale
-    while True:
-        permanent, transient = check()
-        if permanent or not transient or time.monotonic() >= deadline:
-            return [*permanent, *transient]
-        time.sleep(PAUSE_SECONDS)
+    permanent, transient = poll(
+        check, TRANSIENT_SECONDS * scale, PAUSE_SECONDS, until=lambda found: found[0] or not found[1]
+    )
+    return [*permanent, *transient]
 
 
 def budget_blockers(workload: Workload, nodes: Collection[str]) -> list[Problem]:

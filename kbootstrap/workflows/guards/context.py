@@ -3,8 +3,6 @@
 from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 
-from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
-
 from kbootstrap.errors import CheckFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.model.cluster import Cluster, Host
@@ -47,11 +45,6 @@ class GuardContext:
     def connections_to(self, hosts: Iterable[Host]) -> dict[str, Connection]:
         """Return the connections to those of the hosts that are connected."""
         return {host.name: self.connections[host.name] for host in hosts if host.name in self.connections}
-
-    def retrying(self, error: type[Exception], timeout: float, pause: float) -> Retrying:
-        """Return a policy that retries on `error` until the scaled timeout expires, and then raises it."""
-        stop = stop_after_delay(timeout * self.scale)
-        return Retrying(retry=retry_if_exception_type(error), stop=stop, wait=wait_fixed(pause), reraise=True)
 
     def note(self, text: str) -> None:
         """Emit a note about the host."""

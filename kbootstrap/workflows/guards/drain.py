@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 from kbootstrap.components.cluster.cordons import cordon, uncordon
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CheckFailed, CommandFailed, KbootstrapError, Problem
+from kbootstrap.waiting import retry
 from kbootstrap.workflows.guards.blockers import (
     data_loss_blockers,
     read_pods,
@@ -48,7 +49,7 @@ def uncordon_drained(ctx: GuardContext) -> None:
 
 
 def _uncordon(ctx: GuardContext) -> None:
-    ctx.retrying(CommandFailed, UNCORDON_SECONDS, PAUSE_SECONDS)(_patch_node, ctx, uncordon(ctx.host.name))
+    retry(lambda: _patch_node(ctx, uncordon(ctx.host.name)), UNCORDON_SECONDS * ctx.scale, PAUSE_SECONDS, CommandFailed)
 
 
 def _cordon(ctx: GuardContext) -> bool:

@@ -5,7 +5,6 @@ would take the broken pods for granted, and break those of the next host.
 """
 
 import threading
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial
@@ -25,6 +24,7 @@ from kbootstrap.facts.kubernetes.pods import (
     replica_queries,
     unhealthy_counts,
 )
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.guards.context import GuardContext
 
 NO_NEW_FAILURES = "no-new-failures"
@@ -133,10 +133,7 @@ def _read_baseline(ctx: GuardContext, earlier: Baseline | None) -> Baseline | No
 
 def _settle(ctx: GuardContext, find_failures: Callable[[], list[str]]) -> list[str]:
     """Wait until there are no failures, and return those that are left at the deadline."""
-    deadline = time.monotonic() + SETTLE_SECONDS * ctx.scale
-    while (failures := find_failures()) and time.monotonic() < deadline:
-        time.sleep(POLL_SECONDS)
-    return failures
+    return poll_until_empty(find_failures, SETTLE_SECONDS * ctx.scale, POLL_SECONDS)
 
 
 def _failures(ctx: GuardContext, name: str, baseline: Baseline) -> list[str]:

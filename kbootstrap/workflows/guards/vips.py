@@ -4,13 +4,12 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from ipaddress import IPv4Address
 
-from tenacity import Retrying, retry_if_not_result, stop_after_delay, wait_fixed
-
 from kbootstrap.components.endpoint.handover import drain_vips
 from kbootstrap.components.endpoint.keepalived import ALIVE_SCRIPT, USEFUL_SCRIPT
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.parallel import on_all
 
@@ -80,9 +79,4 @@ def _wait_for_takeover(ctx: GuardContext, others: dict[str, Connection]) -> bool
         seen = on_all(others, lambda _name, host: _held_vips(ctx.cluster.vips, host))
         return frozenset(ctx.cluster.vips) <= frozenset().union(*seen.values())
 
-    return Retrying(
-        retry=retry_if_not_result(bool),
-        stop=stop_after_delay(TAKEOVER_SECONDS * ctx.scale),
-        wait=wait_fixed(PAUSE_SECONDS),
-        retry_error_callback=lambda _state: False,
-    )(moved)
+    return poll(moved, TAKEOVER_SECONDS * ctx.scale, PAUSE_SECONDS)

@@ -19,6 +19,7 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolumes
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import retry
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.power import expand_command, run_power_command
 from kbootstrap.workflows.nodes.drain import named_host, require_redundancy, warn_of_absence
@@ -88,7 +89,7 @@ class Fence:
             _require_none(ctx, chain(power, activity_evidence(ctx, login=login)))
 
         with _advising_manual_cut(ctx):
-            ctx.retrying(KbootstrapError, OFF_SECONDS, PAUSE_SECONDS)(check)
+            retry(check, OFF_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
 
 
 def _check_statement(ctx: GuardContext, own: Connection | None) -> None:

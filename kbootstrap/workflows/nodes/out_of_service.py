@@ -13,6 +13,7 @@ from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import retry
 from kbootstrap.workflows.guards.context import GuardContext
 from kbootstrap.workflows.hosts.gather import gather_facts_over
 
@@ -46,13 +47,13 @@ def may_be_fenced(ctx: GuardContext) -> bool:
 
 def set_taint(ctx: GuardContext) -> None:
     """Taint the node. Its host must be off."""
-    ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)(_taint, ctx, wanted=True)
+    retry(lambda: _taint(ctx, wanted=True), API_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
 
 
 def remove_taint(ctx: GuardContext) -> None:
     """Remove the taint once the pods that it evicts are gone: their volumes may have been detached."""
     wait_for_pods(ctx, force=False)
-    ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)(_taint, ctx, wanted=False)
+    retry(lambda: _taint(ctx, wanted=False), API_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
 
 
 def _taint(ctx: GuardContext, *, wanted: bool) -> None:
@@ -69,8 +70,7 @@ def wait_for_pods(ctx: GuardContext, *, force: bool) -> None:
     `force` deletes those that are terminating. So does the pod garbage collector, but only every 20 s, and only once
     the node is NotReady, which can take another 55 s.
     """
-    retrying = ctx.retrying(KbootstrapError, API_SECONDS, PAUSE_SECONDS)
-    _, first = retrying(read_node, ctx)
+    _, first = retry(lambda: read_node(ctx), API_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
     # A controller that sets `nodeName` replaces its pods on the same node without end.
     former = {pod.uid for pod in first.pods if first.node and first.node.is_fenced}
 
@@ -85,7 +85,7 @@ def wait_for_pods(ctx: GuardContext, *, force: bool) -> None:
                 hint="check that a controller-manager leads, and that no admission webhook rejects their deletion",
             )
 
-    retrying(require_gone)
+    retry(require_gone, API_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
 
 
 def _delete_script(pods: Sequence[BoundPod]) -> str:

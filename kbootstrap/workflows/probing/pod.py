@@ -3,7 +3,6 @@
 These probes have a prober of their own, so their failures neither slow the others down nor refuse an operation.
 """
 
-import time
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -30,6 +29,7 @@ from kbootstrap.probes.throttle import IDLE_RATE, pod_limit
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.isolated import isolated_tunnels
 from kbootstrap.transport.timeouts import Timeouts
+from kbootstrap.waiting import poll
 from kbootstrap.workflows.probing.applications import responding_probes
 from kbootstrap.workflows.probing.routes import LOOPBACK, Routes
 
@@ -117,13 +117,16 @@ def _start_pod(deployed: Deployed, node: str) -> str:
     manifest = yaml.safe_load(render("probes/client.yaml.j2", client))
     deployed.api.apply(object_path(manifest), manifest, OWNER)
     seconds = START_SECONDS * deployed.routes.cluster.settings.timeouts.scale
-    deadline = time.monotonic() + seconds
-    while time.monotonic() < deadline:
+
+    def ready_container() -> str | None:
         ready = [*filter(is_ready, deployed.api.get(f"{NAMESPACES}/{client.namespace}/pods")["items"] or ())]
         for container in (one for pod in ready for one in pod["status"]["containerStatuses"]):
             if container["name"] == client.name and len(ready) > deployed.application.replicas:
                 return str(container["containerID"].rpartition("/")[2])
-        time.sleep(POLL_SECONDS)
+        return None
+
+    if container_id := poll(ready_container, seconds, POLL_SECONDS):
+        return container_id
     raise CheckFailed(f"the pods of the namespace {client.namespace} are not ready after {seconds:.0f} s")
 
 

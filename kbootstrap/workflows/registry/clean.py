@@ -10,8 +10,6 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from tenacity import RetryError, Retrying, retry_if_not_result, stop_after_delay, wait_fixed
-
 from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.host.system import REGISTRY_STORAGE
 from kbootstrap.components.registry import registry, replication
@@ -20,6 +18,7 @@ from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll
 from kbootstrap.workflows.converge.away import maintenance_error
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.proposal import Proposal, action
@@ -89,12 +88,9 @@ def _require_in_sync(connections: Mapping[str, Connection]) -> None:
         return all(on_all(connections, lambda _name, host: host.run(f"{replication.PROGRAM} in-step").ok).values())
 
     time.sleep(SCAN_DELAY_SECONDS)
-    retrying = Retrying(stop=stop_after_delay(SYNC_SECONDS), wait=wait_fixed(1), retry=retry_if_not_result(bool))
-    try:
-        retrying(in_sync)
-    except RetryError as error:
+    if not poll(in_sync, SYNC_SECONDS, 1):
         hint = f"on each control-plane host: journalctl -u {replication.UNIT}"
-        raise CheckFailed("cannot clean the registry: its hosts do not all have the same images", hint=hint) from error
+        raise CheckFailed("cannot clean the registry: its hosts do not all have the same images", hint=hint)
 
 
 def _size(connection: Connection) -> int:

@@ -23,6 +23,7 @@ from kbootstrap.pki.replacement import next_stage, retire_encryption
 from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import Key, RotationRecord, Stage
 from kbootstrap.steps.step import write_file
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.certificates.unlisted import membership_facts, unlisted_hosts
 from kbootstrap.workflows.converge.away import maintenance_error
 from kbootstrap.workflows.converge.converge import PlaybookRequest
@@ -214,10 +215,9 @@ class Rotate:
         """Wait until `find_old` names no object with a token from the old key. Raises CheckFailed unless forced."""
         if Key.SERVICE_ACCOUNT not in self.record.pairs:
             return
-        deadline = time.monotonic() + TOKEN_SECONDS * run.cluster.settings.timeouts.scale
+        seconds = TOKEN_SECONDS * run.cluster.settings.timeouts.scale
         with reported_phase(run.emit, "tokens"):
-            while (remaining := find_old()) and time.monotonic() < deadline:
-                time.sleep(POLL_SECONDS)
+            remaining = poll_until_empty(find_old, seconds, POLL_SECONDS)
             if remaining and not self.force:
                 raise CheckFailed(
                     f"the old service account key is kept, because these {kind} still have its tokens",

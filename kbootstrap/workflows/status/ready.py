@@ -15,6 +15,7 @@ from kbootstrap.facts.installed.renewal import RecordedCredentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.hosts import backup_program
 from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -144,10 +145,9 @@ def require_working(cluster: Cluster, connections: Mapping[str, Connection], emi
         status = _poll_status(cluster, connections, find, WORKING_SECONDS)
         found, ready = find(status), [one for one in cluster.control_planes if one.name in status.endpoint.responded]
         if ready and not found and status.layout.converges:
-            deadline = time.monotonic() + cluster.settings.timeouts.scaled(WORKING_SECONDS)
+            seconds = cluster.settings.timeouts.scaled(WORKING_SECONDS)
             with new_service_check(cluster, connections[ready[0].name]) as check:
-                while (found := check()) and time.monotonic() < deadline:
-                    time.sleep(3 * PAUSE_SECONDS)
+                found = poll_until_empty(check, seconds, 3 * PAUSE_SECONDS)
         if found:
             hint = Advice("{} shows the causes", "status")
             raise Unhealthy("the operation is finished, but the API or DNS does not work", found, hint=hint)

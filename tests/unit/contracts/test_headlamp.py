@@ -13,7 +13,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.errors import CheckFailed
 from kbootstrap.verify.suites.cluster import test_headlamp as suite
 from kbootstrap.verify.support.kube import Object
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.pages.login import TOKEN_MINUTES, create_token
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
 from tests.unit.model.test_addons import ADDONS, objects
@@ -24,7 +24,7 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loopback]:
     with loopback_cluster(tmp_path_factory.mktemp("headlamp")) as api:
         api.up([InventoryObjects({"headlamp": objects("headlamp")})])
         unaggregated = lambda: [] if "pods" in api.kubectl("get clusterrole view -o json") else ["view"]  # noqa: E731
-        assert wait_until_empty(unaggregated, 60, 0.5) == []
+        assert poll_until_empty(unaggregated, 60, 0.5) == []
         yield api
 
 

@@ -14,7 +14,7 @@ from kbootstrap.verify.support import intrusions, manifests
 from kbootstrap.verify.support.api import USER, ApiAccess
 from kbootstrap.verify.support.kube import Kube, create_client
 from kbootstrap.verify.support.sandbox import NAMESPACES, temporary_namespace
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.waiting import poll_until_empty
 from tests.unit.contracts.loopback_cluster import SCALE, Loopback
 
 DEFAULT = f"{NAMESPACES}/default"
@@ -51,7 +51,7 @@ def test_a_dry_run_stores_nothing_and_impersonation_limits_it(kube: Kube) -> Non
 
 
 def test_exec_and_logs_show_the_apiservers_error(kube: Kube) -> None:
-    assert not wait_until_empty(lambda: [] if kube.items(f"{DEFAULT}/serviceaccounts") else ["default"], 60)
+    assert not poll_until_empty(lambda: [] if kube.items(f"{DEFAULT}/serviceaccounts") else ["default"], 60, 0.2)
     spec = {"containers": [{"name": "web", "image": "web"}]}
     kube.create(f"{DEFAULT}/pods", {"metadata": {"name": "web"}, "spec": spec})
     with pytest.raises(ApiError, match="400: pod web does not have a host assigned"):

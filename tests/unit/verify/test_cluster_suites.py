@@ -7,7 +7,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from itertools import count
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -250,8 +249,8 @@ def test_metrics_server(
         api.objects["/apis/metrics.k8s.io/v1beta1/nodes"] = {"items": figures}
 
     tell(at_first)
-    clock = SimpleNamespace(monotonic=partial(next, count(0, 20)), sleep=lambda _seconds: tell(later))
-    monkeypatch.setattr(waiting, "time", clock)
+    monkeypatch.setattr("time.monotonic", partial(next, count(0, 10)))
+    monkeypatch.setattr("time.sleep", lambda _seconds: tell(later))
     assert failed_tests(run(monkeypatch, {}, api, ("cluster/test_metrics_server.py",))) == failed
 
 
@@ -461,7 +460,8 @@ def _no_time_for_elections(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_an_election_in_progress_is_awaited(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = healthy_hosts()
     broken = hosts["cp1"].broken = [Answer(":10259 .*/metrics", "0\n"), *hosts["cp1"].broken]
-    monkeypatch.setattr(waiting, "time", SimpleNamespace(monotonic=lambda: 0, sleep=lambda _seconds: broken.pop(0)))
+    monkeypatch.setattr(waiting, "ELECTION_SECONDS", 20.0)
+    monkeypatch.setattr("time.sleep", lambda _seconds: broken.pop(0))
     assert failed_tests(run(monkeypatch, hosts, recorded_kube(), ("cluster/test_leaders.py",))) == set()
     assert sum(":10259 " in command for command in hosts["cp1"].commands) == 2
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import CheckFailed, Unreachable
-from kbootstrap.kube.client import ApiError
+from kbootstrap.kube.client import ApiError, Client
 from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import live_suites
@@ -71,6 +71,8 @@ class FakeCluster:
         if name not in self.namespaces:
             raise ApiError(f"GET {path}", 404, b"{}")
         return self.namespaces[name]
+
+    find = Client.find
 
     def items(self, path: str, **query: str) -> list[Object]:
         if path.endswith("/pods"):

@@ -10,6 +10,7 @@ from kbootstrap.verify.support import waiting
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.queries import RESPONSE_SECONDS
+from kbootstrap.waiting import poll_until_empty
 
 PORTS = {"kube-controller-manager": 10257, "kube-scheduler": 10259}
 PAUSE = 2.0
@@ -34,7 +35,7 @@ def test_leader(api: Kube, hosts: HostGroup, cluster: Cluster, daemon: str) -> N
         leading[:] = [name for name, output in hosts.run(query, names).items() if output == "1"]
         return names if all_reachable() and not leading else []
 
-    waiting.wait_until_empty(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
+    poll_until_empty(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
     if all_reachable():
         assert len(leading) == 1, f"leaders: {', '.join(leading) or 'none'}"
     lease = api.get(f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}")["spec"]

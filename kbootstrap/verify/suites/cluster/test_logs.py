@@ -8,7 +8,7 @@ from kbootstrap.components.reporting import storage_pod_paths
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.waiting import poll_until_empty
 
 FIRST_SECONDS = 60.0
 """Timeout for the first logs after a log shipper starts, before the inventory's timeout scale."""
@@ -21,7 +21,7 @@ def test_logs(api: Kube, cluster: Cluster, hosts: HostGroup) -> None:
     """There are entries from every host's journal, and from pods on every node."""
     names = {hostname: name for name, hostname in hosts.run("hostname").items()}
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
-    missing = wait_until_empty(lambda: sorted(_missing(api, cluster, names)), seconds, PAUSE)
+    missing = poll_until_empty(lambda: sorted(_missing(api, cluster, names)), seconds, PAUSE)
     assert missing == [], "on the host: journalctl -u journal-upload; kubectl -n logs logs daemonset/agent"
 
 

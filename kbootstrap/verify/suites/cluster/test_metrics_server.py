@@ -2,7 +2,8 @@
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support.kube import Kube
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.verify.support.waiting import INTERVAL
+from kbootstrap.waiting import poll_until_empty
 
 METRICS = "/apis/metrics.k8s.io/v1beta1"
 FIRST_SECONDS = 60.0
@@ -16,5 +17,5 @@ def test_nodes(api: Kube, cluster: Cluster) -> None:
         reporting = {node["metadata"]["name"] for node in api.items(f"{METRICS}/nodes") if node["usage"]["cpu"]}
         return {host.name for host in cluster.nodes} - reporting
 
-    missing = wait_until_empty(without_metrics, FIRST_SECONDS * cluster.settings.timeouts.scale)
+    missing = poll_until_empty(without_metrics, FIRST_SECONDS * cluster.settings.timeouts.scale, INTERVAL)
     assert missing == set(), "nodes without metrics; kubectl -n kube-system logs deployment/metrics-server"

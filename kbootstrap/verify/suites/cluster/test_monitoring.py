@@ -9,7 +9,7 @@ from kbootstrap.components.monitoring.metrics import ADDON, STORAGE_PORT
 from kbootstrap.components.reporting import service_proxy_path, storage_pod_paths
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support.kube import Kube
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.waiting import poll_until_empty
 
 FIRST_SECONDS = 90.0
 """Timeout for the first complete metrics after a host's agent starts, before the inventory's timeout scale."""
@@ -26,7 +26,7 @@ def pods(cluster: Cluster) -> Sequence[str]:
 def test_metrics(api: Kube, cluster: Cluster, pods: Sequence[str]) -> None:
     """There are recent metrics from every host and from each of its daemons."""
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
-    missing = wait_until_empty(lambda: sorted(_missing(api, cluster, pods)), seconds, PAUSE)
+    missing = poll_until_empty(lambda: sorted(_missing(api, cluster, pods)), seconds, PAUSE)
     assert missing == [], "on the host: journalctl -u vmagent, and curl http://127.0.0.1:8429/targets"
 
 

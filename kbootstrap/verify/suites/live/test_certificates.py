@@ -5,7 +5,8 @@ from kbootstrap.model.sections.addons import issuers
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.kube import Kube, unready_reason
 from kbootstrap.verify.support.sandbox import PODS_SECONDS, Sandbox
-from kbootstrap.verify.support.waiting import wait_until_empty
+from kbootstrap.verify.support.waiting import INTERVAL
+from kbootstrap.waiting import poll_until_empty
 
 
 def test_certificates(api: Kube, stage: Sandbox, cluster: Cluster) -> None:
@@ -18,5 +19,5 @@ def test_certificates(api: Kube, stage: Sandbox, cluster: Cluster) -> None:
     def unready() -> dict[str, str]:
         return {name: reason for name in names if (reason := unready_reason(api.get(f"{certificates}/{name}")))}
 
-    waiting = wait_until_empty(unready, PODS_SECONDS * cluster.settings.timeouts.scale)
+    waiting = poll_until_empty(unready, PODS_SECONDS * cluster.settings.timeouts.scale, INTERVAL)
     assert waiting == {}, "kubectl -n cert-manager logs deployment/cert-manager"

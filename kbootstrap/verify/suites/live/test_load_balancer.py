@@ -14,6 +14,7 @@ from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.probes import DEADLINE_SECONDS, Probe, run_probes
 from kbootstrap.verify.support.sandbox import Pods, Sandbox
+from kbootstrap.waiting import poll
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -34,7 +35,7 @@ def test_address(api: Kube, stage: Sandbox, pods: Pods, cluster: Cluster, hosts:
         return [entry["ip"] for entry in api.get(path)["status"].get("loadBalancer", {}).get("ingress", ())]
 
     seconds = DEADLINE_SECONDS * cluster.settings.timeouts.scale
-    if waiting.wait_until_empty(lambda: {} if addresses() else {pool: "no address"}, seconds, waiting.INTERVAL):
+    if not poll(addresses, seconds, waiting.INTERVAL):
         events = api.items(f"/api/v1/namespaces/{stage.namespace}/events", fieldSelector="reason=AllocationFailed")
         if any("no available IPs" in event["message"] for event in events):
             pytest.skip("all addresses of the pool are in use")

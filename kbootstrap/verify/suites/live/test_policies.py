@@ -12,6 +12,7 @@ from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.queries import max_time
 from kbootstrap.verify.support.sandbox import Pod, Pods, Sandbox, wait_for_pods
+from kbootstrap.waiting import poll_until_empty
 
 CLOSED = "closed"
 PAUSE = 0.5
@@ -35,7 +36,7 @@ def leaks(
     def poll() -> Mapping[str, Sequence[str]]:
         return {node: output.splitlines() for node, output in hosts.run_each(scripts).items() if output.strip()}
 
-    connected = waiting.wait_until_empty(poll, waiting.POLICIES_SECONDS * scale, PAUSE)
+    connected = poll_until_empty(poll, waiting.POLICIES_SECONDS * scale, PAUSE)
     return {node: connected.get(node, ()) for node in scripts if node in hosts.remotes}
 
 

@@ -14,6 +14,7 @@ from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import manifests, waiting
 from kbootstrap.verify.support.kube import Kube, Object, is_ready
 from kbootstrap.verify.support.sandbox import Sandbox, wait_for_pods
+from kbootstrap.waiting import poll_until_empty
 
 APP = "tenant"
 CONNECT_SECONDS = 2
@@ -46,7 +47,7 @@ def test_pods(api: Kube, stage: Sandbox, cluster: Cluster, spec: SessionSpec) ->
             ]
         return connected if connects(API) else [f"does not reach {API}"]
 
-    found = waiting.wait_until_empty(wrong, waiting.POLICIES_SECONDS * scale)
+    found = poll_until_empty(wrong, waiting.POLICIES_SECONDS * scale, waiting.INTERVAL)
     assert found == [], "`kbootstrap up` restores the NetworkPolicies; on the nodes: journalctl -u kube-router"
 
 

@@ -4,7 +4,6 @@ import os
 import re
 import socket
 import subprocess
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -12,6 +11,7 @@ from pathlib import Path
 from typing import Protocol
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.waiting import poll
 from kbootstrap.workflows.backups.archives.errors import Unproven
 
 LOOPBACK = "127.0.0.1"
@@ -107,19 +107,21 @@ class ScratchEnvironment(Protocol):
 
 def wait_until_ready(scratch: ScratchEnvironment, name: str, ready: Callable[[], bool], *, seconds: float) -> None:
     """Wait until a process is ready. Raises Unproven if it rejects the data, CommandFailed if killed or too slow."""
-    deadline = time.monotonic() + seconds
-    while not ready():
-        code = scratch.exit_code(name)
-        if code is not None:
-            log = scratch.log_tail(name)
-            if is_rejection(code, log):
-                raise Unproven(f"{name} exited with code {code} on the restored data", output=log)
-            raise CommandFailed(f"the temporary {name} exited with code {code}", output=log, hint=INCONCLUSIVE)
-        if time.monotonic() > deadline:
-            raise CommandFailed(
-                f"{name} was not ready within {seconds:.0f} s", output=scratch.log_tail(name), hint=INCONCLUSIVE
-            )
-        time.sleep(POLL_SECONDS)
+
+    def is_ready() -> bool:
+        if ready():
+            return True
+        if (code := scratch.exit_code(name)) is None:
+            return False
+        log = scratch.log_tail(name)
+        if is_rejection(code, log):
+            raise Unproven(f"{name} exited with code {code} on the restored data", output=log)
+        raise CommandFailed(f"the temporary {name} exited with code {code}", output=log, hint=INCONCLUSIVE)
+
+    if not poll(is_ready, seconds, POLL_SECONDS):
+        raise CommandFailed(
+            f"{name} was not ready within {seconds:.0f} s", output=scratch.log_tail(name), hint=INCONCLUSIVE
+        )
 
 
 def free_ports(count: int) -> list[int]:

@@ -20,7 +20,8 @@ BROKEN = {"w1": {fact("w1", Succeeds, "kube-proxy"): False}}
 def simulate(monkeypatch, readings):
     """Return the list of pauses. The hosts return the readings in order, then repeat the last one."""
     slept = []
-    monkeypatch.setattr(ready, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    monkeypatch.setattr("time.monotonic", lambda: sum(slept))
+    monkeypatch.setattr("time.sleep", slept.append)
     monkeypatch.setattr(ready, "datetime", SimpleNamespace(now=lambda _zone: NOW))
     monkeypatch.setattr(ready, "PAUSE_SECONDS", 30)
     monkeypatch.setattr(
