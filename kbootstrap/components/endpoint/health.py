@@ -42,7 +42,7 @@ apiserver is removed or restored."""
 class EndpointScript:
     """Template variables of `kube-endpoint`, the script that removes unhealthy apiservers from nginx's upstream list.
 
-    Times are in 1/100 s, except `check_timeout` and `certain`, which are in seconds.
+    Times are in 1/100 s, except `check_timeout` and `final_check_timeout`, which are in seconds.
 
     On `check_timeout`: of 900 checks on a machine with seven runnable processes per core, 99% took less than 0.12 s and
     one took 0.4 s; with twenty processes, 0.7 s was too short.
@@ -53,11 +53,11 @@ class EndpointScript:
     connections, its open ones are closed; otherwise clients hang until their own timeout, and idle watches never
     notice.
 
-    If an apiserver is unready for longer than `sick` while another is healthy, and reports so within `certain`, its
-    connections are closed too. Kubelets keep a connection as long as TCP works: with one etcd member on a full disk,
-    three of five nodes were not Ready. A killed member is back sooner than `sick`. (/readyz makes two etcd checks of
-    kube_apiserver.ETCD_CHECK_TIMEOUT_MS, 1.5 s, each.) An apiserver that is shutting down closes its connections
-    itself.
+    If an apiserver is unready for longer than `unready_limit` while another is healthy, and reports so within
+    `final_check_timeout`, its connections are closed too. Kubelets keep a connection as long as TCP works: with one
+    etcd member on a full disk, three of five nodes were not Ready. A killed member is back sooner than `unready_limit`.
+    (/readyz makes two etcd checks of kube_apiserver.ETCD_CHECK_TIMEOUT_MS, 1.5 s, each.) An apiserver that is shutting
+    down closes its connections itself.
 
     An apiserver that reports unready is removed within 1.3 s if another is ready. (It reports the loss of its etcd
     member within 2.3 s; see kube_apiserver.ETCD_CHECK_TIMEOUT_MS.)
@@ -77,20 +77,20 @@ class EndpointScript:
     """The addresses of the `kubernetes` Service, if the script routes it too."""
     table: str = TABLE
     check_timeout: int = 1
-    certain: int = 4
+    final_check_timeout: int = 4
     failures: int = 2
-    forgiven: int = 2
+    reset_after: int = 2
     successes: int = 3
-    most_successes: int = 48
-    stays: int = 60_00
-    confirm: int = 30
-    revive: int = 1_00
-    sick: int = 5_00
-    at_once: int = 100
+    max_successes: int = 48
+    flap_window: int = 60_00
+    failing_interval: int = 30
+    recovery_interval: int = 1_00
+    unready_limit: int = 5_00
+    close_batch: int = 100
     """The kernel also accepts a thousand, but not four thousand."""
-    hurry: int = 25
-    reload: int = 10_00
-    rest: int = 10_00
+    retry_interval: int = 25
+    reload_timeout: int = 10_00
+    reload_backoff: int = 10_00
 
 
 @dataclass(frozen=True, slots=True)

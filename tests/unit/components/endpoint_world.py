@@ -99,12 +99,12 @@ class World:
         for address in self.addresses:
             self.answers(address)
         quick: dict[str, Any] = {
-            "at_once": 2,
-            "confirm": 2,
-            "revive": 5,
-            "hurry": 2,
-            "reload": 200,
-            "rest": 50,
+            "close_batch": 2,
+            "failing_interval": 2,
+            "recovery_interval": 5,
+            "retry_interval": 2,
+            "reload_timeout": 200,
+            "reload_backoff": 50,
             **self.times,
         }
         own = EndpointScript(

@@ -74,7 +74,7 @@ def test_the_service_avoids_an_unhealthy_apiserver_until_it_recovers(tmp_path):
         load = ["unshare", "--net", "sh", "-c", f"nft --file {tmp_path}/rules && nft list ruleset"]
         return subprocess.check_output(load, text=True)
 
-    with World(tmp_path, times={"services": ("10.96.0.1",), "sick": 6000}) as world:
+    with World(tmp_path, times={"services": ("10.96.0.1",), "unready_limit": 6000}) as world:
         world.write("rules", "")
         world.write("bin/nft", f"#!/bin/sh\ncd {tmp_path} && cat >new && mv new rules", 0o755)
         world.answers(B, "500")

@@ -188,7 +188,7 @@ def test_an_apiserver_on_a_live_host_keeps_its_connections(world: World, respons
 @pytest.fixture
 def strict(tmp_path: Path) -> Iterator[World]:
     """A proxy that tolerates an unready apiserver only briefly."""
-    with World(tmp_path, times={"sick": 10}) as world:
+    with World(tmp_path, times={"unready_limit": 10}) as world:
         world.start_nginx()
         yield watched(world)
 
@@ -206,7 +206,7 @@ def test_connections_to_an_apiserver_that_stays_unready_are_closed_once(strict: 
 
 def test_an_apiserver_that_was_put_back_in_is_no_longer_long_unready(tmp_path: Path) -> None:
     """As in a rolling restart, `in` finds the apiserver ready before the watcher does."""
-    with World(tmp_path, times={"sick": 10, "revive": 100}) as world:
+    with World(tmp_path, times={"unready_limit": 10, "recovery_interval": 100}) as world:
         world.start_nginx()
         assert watched(world).run("out", B, "60").returncode == 0
         world.answers(B, "500")
@@ -264,7 +264,7 @@ def test_an_isolated_host_closes_no_connections(world: World) -> None:
 
 def test_a_flapping_apiserver_must_stay_healthy_for_longer(tmp_path: Path) -> None:
     needed = []
-    with World(tmp_path, times={"successes": 1, "revive": 30}) as world:
+    with World(tmp_path, times={"successes": 1, "recovery_interval": 30}) as world:
         world.start_nginx()
         watched(world)
         for _ in range(3):
@@ -316,7 +316,7 @@ def test_out_waits_for_the_new_workers(world: World) -> None:
 
 
 def test_out_fails_if_nginx_does_not_reload(tmp_path: Path) -> None:
-    with World(tmp_path, times={"reload": 50}) as world:
+    with World(tmp_path, times={"reload_timeout": 50}) as world:
         world.start_nginx()
         (tmp_path / "bin/nginx").write_text("#!/bin/sh\n")
         done = world.run("out", B, "60")
