@@ -101,7 +101,7 @@ NOT_PLANTED = (
     # They hold no secret.
     "*.labels.*  tenants.*  host.sysctls.*  artifacts.versions.*  kube_proxy.config.*  *.required_claims.*"
     " *ca_file  *.certificate  *.known_hosts  *.config_file  *.audit_policy  backup.metrics "
-    " dns.*  addons.local-path.path  applications.*.headers.*"
+    " dns.*  addons.local-path.path  applications.*.headers.*  verify.tests.*"
     # Private keys, which must be valid; tests/unit/test_masking.py covers their form.
     " *.identity_file  certificates.*.key  applications.*.key"
     # The same code reads them as a planted key.

@@ -41,7 +41,8 @@ def _host_names(context: typer.Context) -> list[str]:
     """Return the names of the inventory's hosts; none if it cannot be read."""
     from kbootstrap.model.yaml.document import read_document
 
-    with suppress(KbootstrapError, LookupError, TypeError, ValueError):
-        value = read_document(Path(context.params.get("inventory") or "inventory.yml")).value
-        return [str(name) for name in dict(value["hosts"])]
+    with suppress(KbootstrapError):
+        match read_document(Path(context.params.get("inventory") or "inventory.yml")).value:
+            case {"hosts": dict() as section}:
+                return [str(name) for name in section]
     return []

@@ -69,7 +69,7 @@ def kubectl(
             opened = stack.enter_context(open_backup(cluster, selection, emit))
             binary = workflow.find_kubectl(cluster, opened, emit)
             etcd = stack.enter_context(scratch_etcd(cluster, opened, emit))
-            port = scratch_apiserver(etcd, emit).port
+            port = scratch_apiserver(etcd, emit).access.port
         console.print(f"The cluster at {opened.describe()}:", markup=False)
         return workflow.run_kubectl(binary, arguments or (), port, etcd.pki.kubernetes)
 

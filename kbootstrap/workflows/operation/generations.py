@@ -31,7 +31,7 @@ HISTORY_FACTS = (HISTORY, StoredInventory(), _JOURNAL, PathState(HOSTS_FILE))
 GENERATIONS_KEPT = 50
 
 _NOT_A_SETTING = re.compile(
-    r"(apiVersion|ssh|drills|power|upgrades|hooks)(\..*)?|artifacts\.(?!versions).*|timeouts\.connect_seconds"
+    r"(apiVersion|ssh|drills|power|upgrades|hooks|verify)(\..*)?|artifacts\.(?!versions).*|timeouts\.connect_seconds"
     r"|(hosts|groups)\..*\.(ssh|ssh_address|vars|address|roles|hosts)"
 )
 """Matches the keys that concern only the control machine, and those that `Member` covers."""
