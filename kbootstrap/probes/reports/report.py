@@ -40,7 +40,7 @@ class Report:
         if summary.unnoticed and summary.failed:
             return f"{summary.failed:,} of {summary.requests:,} requests failed, all from a pod; no budget is exceeded"
         if summary.unnoticed:
-            return f"unnoticed: {summary.requests:,} requests in {summary.seconds:.0f} s, none failed"
+            return f"no failed requests: {summary.requests:,} in {summary.seconds:.0f} s"
         if summary.failed and self.seen.unclear:
             return f"{NOT_MEASURED}: {summary.failed:,} of {summary.requests:,} requests failed on busy machines"
         if summary.failed:
@@ -115,7 +115,7 @@ def terminal(report: Report) -> RenderableType:
     color = "green" if report.summary.unnoticed else "red"
     table = Table(box=None, pad_edge=False, collapse_padding=True)
     table.add_column("probe", no_wrap=True)
-    for column in ("requests", "failed", "moved", "p50", "p99", "max", "silence", "outage"):
+    for column in ("requests", "failed", "retried", "p50", "p99", "max", "max gap", "outage"):
         table.add_column(column, justify="right")
     for probe in report.summary.probes:
         requests, failed, *others, outage = probe_cells(probe)

@@ -227,7 +227,7 @@ def test_a_terminal_shows_the_verdict_and_reasons() -> None:
     lossy = replace(seen(track("api-new", [""])), account=ProberStats(problem="it died"))
     assert "but the measurement is incomplete: it died" in shown(Report.of("Died", (), lossy))
     good = Report.of("Nothing", (), seen(track("api-new", [""] * 10)))
-    assert "unnoticed: 10 requests in 10 s, none failed" in shown(good)
+    assert "no failed requests: 10 in 10 s" in shown(good)
 
 
 def test_the_page_is_valid_and_escaped() -> None:
