@@ -96,7 +96,7 @@ class Adopt:
         self.remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
         limits = (word for name in (order if self.limit else ()) for word in ("--limit", name))
         run.request = replace(run.request, rollback=("adopt", "--undo", *limits))
-        certificates = _plan(found.adopted, steps.CERTIFICATES, connections, found.looks, found.pki, run.emit)
+        certificates = _plan(found.adopted, steps.CERTIFICATES, connections, found.gathered, found.pki, run.emit)
         stages = [playbook_stage(run, found.adopted, certificates), *(_turn(run, found, name) for name in order)]
         if self.limit:
             return Proposal(stages)
@@ -148,7 +148,7 @@ def as_adopted(_host: str, facts: Facts) -> Facts:
 
 def _turn(run: Run, found: Survey, name: str) -> Stage:
     """Return the stage that takes over a host. It is planned again when it is due: earlier stages do a part of it."""
-    plan = partial(_plan, found.adopted, steps.TURN, {name: run.connections[name]}, found.looks, found.pki, run.emit)
+    plan = partial(_plan, found.adopted, steps.TURN, {name: run.connections[name]}, found.gathered, found.pki, run.emit)
 
     def apply(_shown: Plan) -> Plan:
         done = apply_late_plan(run, found.adopted, plan())
@@ -161,8 +161,8 @@ def _turn(run: Run, found: Survey, name: str) -> Stage:
 def _last_step(run: Run) -> Stage:
     def work() -> Plan:
         adopted = run.cluster
-        looks = gather_initial_facts(adopted, run.connections)
-        planned = _plan(adopted, steps.LAST_STEP, run.connections, looks, None, run.emit)
+        gathered = gather_initial_facts(adopted, run.connections)
+        planned = _plan(adopted, steps.LAST_STEP, run.connections, gathered, None, run.emit)
         # Stored first: another machine needs it to resume.
         with storing_inventory(run, adopted, run.connections, builtin_playbook("up")):
             return apply_late_plan(run, adopted, planned)
@@ -196,11 +196,11 @@ def _plan(
     cluster: Cluster,
     playbook: Playbook,
     connections: Mapping[str, Connection],
-    looks: Mapping[str, InitialFacts],
+    gathered: Mapping[str, InitialFacts],
     pki: Pki | None,
     emit: Sink,
 ) -> PlanContext:
-    return build_plan(cluster, connections, looks, playbook, Path(), emit, pki=pki, extra_steps=steps.adoption_steps)
+    return build_plan(cluster, connections, gathered, playbook, Path(), emit, pki=pki, extra_steps=steps.adoption_steps)
 
 
 def _require_backup(run: Run) -> None:

@@ -66,11 +66,11 @@ class Survey:
     adopted: Cluster
     draft: Draft = field(repr=False)
     pki: Pki = field(repr=False)
-    looks: Mapping[str, InitialFacts] = field(repr=False)
+    gathered: Mapping[str, InitialFacts] = field(repr=False)
 
     def hosts_with(self, fact: Succeeds) -> list[str]:
         """The names of the hosts on which IN_ADOPTION or IS_DONE holds."""
-        return [name for name, look in self.looks.items() if look.facts[fact]]
+        return [name for name, initial in self.gathered.items() if initial.facts[fact]]
 
 
 def survey(
@@ -88,8 +88,8 @@ def survey(
     obstacles = [*cluster_obstacles(cluster)]
     if layout_of(cluster) != KUBEADM:
         raise _refusal(obstacles)
-    looks = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
-    seen = {name: look.facts for name, look in looks.items()}
+    gathered = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
+    seen = {name: initial.facts for name, initial in gathered.items()}
     found = _findings(cluster, seen)
     translation = Translation(cluster, found, discarded, Path(f"{path.stem}.files"))
     temporary = Translation(cluster, found, discarded, scratch)
@@ -111,7 +111,7 @@ def survey(
         raise _refusal([*obstacles, *(_invalid(problem, text) for problem in error.problems)]) from None
     if obstacles:
         raise _refusal(obstacles)
-    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, seen), looks)
+    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, seen), gathered)
 
 
 def apiserver_health(cluster: Cluster, host: Host) -> Health:

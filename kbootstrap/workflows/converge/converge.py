@@ -95,10 +95,10 @@ def gather_and_preflight(
         )
         for name, host in hosts.items()
     }
-    looks = gather_initial_facts(cluster, connections, facts)
-    looks = {name: replace(look, facts=assume(name, look.facts)) for name, look in looks.items()}
-    require_preflight(cluster, {name: look for name, look in looks.items() if name in wanted}, emit)
-    return looks
+    gathered = gather_initial_facts(cluster, connections, facts)
+    gathered = {name: replace(initial, facts=assume(name, initial.facts)) for name, initial in gathered.items()}
+    require_preflight(cluster, {name: initial for name, initial in gathered.items() if name in wanted}, emit)
+    return gathered
 
 
 def check_ahead(
@@ -114,12 +114,12 @@ def check_ahead(
     """
     connections = {host.name: connections[host.name] for host in cluster.hosts if host.name in connections}
     wanted = [host.name for host in apply_limit(cluster, goal.limit) if host.name in connections]
-    looks = gather_and_preflight(cluster, connections, wanted, emit, assume=goal.assume)
-    seen = {name: look.facts for name, look in looks.items()}
+    gathered = gather_and_preflight(cluster, connections, wanted, emit, assume=goal.assume)
+    seen = {name: initial.facts for name, initial in gathered.items()}
     cluster = keep_versions(cluster, connections, seen, emit, fresh={*wiped, *goal.including}, repairs=goal.repairs)
     staying = {name: one for name, one in connections.items() if name not in wiped}
     require_immutable_unchanged(cluster, {name: seen[name] for name in staying})
-    changing, left = {name: staying[name] for name in wanted if name in staying}, {n: looks[n] for n in staying}
+    changing, left = {name: staying[name] for name in wanted if name in staying}, {n: gathered[n] for n in staying}
     build_plan(cluster, changing, left, goal.playbook, goal.directory, emit, pki=goal.pki, peers=staying)
     if bare := [name for name in wanted if name in wiped]:
         architectures = {name: architecture_of(name, facts[Identity()].arch) for name, facts in seen.items()}
@@ -135,8 +135,8 @@ def check_and_plan(
         return (*data_path_facts(cluster, host), *ingress_facts(cluster, host))
 
     wanted = {host.name for host in apply_limit(cluster, goal.limit)}
-    looks = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, goal.assume)
-    seen = {name: look.facts for name, look in looks.items()}
+    gathered = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, goal.assume)
+    seen = {name: initial.facts for name, initial in gathered.items()}
     require_in_service(seen, wanted - {*goal.including})
     cluster = keep_versions(cluster, connections, seen, emit, fresh=goal.including, repairs=goal.repairs)
     require_immutable_unchanged(cluster, seen)
@@ -161,7 +161,7 @@ def check_and_plan(
     plan_ctx = build_plan(
         cluster,
         changing,
-        looks,
+        gathered,
         goal.playbook,
         goal.directory,
         emit,

@@ -18,7 +18,7 @@ class PlanOutdated(KbootstrapError):
 
 @dataclass(frozen=True, slots=True)
 class SavedPlan:
-    """The file that `plan --output` writes: the changes and a fingerprint of the resulting state. Contains no secrets."""
+    """The file of `plan --output`: the changes and a fingerprint of the resulting state. Contains no secrets."""
 
     cluster: str
     made: str

@@ -126,7 +126,7 @@ def gather_initial_facts(
 ) -> dict[str, InitialFacts]:
     """Read each host's identity, packages and keys in one round trip. `more` lists extra facts by host."""
 
-    def look(name: str, connection: Connection) -> InitialFacts:
+    def read(name: str, connection: Connection) -> InitialFacts:
         host = cluster.host(name)
         before = time.time()
         common: tuple[Fact[Any], ...] = (Identity(), InstalledPackages(), RECORDED_ORDER, *pki_facts(host))
@@ -138,13 +138,13 @@ def gather_initial_facts(
         after = time.time()
         return InitialFacts(facts, facts[Identity()].clock - (before + after) / 2, (after - before) / 2)
 
-    return on_all(connections, look)
+    return on_all(connections, read)
 
 
 def build_plan(
     cluster: Cluster,
     connections: Mapping[str, Connection],
-    looks: Mapping[str, InitialFacts],
+    gathered: Mapping[str, InitialFacts],
     playbook: Playbook,
     directory: Path,
     emit: Sink,
@@ -156,9 +156,9 @@ def build_plan(
     leaving: Leaving = NOBODY_LEAVING,
     peers: Mapping[str, Connection] = MappingProxyType({}),
 ) -> PlanContext:
-    """Build the plan for the connected hosts from `looks`, their initial facts. `directory` holds the playbook's files.
+    """Build the plan for the connected hosts from their `gathered` facts. `directory` holds the playbook's files.
 
-    `looks` may cover more hosts; artifacts may be copied from those in `peers`. `pki` overrides the keys on the hosts.
+    `gathered` may cover more hosts; artifacts may be copied from those in `peers`. `pki` overrides the hosts' keys.
     `joining` are the hosts that join an existing etcd cluster, and `leaving` those that have lost the etcd role. The
     plan repairs the `faults` of each host.
 
@@ -171,11 +171,11 @@ def build_plan(
     _require_pod_network(cluster, playbook, components)
     require_files(cluster, "certificates")
     plan = partial(
-        _build_plan, cluster, connections, looks, directory, emit, pki, faults, extra_steps, joining, leaving, peers
+        _build_plan, cluster, connections, gathered, directory, emit, pki, faults, extra_steps, joining, leaving, peers
     )
 
     def is_new() -> bool:
-        return not (pki or gather_pki(cluster, {name: one.facts for name, one in looks.items()}, datetime.now(UTC)))
+        return not (pki or gather_pki(cluster, {name: one.facts for name, one in gathered.items()}, datetime.now(UTC)))
 
     unusable = UnusableFiles(cluster.unusable_in()) if cluster.unusable else None
     if unusable and is_new():
@@ -194,7 +194,7 @@ def build_plan(
 def _build_plan(
     cluster: Cluster,
     connections: Mapping[str, Connection],
-    looks: Mapping[str, InitialFacts],
+    gathered: Mapping[str, InitialFacts],
     directory: Path,
     emit: Sink,
     pki: Pki | None,
@@ -207,7 +207,7 @@ def _build_plan(
 ) -> PlanContext:
     now = datetime.now(UTC)
     limit = frozenset(connections) if len(connections) < len(cluster.hosts) else None
-    facts = {name: look.facts for name, look in looks.items()}
+    facts = {name: initial.facts for name, initial in gathered.items()}
     cluster, playbook = in_recorded_order(cluster, facts), with_batch_settings(playbook, cluster.settings.upgrades)
     existing = pki or gather_pki(cluster, facts, now)
     markers = markers_of(cluster, facts) if existing else MARKERS

@@ -64,9 +64,9 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     ]
 
 
-def preflight_findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
+def preflight_findings(cluster: Cluster, gathered: Mapping[str, InitialFacts]) -> list[Problem]:
     """Return the findings of all hosts, in inventory order."""
-    facts = {host.name: looks[host.name].facts for host in cluster.hosts if host.name in looks}
+    facts = {host.name: gathered[host.name].facts for host in cluster.hosts if host.name in gathered}
     found = [
         finding
         for name, seen in facts.items()
@@ -75,14 +75,16 @@ def preflight_findings(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> l
     ]
     found += check_uniqueness(cluster, facts)
     found += check_reserved_addresses(cluster, facts)
-    found += check_clocks(cluster, {name: Clock(looks[name].clock_offset, looks[name].clock_error) for name in facts})
+    found += check_clocks(
+        cluster, {name: Clock(gathered[name].clock_offset, gathered[name].clock_error) for name in facts}
+    )
     order = {name: number for number, name in enumerate(facts)}
     return sorted(found, key=lambda finding: order[finding.where])
 
 
-def require_preflight(cluster: Cluster, looks: Mapping[str, InitialFacts], emit: Sink) -> None:
+def require_preflight(cluster: Cluster, gathered: Mapping[str, InitialFacts], emit: Sink) -> None:
     """Raise PreflightFailed with all blocking findings, if any. Emit the other findings as warnings."""
-    found = preflight_findings(cluster, looks)
+    found = preflight_findings(cluster, gathered)
     for finding in found:
         if finding.warning:
             emit(Note(finding.text, level="warning"))

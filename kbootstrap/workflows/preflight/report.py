@@ -57,33 +57,33 @@ def run_preflight(cluster: Cluster, emit: Sink) -> PreflightReport:
     with connect_reachable(cluster) as (connections, failures):
         emit(Note(f"{len(connections)} of {len(cluster.hosts)} hosts reached"))
         outcomes = on_all(connections, lambda name, connection: _gather_facts(cluster, name, connection))
-        looks = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InitialFacts)}
-        closed = _yet_to_open(cluster, looks)
-        lost = list(lost_datagrams(cluster, {name: connections[name] for name in looks if name not in closed}))
+        gathered = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, InitialFacts)}
+        closed = _yet_to_open(cluster, gathered)
+        lost = list(lost_datagrams(cluster, {name: connections[name] for name in gathered if name not in closed}))
     failures |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
-    return PreflightReport(host_reports(cluster, looks, failures, lost), time.monotonic() - began)
+    return PreflightReport(host_reports(cluster, gathered, failures, lost), time.monotonic() - began)
 
 
 def _gather_facts(cluster: Cluster, name: str, connection: Connection) -> InitialFacts | KbootstrapError:
     """Gather a host's facts in two round trips, because slow facts would make the clock reading imprecise."""
     host = cluster.host(name)
     try:
-        look = gather_initial_facts(cluster, {name: connection}, {name: preflight_facts(cluster, host)})[name]
-        return replace(look, facts=look.facts.merged(read_facts(connection, peer_facts(cluster, host))))
+        initial = gather_initial_facts(cluster, {name: connection}, {name: preflight_facts(cluster, host)})[name]
+        return replace(initial, facts=initial.facts.merged(read_facts(connection, peer_facts(cluster, host))))
     except KbootstrapError as error:
         return error
 
 
-def _yet_to_open(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> set[str]:
-    return {name for name, look in looks.items() if is_yet_to_open(cluster, cluster.host(name), look.facts)}
+def _yet_to_open(cluster: Cluster, gathered: Mapping[str, InitialFacts]) -> set[str]:
+    return {name for name, initial in gathered.items() if is_yet_to_open(cluster, cluster.host(name), initial.facts)}
 
 
-def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[Problem]:
+def unusable_keys(cluster: Cluster, gathered: Mapping[str, InitialFacts]) -> list[Problem]:
     """Report unusable CAs and keys, e.g. of a leftover cluster that lost them. Skipped unless all hosts were read."""
-    if len(looks) < len(cluster.hosts):
+    if len(gathered) < len(cluster.hosts):
         return []
     try:
-        gather_pki(cluster, {name: look.facts for name, look in looks.items()}, datetime.now(UTC))
+        gather_pki(cluster, {name: initial.facts for name, initial in gathered.items()}, datetime.now(UTC))
     except PkiUnusable as error:
         name = cluster.control_planes[0].name
         if error.hint:
@@ -97,15 +97,15 @@ def unusable_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> list[P
 
 def host_reports(
     cluster: Cluster,
-    looks: Mapping[str, InitialFacts],
+    gathered: Mapping[str, InitialFacts],
     failures: Mapping[str, KbootstrapError],
     more: Sequence[Problem] = (),
 ) -> tuple[HostReport, ...]:
     """Return each host with its findings, including `more`. `failures` are the hosts that could not be read."""
-    found = [*preflight_findings(cluster, looks), *unusable_keys(cluster, looks), *more]
-    closed = _yet_to_open(cluster, looks)
-    for name, look in looks.items():
-        found += check_peers(cluster, cluster.host(name), look.facts, closed)
+    found = [*preflight_findings(cluster, gathered), *unusable_keys(cluster, gathered), *more]
+    closed = _yet_to_open(cluster, gathered)
+    for name, initial in gathered.items():
+        found += check_peers(cluster, cluster.host(name), initial.facts, closed)
     for name, failure in failures.items():
         output = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
         message = f"{failure.message}: {output}" if output else failure.message
@@ -114,7 +114,7 @@ def host_reports(
     return tuple(
         HostReport(
             host.name,
-            looks[host.name].facts[Identity()] if host.name in looks else None,
+            gathered[host.name].facts[Identity()] if host.name in gathered else None,
             tuple(by_host.get(host.name, ())),
         )
         for host in cluster.hosts

@@ -164,8 +164,8 @@ class Upgrade:
 def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Cluster]:
     """Return the rollout, its plan, and the cluster after it. Raises an error if the upgrade is not allowed."""
     cluster, connections, changing, emit = run.cluster, run.connections, run.targets, run.emit
-    looks = gather_and_preflight(cluster, connections, changing, emit)
-    seen = {name: look.facts for name, look in looks.items()}
+    gathered = gather_and_preflight(cluster, connections, changing, emit)
+    seen = {name: initial.facts for name, initial in gathered.items()}
     require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), seen, cluster.away_members)
     require_in_service(seen, changing)
     require_immutable_unchanged(cluster, seen)
@@ -181,7 +181,9 @@ def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Clus
         emit(Note(NO_DRAIN_WARNING, level="warning"))
     target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
     playbook = builtin_playbook(path.playbook)
-    plan_ctx = build_plan(target, changing, looks, playbook, Path(), emit, extra_steps=flag_trials, peers=connections)
+    plan_ctx = build_plan(
+        target, changing, gathered, playbook, Path(), emit, extra_steps=flag_trials, peers=connections
+    )
     if path.target != cluster.kubernetes and minors.is_next_minor(path.target, load_catalogue().releases):
         emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
     versions = {**versions, **_absent_versions(run, seen, path)}

@@ -54,14 +54,14 @@ def gather_foreign(run: Run) -> dict[str, InitialFacts]:
     more: dict[str, list[Fact[Any]]] = {
         name: [*_daemons(cluster.host(name)), _TOOL_VERSION] for name in run.connections
     }
-    looks = gather_initial_facts(cluster, run.connections, more)
-    seen = on_all(run.connections, lambda name, host: _read_files(cluster, name, host, looks[name].facts))
+    gathered = gather_initial_facts(cluster, run.connections, more)
+    seen = on_all(run.connections, lambda name, host: _read_files(cluster, name, host, gathered[name].facts))
     if problems := [one for name, facts in seen.items() for one in _problems(cluster, cluster.host(name), facts)]:
         is_bare = not any(facts.get(_APISERVER, None) for facts in seen.values())
         message = f"the control plane of {layout_of(cluster).tool} would not start again; nothing was changed"
         raise PreflightFailed(message, problems, hint=_BARE_HOSTS if is_bare else None, code="control-plane-broken")
     run.cluster = replace(cluster, kept_versions={name: _versions(cluster, facts) for name, facts in seen.items()})
-    return {name: replace(look, facts=seen[name]) for name, look in looks.items()}
+    return {name: replace(initial, facts=seen[name]) for name, initial in gathered.items()}
 
 
 def reinstalled_hosts(cluster: Cluster, connections: Mapping[str, Connection], names: Collection[str]) -> list[str]:

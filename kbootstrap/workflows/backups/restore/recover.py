@@ -112,9 +112,12 @@ class Recover:
             return propose_completion(run, inventory, earlier, self.without)
         self.reinstalled = reinstalled_hosts(inventory, reachable, self.without)
         self._require_outage(run, inventory, reachable, status)
-        looks = gather(run)
-        pki, snapshot = hosts_keys(run.cluster, looks), run.resources.enter_context(private_dir()) / survivors.SNAPSHOT
-        chosen = self._fetch_newest(run, facts_of(looks), status.emptied, snapshot)
+        gathered = gather(run)
+        pki, snapshot = (
+            hosts_keys(run.cluster, gathered),
+            run.resources.enter_context(private_dir()) / survivors.SNAPSHOT,
+        )
+        chosen = self._fetch_newest(run, facts_of(gathered), status.emptied, snapshot)
         record = RestoreRecord(
             backup=f"the data of {chosen.host}",
             run=run.owner.run,
@@ -132,8 +135,8 @@ class Recover:
                 self._require_outage(run, inventory, run.connections, read_basic_status(inventory, run.connections))
             yield
 
-        stages = [send_stage(run, snapshot), *data_stages(run, "restore", looks, pki, self.record)]
-        stages += start_stages(run, looks, self.without)
+        stages = [send_stage(run, snapshot), *data_stages(run, "restore", gathered, pki, self.record)]
+        stages += start_stages(run, gathered, self.without)
         return Proposal(stages, Prompt.CLUSTER_NAME, around=checked_again, health=run.cluster)
 
     def _offer_undo(self, run: Run, inventory: Cluster, with_data: int) -> None:

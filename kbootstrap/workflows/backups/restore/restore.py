@@ -158,8 +158,8 @@ class Restore:
         take_backup_identity(run, backup.archive.manifest.cluster_uid, backup.archive.keys)
         manifest = backup.archive.manifest
         version = manifest.kubernetes if self.snapshot else version_for(run, manifest)
-        looks = gather(run, goes_back=True, version=version)
-        cluster, emit, seen = run.cluster, run.emit, facts_of(looks)
+        gathered = gather(run, goes_back=True, version=version)
+        cluster, emit, seen = run.cluster, run.emit, facts_of(gathered)
         if not manifest.kubernetes:
             emit(Note("the journal has no upgrade for this snapshot, so the hosts keep their version"))
             manifest = manifest.model_copy(update={"kubernetes": str(cluster.kubernetes)})
@@ -194,14 +194,14 @@ class Restore:
         self.source, self.moment = backup.where, backup.describe() if backup.changes else ""
         self.loss = estimate_loss(self.manifest, seen, cluster, datetime.now(UTC))
 
-        *stages, unfence = send_stage(run, backup.prepared), *data_stages(run, "restore", looks, pki, record)
+        *stages, unfence = send_stage(run, backup.prepared), *data_stages(run, "restore", gathered, pki, record)
         if converges and backup.archive.markers != markers_of(cluster, seen):
             stages.append(_markers_stage(run, backup.archive))
-        stages = [*([delivery_stage(run, looks, pki)] if version else []), *stages, *suspension]
+        stages = [*([delivery_stage(run, gathered, pki)] if version else []), *stages, *suspension]
         stages = [
             *_with_volumes(run, stages, volumes, self.selection),
             unfence,
-            *start_stages(run, looks, self.without),
+            *start_stages(run, gathered, self.without),
         ]
         return Proposal(stages, Prompt.CLUSTER_NAME, health=cluster)
 

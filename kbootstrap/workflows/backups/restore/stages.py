@@ -117,7 +117,7 @@ def gather(run: Run, *, preflight: bool = True, goes_back: bool = False, version
         return gather_foreign(run)
     if version:
         switch_version(run, version)
-    looks = gather_and_preflight(
+    gathered = gather_and_preflight(
         run.cluster,
         run.connections,
         run.connections if preflight else (),
@@ -126,27 +126,27 @@ def gather(run: Run, *, preflight: bool = True, goes_back: bool = False, version
     )
     require_daemon_files(run.cluster, run.connections)
     if not version:
-        run.cluster = keep_versions(run.cluster, run.connections, facts_of(looks), run.emit, repairs=True)
+        run.cluster = keep_versions(run.cluster, run.connections, facts_of(gathered), run.emit, repairs=True)
     try:
-        require_immutable_unchanged(run.cluster, facts_of(looks))
+        require_immutable_unchanged(run.cluster, facts_of(gathered))
     except PreflightFailed as error:
         if not goes_back:
             raise
         for problem in error.problems:
             run.emit(Note(f"{problem.message}; the inventory must match the restored data", level="warning"))
-    return looks
+    return gathered
 
 
-def facts_of(looks: Mapping[str, InitialFacts]) -> dict[str, Facts]:
+def facts_of(gathered: Mapping[str, InitialFacts]) -> dict[str, Facts]:
     """Return the facts by host."""
-    return {name: look.facts for name, look in looks.items()}
+    return {name: initial.facts for name, initial in gathered.items()}
 
 
-def hosts_keys(cluster: Cluster, looks: Mapping[str, InitialFacts]) -> Pki | None:
+def hosts_keys(cluster: Cluster, gathered: Mapping[str, InitialFacts]) -> Pki | None:
     """Return the cluster's keys; None if another tool has them. Raises PreflightFailed if the hosts have none."""
     if not layout_of(cluster).converges:
         return None
-    pki = gather_pki(cluster, facts_of(looks), datetime.now(UTC))
+    pki = gather_pki(cluster, facts_of(gathered), datetime.now(UTC))
     if pki is None:
         raise PreflightFailed(
             "these hosts have never been part of a cluster; nothing was changed",
@@ -161,7 +161,7 @@ def drained_hosts(run: Run) -> list[str]:
 
 
 def data_stages(
-    run: Run, name: str, looks: Mapping[str, InitialFacts], pki: Pki | None, record: RestoreRecord
+    run: Run, name: str, gathered: Mapping[str, InitialFacts], pki: Pki | None, record: RestoreRecord
 ) -> list[Stage]:
     """Plan the playbook `restore` or `restore-undo`. The last stage lets the API servers start.
 
@@ -184,10 +184,10 @@ def data_stages(
     run.memory[ATTEMPT] = record.id
     playbook, members, converges = builtin_playbook(name), member_setups(cluster, hosts), layout_of(cluster).converges
     if converges:
-        plan_ctx = build_plan(cluster, hosts, looks, playbook, Path(), run.emit, pki=pki, extra_steps=steps)
+        plan_ctx = build_plan(cluster, hosts, gathered, playbook, Path(), run.emit, pki=pki, extra_steps=steps)
     else:
-        tools = fetch_tools(cluster, hosts, facts_of(looks), FALLBACK.files(release_of(cluster).etcd), run.emit)
-        plan_ctx = plan_foreign(cluster, hosts, facts_of(looks), tools, playbook, steps)
+        tools = fetch_tools(cluster, hosts, facts_of(gathered), FALLBACK.files(release_of(cluster).etcd), run.emit)
+        plan_ctx = plan_foreign(cluster, hosts, facts_of(gathered), tools, playbook, steps)
     title = f"end the maintenance of {', '.join(drained)}"
     resume = action(run, "maintenance", title, lambda: end_maintenance(cluster, hosts, drained))
     return [part(unfences=False), *([resume] if drained else []), part(unfences=True)]
@@ -205,8 +205,8 @@ def propose_completion(run: Run, inventory: Cluster, earlier: Earlier, without: 
         require_reachable(run, run.request.arguments)
     empty = {host.name for host in cluster.etcd_members} - earlier.with_data
     skip_hosts(run, {*lost, *empty, *drained_hosts(run)})
-    looks = gather(run, preflight=False, goes_back=ATTEMPT in run.memory, version=earlier.record.kubernetes)
-    if not any((member := look.facts.get(STATUS, None)) and member.leader for look in looks.values()):
+    gathered = gather(run, preflight=False, goes_back=ATTEMPT in run.memory, version=earlier.record.kubernetes)
+    if not any((member := initial.facts.get(STATUS, None)) and member.leader for initial in gathered.values()):
         recover = command_without(("recover",), [*without, *lost])
         raise PreflightFailed(
             f"etcd has lost its quorum since {earlier.record.arguments} was restored; nothing was changed",
@@ -215,8 +215,8 @@ def propose_completion(run: Run, inventory: Cluster, earlier: Earlier, without: 
         )
     for name in sorted(run.cluster.away):
         run.emit(Note("is skipped; afterward, `kbootstrap status` shows how to bring it back", name, "warning"))
-    *_, unfence = data_stages(run, "restore-undo", looks, hosts_keys(cluster, looks), earlier.record)
-    return Proposal([unfence, *start_stages(run, looks, without)], Prompt.ON_TERMINAL, health=run.cluster)
+    *_, unfence = data_stages(run, "restore-undo", gathered, hosts_keys(cluster, gathered), earlier.record)
+    return Proposal([unfence, *start_stages(run, gathered, without)], Prompt.ON_TERMINAL, health=run.cluster)
 
 
 def send_stage(run: Run, database: Path) -> Stage:

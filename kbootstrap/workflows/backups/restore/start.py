@@ -63,16 +63,20 @@ HAS_APISERVER = Succeeds(f"[ -e {STAMPS / kube_apiserver.UNIT} ]")
 
 
 def start_stages(
-    run: Run, looks: Mapping[str, InitialFacts], without: Collection[str], end: str = FINISHED
+    run: Run, gathered: Mapping[str, InitialFacts], without: Collection[str], end: str = FINISHED
 ) -> list[Stage]:
     """Return the stages that start everything, delete the Nodes in `without`, and run `end` on all hosts."""
     cluster, hosts, emit = run.cluster, run.connections, run.emit
     if not layout_of(cluster).converges:
         title = "wait for the control plane, and restart the system workloads that cache API objects"
         return [action(run, "start", title, lambda: _finish_foreign(run, without, end), reported=False)]
-    installed = {name: host for name, host in hosts.items() if looks[name].facts[HAS_APISERVER]}
+    installed = {name: host for name, host in hosts.items() if gathered[name].facts[HAS_APISERVER]}
     is_bare = not any(host.name in installed for host in cluster.control_planes)
-    linked = {look.facts[VERSIONS][APISERVER].linked for look in looks.values() if APISERVER in look.facts[VERSIONS]}
+    linked = {
+        initial.facts[VERSIONS][APISERVER].linked
+        for initial in gathered.values()
+        if APISERVER in initial.facts[VERSIONS]
+    }
     # An API server of the version that is being left must not write to the restored data.
     installs_first = is_bare or not (cluster.kept_versions or linked <= {cluster.kubernetes})
 
@@ -139,12 +143,12 @@ def _restart_agents(cluster: Cluster, host: Connection, emit: Sink, *, undone: b
 def apply_playbook(run: Run, name: str) -> Plan:
     """Run a playbook. The control plane is stopped, so it goes on without charts or manifests that are unavailable."""
     cluster, connections = run.cluster, run.connections
-    looks, playbook = gather_initial_facts(cluster, connections), builtin_playbook(name)
+    gathered, playbook = gather_initial_facts(cluster, connections), builtin_playbook(name)
     try:
-        plan_ctx = build_plan(cluster, connections, looks, playbook, Path(), run.emit)
+        plan_ctx = build_plan(cluster, connections, gathered, playbook, Path(), run.emit)
     except (ArtifactError, CommandFailed, InvalidInput) as error:
         reduced = host_phases(playbook, cluster).model_copy(update={"name": f"{name}-hosts"})
-        plan_ctx = build_plan(cluster, connections, looks, reduced, Path(), run.emit)
+        plan_ctx = build_plan(cluster, connections, gathered, reduced, Path(), run.emit)
         problems = error.problems if isinstance(error, InvalidInput) else ()
         cause = "; ".join(problem.message for problem in problems) or error.message
         text = f"add-ons, charts and manifests stay as etcd has them until the next `kbootstrap up`: {cause}"

@@ -80,10 +80,10 @@ class Undo:
                 code="undo-no-quorum",
             )
         require_reachable(run, run.request.arguments)
-        self.earlier, looks = earlier, gather(run, preflight=False, goes_back=True)
+        self.earlier, gathered = earlier, gather(run, preflight=False, goes_back=True)
         record = earlier.record.model_copy(update={"undoing": True})
-        stages = data_stages(run, "restore-undo", looks, hosts_keys(run.cluster, looks), record)
-        stages += start_stages(run, looks, (), UNDONE)
+        stages = data_stages(run, "restore-undo", gathered, hosts_keys(run.cluster, gathered), record)
+        stages += start_stages(run, gathered, (), UNDONE)
         return Proposal(stages, Prompt.CLUSTER_NAME, around=lambda: _warning_afterward(run), health=run.cluster)
 
 

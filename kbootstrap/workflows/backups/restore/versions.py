@@ -40,12 +40,12 @@ def switch_version(run: Run, text: str) -> None:
     run.taken_over += tuple(one for one in run.unfinished if one.kind == Kind.UPGRADE)
 
 
-def delivery_stage(run: Run, looks: Mapping[str, InitialFacts], pki: Pki) -> Stage:
+def delivery_stage(run: Run, gathered: Mapping[str, InitialFacts], pki: Pki) -> Stage:
     """Return the stage that puts the binaries of the run's version on the hosts, while the cluster still serves."""
     playbook = builtin_playbook("downgrade")
     phases = tuple(phase for phase in playbook.phases if phase.phase.startswith("deliver"))
     playbook = playbook.model_copy(update={"phases": phases})
-    plan_ctx = build_plan(run.cluster, run.connections, looks, playbook, Path(), run.emit, pki=pki)
+    plan_ctx = build_plan(run.cluster, run.connections, gathered, playbook, Path(), run.emit, pki=pki)
     return playbook_stage(run, run.cluster, plan_ctx)
 
 
