@@ -20,7 +20,7 @@ def test_the_hint_for_the_next_minor_turns_the_error_into_a_warning(tmp_path: Pa
     loader, text = InventoryLoader(tmp_path), BASE.replace("1.36.4", "1.37.0")
     hint = loader.problem(text).hint or ""
     assert hint.startswith("upgrade kbootstrap")
-    assert "1.37.0 is untested" in loader.warning(text + re.findall("`(.*)`", hint)[0])
+    assert "1.37.0 is untested" in loader.warning(text + re.findall("set `(.*)`", hint)[0])
 
 
 @pytest.mark.parametrize(("version", "start"), [("1.38.0", "upgrade"), ("2.37.0", "upgrade"), ("1.34.0", "use any")])

@@ -92,7 +92,7 @@ def test_an_air_gapped_host_gets_updates_from_a_bundle(tmp_path: Path, monkeypat
     [
         (Updates(list_age=2 * 86400), ["no security updates: w1 (as of 2 d"]),
         (Updates((FIX,), ("pinned",), list_age=60), ["security updates (`kbootstrap patch`): w1 (1)", "held back"]),
-        (Updates(list_age=12 * 86400), ["old package lists (`kbootstrap patch --plan`): w1 (12 d"]),
+        (Updates(list_age=12 * 86400), ["old package lists (`kbootstrap patch --dry-run`): w1 (12 d"]),
         (Updates(error="no package lists"), ["? no package lists"]),
         (Updates(interrupted=True, error="Reading\nE: Broken packages"), ["unfinished", "? E: Broken packages"]),
     ],
