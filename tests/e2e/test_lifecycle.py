@@ -23,6 +23,7 @@ from kbootstrap.engine.version_record import PATH as VERSION_RECORD
 from kbootstrap.lab.spec import HostSpec, standard
 from kbootstrap.model.cluster import Role
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
+from kbootstrap.resources import directory
 from tests.e2e import applications
 from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import PREFIX, BedFactory, wait_until
@@ -309,12 +310,13 @@ def test_power_cut(bed: Bed) -> None:
 
 
 def test_upgrade(bed: Bed, internet: Internet) -> None:
-    """The upgrade is killed once, and resumed as `status` advises."""
+    """The upgrade is killed once, and resumed as `status` advises. Its verification runs the example of users' tests."""
+    bed.change({"verify": {"tests": [str(directory("inventories") / "tests")]}})
     with internet.reachable():
         bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
     require_reported(bed, f"upgrade --to {NEWER}", "is unfinished", "`kbootstrap resume` continues it")
     done = bed.run("resume", "--", "--probes", *PROBES, "--report", "upgrade.html", timeout=1200)
-    done.expect(0, f"runs Kubernetes {NEWER}")
+    done.expect(0, f"runs Kubernetes {NEWER}", "user-site")
     require_unnoticed(report(bed, done, "upgrade"))
     assert versions(bed) == {NEWER}
     require_healthy(bed)
