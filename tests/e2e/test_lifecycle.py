@@ -310,7 +310,7 @@ def test_power_cut(bed: Bed) -> None:
 
 
 def test_upgrade(bed: Bed, internet: Internet) -> None:
-    """The upgrade is killed once, and resumed as `status` advises. Its verification runs the example of users' tests."""
+    """The upgrade is killed once, and resumed as `status` advises. It runs the example of users' tests."""
     bed.change({"verify": {"tests": [str(directory("inventories") / "tests")]}})
     with internet.reachable():
         bed.kill_after(("upgrade", "--to", NEWER, "--no-probes"), '"deliver-control-plane"')
