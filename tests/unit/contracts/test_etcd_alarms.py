@@ -5,9 +5,10 @@ import subprocess
 from contextlib import ExitStack
 from pathlib import Path, PurePosixPath
 
-from kbootstrap.checks.catalogue import CHECKS, ETCDCTL, CheckContext
+from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.control_plane.alarms import DISARM
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
+from kbootstrap.layouts.catalogue import OWN
 from tests.local_host import shell
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
@@ -71,7 +72,7 @@ def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(tmp_path: Path)
 
     def passes(check: str) -> bool:
         return shell(
-            CHECKS[check](CheckContext(single, single.hosts[0], single.hosts)).probe.replace(ETCDCTL, etcdctl)
+            CHECKS[check](CheckContext(single, single.hosts[0], single.hosts)).probe.replace(OWN.etcdctl, etcdctl)
         ).ok
 
     def start(quota: int) -> None:
@@ -89,6 +90,6 @@ def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(tmp_path: Path)
         assert passes("etcd-replicating")
         assert not passes("etcd-healthy")
         assert not passes("etcd-in-sync")
-        assert shell(DISARM.replace(ETCDCTL, etcdctl)).ok
+        assert shell(DISARM.replace(OWN.etcdctl, etcdctl)).ok
         assert passes("etcd-in-sync")
         assert cluster.ask("put", "key", "x" * 100_000).returncode == 0

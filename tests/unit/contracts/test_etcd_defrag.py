@@ -13,10 +13,10 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.checks.catalogue import ETCDCTL
 from kbootstrap.components.control_plane import defrag, etcd, kube_apiserver
 from kbootstrap.engine.lock import parse_owner_file, run_start_time
 from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import Defrag
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
@@ -69,13 +69,13 @@ class World:
     def compact(self) -> None:
         script = etcd_maintenance.compaction(self.status("cp1").revision).script.replace("sleep", ":")
         for host in HOSTS:
-            shell(script.replace(ETCDCTL, f"{self.root / host}/etcdctl"), "-eu").require()
+            shell(script.replace(OWN.etcdctl, f"{self.root / host}/etcdctl"), "-eu").require()
 
     def script(self, host: str, action: str, **changed: Any) -> Result:
         here, variables = self.root / host, defrag.script_variables(CLUSTER, CLUSTER.host(host))
         local = {
             "settings": Defrag(min_unused_percent=10, min_unused_bytes=0),
-            "members_healthy": variables.members_healthy.replace(ETCDCTL, f"{here}/etcdctl --command-timeout=1s"),
+            "members_healthy": variables.members_healthy.replace(OWN.etcdctl, f"{here}/etcdctl --command-timeout=1s"),
             "curl": "true",
             "commands": here,
             "data": here / host,
@@ -188,7 +188,7 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
     assert "NOSPACE" in world.script("cp1", "scheduled").errors
     world.compact()
     wanted, size = etcd_maintenance.Maintenance(defrag=True), world.status("cp1").db_bytes
-    below_quota = etcd_maintenance.below_quota(size, wanted).probe.replace(ETCDCTL, f"{world.root}/cp1/etcdctl")
+    below_quota = etcd_maintenance.below_quota(size, wanted).probe.replace(OWN.etcdctl, f"{world.root}/cp1/etcdctl")
     assert not shell(below_quota).ok
     for host in HOSTS:
         world.script(host, "run", curl="false").require()

@@ -9,13 +9,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from kbootstrap.checks.catalogue import ETCDCTL
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed import kms
 from kbootstrap.facts.installed.kms import ABSENT, DENIED, NOT_V2, KmsFailures
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.kube.client import ApiError
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import ApiServer
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import new_secret, secretbox
@@ -108,11 +108,11 @@ def test_a_rotation_gives_all_secrets_the_current_version_of_the_key(loopback, t
             kubeconfig.read_text().replace(f":{loopback.control_plane.api.access.port}", f":{small.api.access.port}")
         )
         tls = f"--cacert={member.ca} --cert={member.certificate} --key={member.key}"
-        loopback.paths[ETCDCTL] = f"{small.programs['etcdctl']} --endpoints={member.url} {tls}"
+        loopback.paths[OWN.etcdctl] = f"{small.programs['etcdctl']} --endpoints={member.url} {tls}"
         hosts = Hosts(contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {}), {"cp1": loopback})
 
         def current():
-            values = loopback.run_script(f"{ETCDCTL} get --prefix --print-value-only /registry/secrets/").stdout
+            values = loopback.run_script(f"{OWN.etcdctl} get --prefix --print-value-only /registry/secrets/").stdout
             return values.count(b"version-2")
 
         def has_new_version():
