@@ -1,4 +1,4 @@
-"""What the owner of a cluster of kubeadm or kubespray does first, on any such cluster."""
+"""What the owner of a kubeadm or kubespray cluster does first, on any such cluster."""
 
 import json
 from typing import Any

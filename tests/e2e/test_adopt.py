@@ -1,4 +1,4 @@
-"""A cluster of kubeadm is taken over under probes, handed back, taken over again, restored and upgraded."""
+"""A kubeadm cluster is taken over under probes, handed back, taken over again, restored and upgraded."""
 
 import base64
 import http.client

@@ -1,4 +1,4 @@
-"""A cluster of kubeadm is discovered, backed up, verified and drilled."""
+"""A kubeadm cluster is discovered, backed up, verified and drilled."""
 
 import base64
 import io
@@ -74,7 +74,7 @@ def test_a_scheduled_backup_runs_in_its_sandbox(bed: Bed) -> None:
 
 def test_without_managed_by_nothing_is_installed_or_reset(bed: Bed) -> None:
     bed.change({"cluster": {"managed_by": None}})
-    bed.run("up").expect(REFUSED, "belongs to a cluster of kubeadm")
+    bed.run("up").expect(REFUSED, "belongs to a kubeadm or kubespray cluster")
     bed.run("reset", "--yes").expect(REFUSED, "kubeadm or kubespray has installed")
     bed.run("adopt", "--yes").expect(REFUSED, "add `managed_by: kubeadm` again")
     bed.change({"cluster": {"managed_by": "kubeadm"}})

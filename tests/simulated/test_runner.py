@@ -115,7 +115,9 @@ def test_data_is_lost_only_if_that_is_confirmed(small, monkeypatch):
     change = Change("delete it", "touch /lost", "claim", losses=("the claim",), required=True)
 
     def propose(operation, run):
-        return Proposal([script_stage(run, Plan(operation.goal.playbook, (Task("nodes", "w1", (change,)),)))])
+        return Proposal(
+            [script_stage(run, Plan(operation.playbook_request.playbook, (Task("nodes", "w1", (change,)),)))]
+        )
 
     monkeypatch.setattr(Converge, "propose", propose)
     assert [small.run(f"up --yes {flag}").code for flag in ("--dry-run", "")] == [5, 5]

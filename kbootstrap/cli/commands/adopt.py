@@ -1,4 +1,4 @@
-"""The `adopt` command: take over a cluster of kubeadm."""
+"""The `adopt` command: take over a kubeadm cluster."""
 
 from collections.abc import Iterator
 from dataclasses import replace

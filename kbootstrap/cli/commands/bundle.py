@@ -73,14 +73,14 @@ def create(
     cluster = options.load(inventory, local=False, strict=True)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
     earlier, architectures = open_bundle(since) if since else None, tuple(sorted(set(arch or [Architecture.AMD64])))
-    order = workflow.BundleOptions(versions, tuple(release or ()), earlier, sign, architectures)
+    bundle_options = workflow.BundleOptions(versions, tuple(release or ()), earlier, sign, architectures)
     target = out or Path(f"{cluster.name}-{max((cluster.kubernetes, *versions))}.bundle")
     if not target.absolute().parent.is_dir():
         raise InvalidInput(f"the output directory {target.parent} does not exist")
     if sign is not None and not sign.is_file():
         raise InvalidInput(f"the signing key {sign} does not exist")
     with show_progress(Output(stderr=True), f"bundle create {target}", json_lines=json_) as emit:
-        contents = workflow.create_bundle(cluster, order, target, emit)
+        contents = workflow.create_bundle(cluster, bundle_options, target, emit)
     if json_:
         typer.echo(contents.to_json().decode())
         return

@@ -111,7 +111,7 @@ class DrillFlags:
     json_: options.Json = False
 
     @property
-    def order(self) -> "DrillOptions":
+    def drill_options(self) -> "DrillOptions":
         from kbootstrap.drills.run.runner import DrillOptions
 
         return DrillOptions(self.allowed, self.rate, self.identity and self.identity.expanduser().absolute())
@@ -160,14 +160,14 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
     from kbootstrap.drills.run.runner import check_drills, run_drill
 
     if opts.dry_run:
-        check_drills(cluster, drills, opts.order)
+        check_drills(cluster, drills, opts.drill_options)
         screen = Screen(dry_run=True, verbose=False, json_=opts.json_)
         for drill in drills:
             screen.print(f"{drill.name}: {drill.title}.")
         return screen.show_preview(None, {})
     files = ReportFiles(opts.report, opts.junit, opts.metrics)
     drill_reports.require_writable(files)
-    console, order = Output(), opts.order
+    console, drill_options = Output(), opts.drill_options
     results: list[DrillResult] = []
     verify = suite if opts.verify is None else opts.verify
     try:
@@ -176,7 +176,7 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
         ) as emit:
             before = verify_before(cluster, emit) if verify else None
             for drill in drills:
-                result = run_drill(cluster, drill, order, emit)
+                result = run_drill(cluster, drill, drill_options, emit)
                 if suite and not result.possible:
                     _report_skipped(drill.name, "; ".join(result.problems))
                     continue

@@ -149,9 +149,9 @@ def replace(
     from kbootstrap.workflows.nodes.departure import Departure
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
-    order = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
+    request = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    if pending := _operate(cluster, Departure(order), screen, yes=yes):
+    if pending := _operate(cluster, Departure(request), screen, yes=yes):
         return pending
     return verify_repair(cluster, screen.run, json_=json_) if verify else 0
 
@@ -182,15 +182,15 @@ def remove(
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)
     cluster = options.load(inventory, prompts=not (yes or dry_run))
-    order = NodeRequest(
+    request = NodeRequest(
         tuple(dict.fromkeys(names)), removes=True, gone=gone, allowed=AllowedLosses(force, delete_emptydir_data)
     )
-    rest = order.remaining_cluster(cluster)
-    written = tuple(host.name for host in order.hosts(cluster))
+    rest = request.remaining_cluster(cluster)
+    written = tuple(host.name for host in request.hosts(cluster))
     if inventory != options.STDIO:
         _require_valid_without(inventory, written)
     screen, edited = Screen(dry_run=dry_run, verbose=verbose, json_=json_), list[bool]()
-    operation = Departure(order)
+    operation = Departure(request)
     if written and not keep_inventory:
         operation.edit_inventory = lambda emit: edited.append(_edit_inventory(inventory, written, emit))
     if pending := _operate(cluster, operation, screen, yes=yes):
@@ -202,14 +202,14 @@ def remove(
 
 def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> int:
     """Run a removal or replacement. Return 0, or the exit code of a dry run."""
-    order = operation.order
+    request = operation.node_request
     outcome = screen.operate(
-        f"{order.kind} {', '.join(order.names)}",
+        f"{request.kind} {', '.join(request.names)}",
         cluster,
         operation,
         yes=yes,
         show=lambda *_: _show_steps(cluster, operation.assessment, screen),
-        allowed=order.allowed,
+        allowed=request.allowed,
     )
     return screen.report(outcome)
 
@@ -228,16 +228,16 @@ def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> N
 
 def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:
     """Return a phrase for each step of removing or replacing the host `name`."""
-    order = case.request
+    request = case.request
     steps = []
-    if name in case.alive and not order.gone:
+    if name in case.alive and not request.gone:
         steps += ["its clients and pods are moved to other hosts"]
     steps += [f"etcd member {member.id:x} is removed" for member in case.leaving if member.host == name]
     if name in case.alive:
         steps += ["everything kbootstrap installed is removed"]
     if name in case.nodes_to_delete(cluster):
         steps += ["its node is deleted"]
-    if order.removes:
+    if request.removes:
         return [*steps, "the cluster continues without it"]
     joins = " and joins etcd" if cluster.host(name).is_etcd else ""
     return [*steps, f"the machine at its address replaces it{joins}"]

@@ -35,8 +35,8 @@ def plan(
     from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
-    goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
-    found = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), goal)).plan
+    request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
+    found = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), request)).plan
     show_plan(found, Output(), diffs=True)
     return CHANGES_PENDING if found.changes else 0
 
@@ -62,10 +62,10 @@ def run(
     from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
-    goal = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
+    request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     allowed = AllowedLosses(force, delete_emptydir_data)
-    operation = Converge(Request(Kind.PLAYBOOK, f"playbook run {file}"), goal)
+    operation = Converge(Request(Kind.PLAYBOOK, f"playbook run {file}"), request)
     title = f"playbook run {file} on {cluster.name}"
     return screen.report(
         screen.operate(title, cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed)

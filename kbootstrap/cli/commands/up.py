@@ -53,8 +53,8 @@ def plan(
     from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory))
-    goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
-    found = plan_operation(cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), goal)).plan
+    playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
+    found = plan_operation(cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), playbook)).plan
     saved = to_saved_plan(cluster, found)
     if out is not None:
         options.write(out, saved.to_json() + "\n")
@@ -98,11 +98,11 @@ def up(
     cluster = source.apply_to(options.load(inventory))
     approved = load_saved_plan(saved_plan) if saved_plan else None
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    goal = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
+    playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
     allowed = AllowedLosses(force, delete_emptydir_data)
     request = Request(Kind.UP, renamed_from=rename_from, reverts=revert)
     first: list[Status] = []
-    operation = Converge(request, goal, approved, partial(require_healthy_after, on_new_cluster=first.append))
+    operation = Converge(request, playbook, approved, partial(require_healthy_after, on_new_cluster=first.append))
     outcome = screen.operate(
         f"up {cluster.name}", cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed
     )

@@ -93,7 +93,7 @@ def upgrade(
     cluster = options.with_batch_sizes(source.apply_to(options.load(inventory)), batch)
     if to is not None and back:
         raise InvalidInput("specify --to or --rollback, not both")
-    order = workflow.UpgradeOptions(
+    upgrade_options = workflow.UpgradeOptions(
         None if to is None else options.parse_version(to, "--to: "),
         back,
         drain=drain,
@@ -102,7 +102,7 @@ def upgrade(
         accept_removed_apis=accept_removed_apis,
         limit=tuple(limit or ()),
     )
-    operation, allowed = workflow.Upgrade(order), AllowedLosses(force, delete_emptydir_data)
+    operation, allowed = workflow.Upgrade(upgrade_options), AllowedLosses(force, delete_emptydir_data)
     screen, title = Screen(dry_run=dry_run, verbose=verbose, json_=json_), f"upgrade {cluster.name}"
     if dry_run or only_plan:
         planned = (

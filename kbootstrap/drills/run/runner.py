@@ -66,13 +66,13 @@ class DrillOptions:
     """The private key of backups, for drills that restore one."""
 
 
-def run_drill(cluster: Cluster, drill: Drill, order: DrillOptions, emit: Sink) -> DrillResult:
+def run_drill(cluster: Cluster, drill: Drill, options: DrillOptions, emit: Sink) -> DrillResult:
     """Run a drill. A refusal is reported in the result. The fault is always undone, even after an interrupt.
 
     Raises unexpected errors, and KeyboardInterrupt if interrupted before any change.
     """
     state = DrillState(drill, cluster, new_owner(f"{DRILL_PREFIX}{drill.name}"), Timeline(emit))
-    operation = _DrillOperation(state, order)
+    operation = _DrillOperation(state, options)
     try:
         with interruptible():
             run_operation(cluster, operation, Operator(emit))
@@ -84,7 +84,7 @@ def run_drill(cluster: Cluster, drill: Drill, order: DrillOptions, emit: Sink) -
     return operation.result
 
 
-def check_drills(cluster: Cluster, drills: Sequence[Drill], order: DrillOptions) -> None:
+def check_drills(cluster: Cluster, drills: Sequence[Drill], options: DrillOptions) -> None:
     """Raise PreflightFailed if these drills would be refused now, before their probes start. Changes nothing."""
     message = "the drills would be refused if run without --dry-run"
     if impossible := [Problem(f"{drill.name}: {why}") for drill in drills if (why := drill.needs(cluster))]:
@@ -92,7 +92,7 @@ def check_drills(cluster: Cluster, drills: Sequence[Drill], order: DrillOptions)
     try:
         for drill in drills[:1]:  # the remaining checks are the same for all
             state = DrillState(drill, cluster, new_owner(Kind.DRILL), Timeline(ignore))
-            run_operation(cluster, _DrillOperation(state, order), Operator(ignore, Mode.DRY_RUN))
+            run_operation(cluster, _DrillOperation(state, options), Operator(ignore, Mode.DRY_RUN))
     except KbootstrapError as error:
         problems = (Problem(str(error)), *error.problems)
         raise PreflightFailed(message, problems, hint=error.hint, code=error.code) from error
@@ -103,7 +103,7 @@ class _DrillOperation:
     """One drill. It is not recorded as unfinished: each host undoes its own fault if the run is lost."""
 
     state: DrillState
-    order: DrillOptions
+    options: DrillOptions
     result: DrillResult = field(init=False)
 
     @property
@@ -111,7 +111,7 @@ class _DrillOperation:
         return Request(Kind.DRILL, self.state.owner.command)
 
     def needs(self, cluster: Cluster) -> Needs:
-        require_permission(cluster, self.order.confirmed_cluster)
+        require_permission(cluster, self.options.confirmed_cluster)
         if (why := self.state.drill.needs(cluster)) is not None:
             raise NotPossible(f"not possible here: {why}")
         names = [host.name for host in cluster.hosts]
@@ -141,13 +141,13 @@ class _DrillOperation:
         return Proposal([action(run, "drill", state.drill.title, measure, reported=False)])
 
     def _measure(self, run: Run, status: Status) -> None:
-        cluster, state, key = run.cluster, self.state, self.order.identity
+        cluster, state, key = run.cluster, self.state, self.options.identity
         ctx = DrillContext(
             cluster, run.connections, run.owner, state.timeline, power_of(cluster), status, run.locks, key
         )
         ctx.holders = frozenset(status.vip_holders)
         state.setting = describe_settings(cluster, status)
-        self.result = _measure_fault(ctx, state, self.order, run.emit)
+        self.result = _measure_fault(ctx, state, self.options, run.emit)
 
 
 def _steady_status(run: Run, timeout: float) -> Status:
@@ -157,10 +157,10 @@ def _steady_status(run: Run, timeout: float) -> Status:
     return seen.status
 
 
-def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, emit: Sink) -> DrillResult:
+def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, emit: Sink) -> DrillResult:
     """Start the probes, take a baseline, inject the fault and evaluate it. No fault is injected on overloaded hosts."""
     cluster, drill = ctx.cluster, state.drill
-    rate = order.rate or cluster.settings.drills.probe_rates.control
+    rate = options.rate or cluster.settings.drills.probe_rates.control
     limits = [rule.limit for rule in drill.budget(cluster)]
 
     @cache
@@ -197,9 +197,9 @@ def _measure_fault(ctx: DrillContext, state: DrillState, order: DrillOptions, em
                 state.problems.append(recording.unclear)
                 return state.result(Verdict.NOT_MEASURED)
             state.notes.append(f"each probe sent up to {recording.limit:g} requests a second")
-            if order.rate is not None and recording.limit < order.rate:
+            if options.rate is not None and recording.limit < options.rate:
                 state.remarks.append(
-                    f"--probe-rate {order.rate:g} is more than the cluster, or the route to it, sustains:"
+                    f"--probe-rate {options.rate:g} is more than the cluster, or the route to it, sustains:"
                     f" {recording.limit:g} was used"
                 )
             if recording.locations:

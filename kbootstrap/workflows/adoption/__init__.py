@@ -1,1 +1,1 @@
-"""`adopt`: take over a cluster of kubeadm in place."""
+"""`adopt`: take over a kubeadm cluster in place."""

@@ -132,8 +132,8 @@ def _propose_rest(run: Run) -> Proposal:
 
 def _check_up(run: Run, adopted: Cluster, pki: Pki | None, emit: Sink) -> PlanContext:
     """Make all checks of the `up` that ends the adoption, and fetch its artifacts."""
-    goal = PlaybookRequest(builtin_playbook("up"), limit=run.limit, assume=as_adopted, pki=pki)
-    planned = check_and_plan(adopted, run.connections, goal, emit)
+    request = PlaybookRequest(builtin_playbook("up"), limit=run.limit, assume=as_adopted, pki=pki)
+    planned = check_and_plan(adopted, run.connections, request, emit)
     if planned.skipped:
         raise planned.skipped
     return planned
@@ -175,8 +175,8 @@ def _with_up(run: Run, adopted: Cluster, stages: Sequence[Stage], prompt: Prompt
     health = ExitStack()
 
     def work() -> Plan:
-        goal = PlaybookRequest(builtin_playbook("up"), limit=run.limit)
-        planned = check_and_plan(run.cluster, run.connections, goal, run.emit)
+        request = PlaybookRequest(builtin_playbook("up"), limit=run.limit)
+        planned = check_and_plan(run.cluster, run.connections, request, run.emit)
         health.enter_context(require_healthy_after(run.cluster, run.connections, planned, run.emit))
         return apply_late_plan(run, run.cluster, planned)
 

@@ -1,4 +1,4 @@
-"""`inventory discover`: derive the inventory of a cluster of kubeadm or kubespray from one control-plane host."""
+"""`inventory discover`: derive the inventory of a kubeadm or kubespray cluster from one control-plane host."""
 
 import re
 from collections import Counter

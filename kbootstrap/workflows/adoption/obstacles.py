@@ -1,4 +1,4 @@
-"""What a cluster of kubeadm has that an inventory cannot express."""
+"""What a kubeadm cluster has that an inventory cannot express."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""Read a cluster of kubeadm, and derive its inventory and keys for kbootstrap. Changes nothing."""
+"""Read a kubeadm cluster, and derive its inventory and keys for kbootstrap. Changes nothing."""
 
 import os
 from collections.abc import Collection, Mapping, Sequence

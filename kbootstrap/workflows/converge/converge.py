@@ -104,7 +104,7 @@ def gather_and_preflight(
 def check_ahead(
     cluster: Cluster,
     connections: Mapping[str, Connection],
-    goal: PlaybookRequest,
+    request: PlaybookRequest,
     emit: Sink,
     wiped: Collection[str] = (),
 ) -> None:
@@ -113,35 +113,37 @@ def check_ahead(
     `cluster` is the one after the run's earlier stages, which reset the `wiped` hosts.
     """
     connections = {host.name: connections[host.name] for host in cluster.hosts if host.name in connections}
-    wanted = [host.name for host in apply_limit(cluster, goal.limit) if host.name in connections]
-    gathered = gather_and_preflight(cluster, connections, wanted, emit, assume=goal.assume)
+    wanted = [host.name for host in apply_limit(cluster, request.limit) if host.name in connections]
+    gathered = gather_and_preflight(cluster, connections, wanted, emit, assume=request.assume)
     seen = {name: initial.facts for name, initial in gathered.items()}
-    cluster = keep_versions(cluster, connections, seen, emit, fresh={*wiped, *goal.including}, repairs=goal.repairs)
+    cluster = keep_versions(
+        cluster, connections, seen, emit, fresh={*wiped, *request.including}, repairs=request.repairs
+    )
     staying = {name: one for name, one in connections.items() if name not in wiped}
     require_immutable_unchanged(cluster, {name: seen[name] for name in staying})
     changing, left = {name: staying[name] for name in wanted if name in staying}, {n: gathered[n] for n in staying}
-    build_plan(cluster, changing, left, goal.playbook, goal.directory, emit, pki=goal.pki, peers=staying)
+    build_plan(cluster, changing, left, request.playbook, request.directory, emit, pki=request.pki, peers=staying)
     if bare := [name for name in wanted if name in wiped]:
         architectures = {name: architecture_of(name, facts[Identity()].arch) for name, facts in seen.items()}
         fetch_for_bare_hosts(InstalledArtifacts(cluster, connections, architectures, emit), seen, bare)
 
 
 def check_and_plan(
-    cluster: Cluster, connections: Mapping[str, Connection], goal: PlaybookRequest, emit: Sink
+    cluster: Cluster, connections: Mapping[str, Connection], request: PlaybookRequest, emit: Sink
 ) -> PlanContext:
     """Gather all facts for a run and build its plan. Raises PreflightFailed if the run must not start."""
 
     def extra_facts(host: Host) -> Sequence[Fact[Any]]:
         return (*data_path_facts(cluster, host), *ingress_facts(cluster, host))
 
-    wanted = {host.name for host in apply_limit(cluster, goal.limit)}
-    gathered = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, goal.assume)
+    wanted = {host.name for host in apply_limit(cluster, request.limit)}
+    gathered = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, request.assume)
     seen = {name: initial.facts for name, initial in gathered.items()}
-    require_in_service(seen, wanted - {*goal.including})
-    cluster = keep_versions(cluster, connections, seen, emit, fresh=goal.including, repairs=goal.repairs)
+    require_in_service(seen, wanted - {*request.including})
+    cluster = keep_versions(cluster, connections, seen, emit, fresh=request.including, repairs=request.repairs)
     require_immutable_unchanged(cluster, seen)
     report_former_settings(cluster, seen, emit)
-    components = {name for phase in goal.playbook.phases for name in phase.components}
+    components = {name for phase in request.playbook.phases for name in phase.components}
     if "kubelet" in components and not wanted.issuperset(host.name for host in cluster.control_planes):
         require_dns_moved(cluster, seen)
     if "kube-apiserver" in components:
@@ -162,12 +164,12 @@ def check_and_plan(
         cluster,
         changing,
         gathered,
-        goal.playbook,
-        goal.directory,
+        request.playbook,
+        request.directory,
         emit,
-        pki=goal.pki,
+        pki=request.pki,
         faults=faults,
-        extra_steps=goal.extra_steps,
+        extra_steps=request.extra_steps,
         joining=joining,
         leaving=leaving,
         peers=connections,

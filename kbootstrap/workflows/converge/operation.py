@@ -27,19 +27,20 @@ class Converge:
     """Applies a playbook. With `approved`, it applies exactly that plan or refuses."""
 
     request: Request
-    goal: PlaybookRequest
+    playbook_request: PlaybookRequest
     approved: SavedPlan | None = None
     health: HealthCheck = lambda *_: nullcontext()
 
     def needs(self, cluster: Cluster) -> Needs:
-        goal = self.goal
-        return Needs(goal.limit, including=goal.including, peers=firewall_peers(cluster, goal.playbook, goal.limit))
+        request = self.playbook_request
+        peers = firewall_peers(cluster, request.playbook, request.limit)
+        return Needs(request.limit, including=request.including, peers=peers)
 
     def propose(self, run: Run) -> Proposal:
         cluster = run.cluster
-        warn_of_absent_peers(run, self.goal.playbook)
-        warn_of_unapplied_settings(cluster, self.goal.playbook, run.emit)
-        plan_ctx = check_and_plan(cluster, run.connections, replace(self.goal, limit=run.limit), run.emit)
+        warn_of_absent_peers(run, self.playbook_request.playbook)
+        warn_of_unapplied_settings(cluster, self.playbook_request.playbook, run.emit)
+        plan_ctx = check_and_plan(cluster, run.connections, replace(self.playbook_request, limit=run.limit), run.emit)
         if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
             raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory
         plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, run.peers))
@@ -49,7 +50,7 @@ class Converge:
         return Proposal([stage], around=lambda: self.health(cluster, run.connections, plan_ctx, run.emit))
 
 
-def converge_now(run: Run, cluster: Cluster, goal: PlaybookRequest) -> Plan:
+def converge_now(run: Run, cluster: Cluster, request: PlaybookRequest) -> Plan:
     """Plan and apply a playbook in the middle of a run, on the connected hosts of `cluster`."""
     connections = {host.name: run.connections[host.name] for host in cluster.hosts if host.name in run.connections}
-    return apply_late_plan(run, cluster, check_and_plan(cluster, connections, goal, run.emit))
+    return apply_late_plan(run, cluster, check_and_plan(cluster, connections, request, run.emit))

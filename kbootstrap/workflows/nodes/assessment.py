@@ -106,8 +106,8 @@ class NodeAssessment:
     @property
     def leaving(self) -> tuple[Member, ...]:
         """The etcd members to remove."""
-        order = self.request
-        hosts = order.names if order.removes else self.alive
+        request = self.request
+        hosts = request.names if request.removes else self.alive
         return tuple(item for item in self.members if item.host in hosts or item.condition is MemberState.LOST)
 
     def serving(self, connections: Mapping[str, Connection]) -> dict[str, Connection]:
@@ -137,85 +137,87 @@ def wipe_key(name: str) -> str:
     return f"wipe {name}"
 
 
-def assess_request(run: Run, order: NodeRequest, *, recovering: bool = False) -> NodeAssessment:
+def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) -> NodeAssessment:
     """Assess a request to replace or remove hosts. Raises InvalidInput for an unknown name.
 
     `recovering`: an etcd alarm has just been disarmed, so daemons that it brought down may still be restarting.
     """
-    cluster, connections, failures = order.after_etcd_move(run.cluster), run.connections, run.unreachable
+    cluster, connections, failures = request.after_etcd_move(run.cluster), run.connections, run.unreachable
     moves_etcd = cluster is not run.cluster
     etcd_seen = read_members(cluster, connections)
     current = members(cluster, etcd_seen)
     has_alarm = not recovering and has_corrupt_alarm(cluster, etcd_seen)
     corrupt = corrupt_members(cluster, connections, etcd_seen) if has_alarm else ()
-    own = {name: connections[name] for name in order.names if name in connections}
+    own = {name: connections[name] for name in request.names if name in connections}
     seen = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _IS_MANAGED, HAS_DATA)))
     skipped = {name: Unreachable("is skipped", host=name) for name in cluster.away - {*connections}}
     status = read_basic_status(cluster, connections, {**skipped, **failures})
-    _require_known(run, order, current, status)
-    sequence = [name for name in member_sequence(current, order) if name in seen]
-    alive = tuple(name for name in sequence if _is_alive(run, order, cluster.host(name), seen[name], current))
+    _require_known(run, request, current, status)
+    sequence = [name for name in member_sequence(current, request) if name in seen]
+    alive = tuple(name for name in sequence if _is_alive(run, request, cluster.host(name), seen[name], current))
     # The pods and data of a host that is gone are not waited for.
-    leaving = alive if order.force or (order.removes and not order.gone) else ()
+    leaving = alive if request.force or (request.removes and not request.gone) else ()
     # Drain blockers cannot be resolved while etcd rejects writes, so they are checked after the alarm is cleared.
     drained = [name for name in leaving if cluster.host(name).is_node and not has_alarm]
     healthy = {member.host for member in current if member.is_healthy_voter} - {*(corrupt or ())}
     broken = {host.name for host in cluster.etcd_members} - healthy
-    unhealthy = [] if has_alarm or recovering else _health_problems(cluster, status, order, current)
+    unhealthy = [] if has_alarm or recovering else _health_problems(cluster, status, request, current)
     # Giving up a worker or a lost host costs no redundancy, and `up` then repairs the other hosts.
-    needs_api = bool(order.removes or alive or not current)
+    needs_api = bool(request.removes or alive or not current)
     needs_health = (needs_api and not status.api) or any(not cluster.host(name).is_only_worker for name in alive)
     impaired = cluster.away | {problem.where for problem in unhealthy}
-    if all(host.name in {*impaired, *order.names} for host in cluster.control_planes):
+    if all(host.name in {*impaired, *request.names} for host in cluster.control_planes):
         impaired = cluster.away
-    serving = _serving(connections, order, (), impaired)  # a target may be half reset
+    serving = _serving(connections, request, (), impaired)  # a target may be half reset
     problems = [
-        *_target_problems(run, order, alive, broken),
-        *_redundancy_problems(cluster, order, alive),
-        *(() if order.removes else unknown_members(cluster, current)),
+        *_target_problems(run, request, alive, broken),
+        *_redundancy_problems(cluster, request, alive),
+        *(() if request.removes else unknown_members(cluster, current)),
         *(
             address_problem(host, member)
             for host, member in moved_members(cluster, etcd_seen)
-            if host.name not in order.names
+            if host.name not in request.names
         ),
-        *(() if moves_etcd else _etcd_problems(cluster, current, order)),  # a move checks the quorum at each step
-        *_corruption_problems(corrupt, order),
+        *(() if moves_etcd else _etcd_problems(cluster, current, request)),  # a move checks the quorum at each step
+        *_corruption_problems(corrupt, request),
         *(problem for problem in unhealthy if needs_health or problem.where == "etcd"),
-        *drain_blockers(cluster, connections, Drains([{name} for name in drained], order.allowed), ignore),
+        *drain_blockers(cluster, connections, Drains([{name} for name in drained], request.allowed), ignore),
         *_volume_problems(cluster, serving, drained),
     ]
     # A host without kubelet files cannot have registered the existing Node.
     registered = {name for name, facts in seen.items() if any("kubelet" in path for path in facts[_REMAINS])}
     stale = tuple(name for name in seen if cluster.host(name).is_node and name not in registered)
     stale = stale if needs_api or status.api else ()  # without the API, the new kubelets take over the old Nodes
-    lost = _lost_claims(cluster, {**serving, **own}, order, stale)
-    return NodeAssessment(order, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost)
+    lost = _lost_claims(cluster, {**serving, **own}, request, stale)
+    return NodeAssessment(
+        request, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost
+    )
 
 
-def member_sequence(current: Collection[Member], order: NodeRequest) -> tuple[str, ...]:
+def member_sequence(current: Collection[Member], request: NodeRequest) -> tuple[str, ...]:
     """Return the hosts to replace or remove, in order. Those without an etcd member come first, because an interrupted
     run may have stopped their services. The others follow in an order that keeps etcd's quorum.
     """
-    outcome = removal_order([*current], order.names)
-    members = () if isinstance(outcome, UnsafeChange) else tuple(name for name in outcome if name in order.names)
-    return (*(name for name in order.names if name not in members), *members)
+    outcome = removal_order([*current], request.names)
+    members = () if isinstance(outcome, UnsafeChange) else tuple(name for name in outcome if name in request.names)
+    return (*(name for name in request.names if name not in members), *members)
 
 
 def _serving(
-    connections: Mapping[str, Connection], order: NodeRequest, alive: Collection[str], impaired: Collection[str] = ()
+    connections: Mapping[str, Connection], request: NodeRequest, alive: Collection[str], impaired: Collection[str] = ()
 ) -> dict[str, Connection]:
     """Return the connections, except those to `impaired` hosts and to targets that are freshly installed machines."""
-    return {name: one for name, one in connections.items() if name in alive or name not in (*order.names, *impaired)}
+    return {name: one for name, one in connections.items() if name in alive or name not in (*request.names, *impaired)}
 
 
-def _require_known(run: Run, order: NodeRequest, current: Collection[Member], status: Status) -> None:
+def _require_known(run: Run, request: NodeRequest, current: Collection[Member], status: Status) -> None:
     """Raise InvalidInput for a name that is in neither the inventory, an unfinished operation nor the cluster."""
     listed = {host.name for host in run.cluster.hosts} | {name for one in run.taken_over for name in one.hosts}
     known = listed | {member.host for member in current} | _node_names(status)
-    if not order.gone and (unlisted := [name for name in order.names if name not in listed]):
+    if not request.gone and (unlisted := [name for name in request.names if name not in listed]):
         hint = removal_hint(" ".join(unlisted)) if known >= {*unlisted} else f"hosts: {', '.join(sorted(listed))}"
         raise InvalidInput(f"no host is named {', '.join(unlisted)}", hint=hint)
-    unknown = [name for name in order.names if name not in known]
+    unknown = [name for name in request.names if name not in known]
     if unknown and status.api:
         names, others = ", ".join(unknown), ", ".join(sorted(known))
         raise InvalidInput(f"no host, node or etcd member is named {names}", hint=f"known names: {others}")
@@ -225,37 +227,37 @@ def _node_names(status: Status) -> set[str]:
     return {node.name for node in status.api.nodes} if status.api else set()
 
 
-def _is_alive(run: Run, order: NodeRequest, host: Host, facts: Facts, current: Collection[Member]) -> bool:
+def _is_alive(run: Run, request: NodeRequest, host: Host, facts: Facts, current: Collection[Member]) -> bool:
     """Whether the host has cluster data that an unfinished replacement has not installed, or is half reset."""
     if wipe_key(host.name) in run.memory:
         return facts[_IS_MANAGED]
     if not (facts[HAS_DATA] if host.is_etcd else facts[_REMAINS]):
         return False
-    is_new = any(one.kind == order.kind == Kind.NODE_REPLACE and host.name in one.hosts for one in run.taken_over)
+    is_new = any(one.kind == request.kind == Kind.NODE_REPLACE and host.name in one.hosts for one in run.taken_over)
     return not is_new or (host.is_etcd and all(member.host != host.name for member in current))
 
 
 def _target_problems(
-    run: Run, order: NodeRequest, alive: Collection[str], broken: Collection[str]
+    run: Run, request: NodeRequest, alive: Collection[str], broken: Collection[str]
 ) -> Iterator[Problem]:
-    lost = [name for name in order.names if name in run.unreachable and not order.gone]
+    lost = [name for name in request.names if name in run.unreachable and not request.gone]
     for name in lost:
         failure = run.unreachable[name]
-        hint = (f"{failure.hint}; " if failure.hint else "") + _unreachable_advice(run, order, lost)
+        hint = (f"{failure.hint}; " if failure.hint else "") + _unreachable_advice(run, request, lost)
         yield Problem.of(name, "host-unreachable", failure.message, hint)
-    for name in () if order.removes or order.force else alive:
-        forced = Advice("{} removes and resets it first", replace(order, force=True).command)
+    for name in () if request.removes or request.force else alive:
+        forced = Advice("{} removes and resets it first", replace(request, force=True).command)
         cause = (
             "its etcd member is unhealthy: " if name in broken else Advice("{} repairs what is wrong with it; ", "up")
         )
         yield Problem.of(name, "node-has-data", "it is still part of the cluster and has its data", cause + forced)
 
 
-def _unreachable_advice(run: Run, order: NodeRequest, lost: Sequence[str]) -> Advice:
+def _unreachable_advice(run: Run, request: NodeRequest, lost: Sequence[str]) -> Advice:
     cluster = run.cluster
-    if order.removes and is_removable(cluster, order.names):
-        return Advice("if it never comes back: {}", replace(order, gone=True).command)
-    if not order.removes and is_removable(cluster, lost):
+    if request.removes and is_removable(cluster, request.names):
+        return Advice("if it never comes back: {}", replace(request, gone=True).command)
+    if not request.removes and is_removable(cluster, lost):
         return Advice(
             "a new machine must be reachable there; if there is none: {}", ("node", "remove", *lost, "--gone")
         )
@@ -265,10 +267,10 @@ def _unreachable_advice(run: Run, order: NodeRequest, lost: Sequence[str]) -> Ad
     )
 
 
-def _redundancy_problems(cluster: Cluster, order: NodeRequest, alive: Collection[str]) -> Iterator[Problem]:
+def _redundancy_problems(cluster: Cluster, request: NodeRequest, alive: Collection[str]) -> Iterator[Problem]:
     """Report a role that would be left to hosts that are away."""
     for role, hosts, leaving in (
-        ("control-plane", cluster.control_planes, order.names),
+        ("control-plane", cluster.control_planes, request.names),
         ("load-balancer", cluster.load_balancers, alive),
     ):
         others = [host.name for host in hosts if host.name not in leaving]
@@ -277,23 +279,23 @@ def _redundancy_problems(cluster: Cluster, order: NodeRequest, alive: Collection
             yield Problem(f"no other {role} host is in service", hint=hint, code="node-needed")
 
 
-def _corruption_problems(corrupt: Collection[str] | None, order: NodeRequest) -> Iterator[Problem]:
+def _corruption_problems(corrupt: Collection[str] | None, request: NodeRequest) -> Iterator[Problem]:
     """Report a CORRUPT alarm that cannot be disarmed: every diverged member must be removed first."""
     if corrupt is None:
         yield NO_TRUSTED_MEMBER
-    elif not {*corrupt} <= {*order.names}:
+    elif not {*corrupt} <= {*request.names}:
         yield divergence_problem(corrupt)
 
 
-def _etcd_problems(cluster: Cluster, current: tuple[Member, ...], order: NodeRequest) -> Iterator[Problem]:
+def _etcd_problems(cluster: Cluster, current: tuple[Member, ...], request: NodeRequest) -> Iterator[Problem]:
     """Report if etcd would lose its quorum. A quorum that is already lost is reported by the health check."""
-    outcome = removal_order(current, order.names if order.removes or order.force else ())
+    outcome = removal_order(current, request.names if request.removes or request.force else ())
     if current and isinstance(outcome, UnsafeChange):
-        staying = [member for member in current if member.host not in order.names]
+        staying = [member for member in current if member.host not in request.names]
         no_others = Advice("keep one of its members; if their data is damaged, {} a backup", "restore")
         hint = Advice("bring its other members back first: {} shows how", "status") if staying else no_others
         yield Problem.of("etcd", "node-needed", outcome.reason, hint)
-    others = {host.name for host in cluster.etcd_members} - {*order.names}
+    others = {host.name for host in cluster.etcd_members} - {*request.names}
     lost = {member.host for member in current if member.condition is MemberState.LOST} & others
     if lost:
         names = sorted(member.host for member in current if member.condition is MemberState.LOST)
@@ -307,14 +309,14 @@ def _local_volumes(cluster: Cluster, connections: Mapping[str, Connection]) -> t
 
 
 def _lost_claims(
-    cluster: Cluster, connections: Mapping[str, Connection], order: NodeRequest, stale: Collection[str]
+    cluster: Cluster, connections: Mapping[str, Connection], request: NodeRequest, stale: Collection[str]
 ) -> tuple[LostClaim, ...]:
     """Return the PersistentVolumeClaims whose data is already lost. They never block removing or replacing a host."""
-    gone = order.names if order.gone else stale if order.removes else ()
-    replacements = {} if order.removes else {name: connections[name] for name in stale}
+    gone = request.names if request.gone else stale if request.removes else ()
+    replacements = {} if request.removes else {name: connections[name] for name in stale}
     if not (gone or replacements):
         return ()
-    volumes = _local_volumes(cluster, _serving(connections, order, ()))
+    volumes = _local_volumes(cluster, _serving(connections, request, ()))
     return lost_claims(cluster, volumes or (), gone, replacements)
 
 
@@ -340,11 +342,11 @@ def _volume_problems(
 
 
 def _health_problems(
-    cluster: Cluster, status: Status, order: NodeRequest, current: Collection[Member]
+    cluster: Cluster, status: Status, request: NodeRequest, current: Collection[Member]
 ) -> list[Problem]:
     """Return the cluster's other problems, except those of workers, and of hosts that are away or not listed."""
     workers = {host.name for host in cluster.hosts if host.is_only_worker}
-    ignored = workers | cluster.away | {*order.names} | _node_names(status) - {host.name for host in cluster.hosts}
+    ignored = workers | cluster.away | {*request.names} | _node_names(status) - {host.name for host in cluster.hosts}
     has_role = {host.name for host in cluster.etcd_members}
     if any(member.host not in has_role for member in current if member.is_healthy_voter):
         # etcd is moving: `status` counts the hosts that have not joined yet as failed members.

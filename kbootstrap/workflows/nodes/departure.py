@@ -43,7 +43,7 @@ PHASE = "leave"
 class Departure:
     """Removes or replaces hosts. Other hosts may be unreachable or in maintenance."""
 
-    order: NodeRequest
+    node_request: NodeRequest
     edit_inventory: Callable[[Sink], object] | None = None
     """Deletes the hosts from the user's inventory. Until it has, the removal is unfinished."""
     assessment: NodeAssessment = field(init=False)
@@ -51,28 +51,30 @@ class Departure:
 
     @property
     def request(self) -> Request:
-        return Request(self.order.kind, self.order.command, self.order.names)
+        return Request(self.node_request.kind, self.node_request.command, self.node_request.names)
 
     def needs(self, cluster: Cluster) -> Needs:
-        self.order.remaining_cluster(cluster)  # reject invalid input before waiting for connections
+        self.node_request.remaining_cluster(cluster)  # reject invalid input before waiting for connections
         members = (host.name for host in cluster.etcd_members)  # that of a drained host still votes
-        return Needs(optional=[host.name for host in cluster.hosts], including=(*self.order.names, *members))
+        return Needs(optional=[host.name for host in cluster.hosts], including=(*self.node_request.names, *members))
 
     def propose(self, run: Run) -> Proposal:
-        order = self.order
-        _skip_absent(run, order.names)
-        self.assessment = assessment = assess_request(run, order).require()
-        cluster = order.after_etcd_move(run.cluster)
-        after = order.remaining_cluster(cluster) if order.removes else cluster
+        request = self.node_request
+        _skip_absent(run, request.names)
+        self.assessment = assessment = assess_request(run, request).require()
+        cluster = request.after_etcd_move(run.cluster)
+        after = request.remaining_cluster(cluster) if request.removes else cluster
         moves_etcd = cluster is not run.cluster
         wiped = self._hosts_to_wipe(run, moves_etcd=moves_etcd)
         # The final plan can be made only later. This one makes its checks and fetches its artifacts beforehand.
         trial = self._plan(run, cluster) if moves_etcd else self._plan(run, after, ahead=True)
-        if wiped and not order.removes:  # the reset may delete the only copy of a file or an artifact
+        if wiped and not request.removes:  # the reset may delete the only copy of a file or an artifact
             require_kubelet_files(after, wiped)
-            check_ahead(after, run.connections, self._goal(run, after), partial(self._emit_once, run), wiped)
+            check_ahead(
+                after, run.connections, self._playbook_request(run, after), partial(self._emit_once, run), wiped
+            )
         self._remember(run, wiped)
-        drained = (name for name in assessment.alive if cluster.host(name).is_node and not order.gone)
+        drained = (name for name in assessment.alive if cluster.host(name).is_node and not request.gone)
         drains = [*({name} for name in drained), *drained_nodes(trial.plan)] if assessment.corrupt is None else []
         stages = [*self._stages(run, cluster, after, wiped)]
         return Proposal(stages, Prompt.YES_NO, drains, health=after)
@@ -81,7 +83,7 @@ class Departure:
         """Return the hosts to reset. Raises PreflightFailed if one is another tool's, or has the last copy of a key."""
         others = dict(run.connections)
         names = [name for name in self.assessment.sequence if name in others]
-        names = [name for name in names if self.order.removes or name in self.assessment.alive]
+        names = [name for name in names if self.node_request.removes or name in self.assessment.alive]
         plan = plan_reset(run.cluster, {name: others[name] for name in names}, ResetOptions())
         for name in names:
             require_keys_elsewhere(run.cluster, run.cluster.host(name), others)
@@ -90,8 +92,8 @@ class Departure:
 
     def _remember(self, run: Run, wiped: Collection[str]) -> None:
         """Note for a resumed run which disks are still to be wiped, and which are lost."""
-        known = {name for one in run.taken_over if one.kind == self.order.kind for name in one.hosts}
-        for name in self.order.names:
+        known = {name for one in run.taken_over if one.kind == self.node_request.kind for name in one.hosts}
+        for name in self.node_request.names:
             if name in wiped:
                 run.memory[wipe_key(name)] = "due"
                 continue
@@ -119,7 +121,9 @@ class Departure:
             elif removals:
                 work = partial(remove_members, cluster, run.connections, {name}, run.emit)
                 yield action(run, PHASE, f"remove the etcd member of {name}", work, effects=removals)
-        yield stage(PHASE, f"delete what the cluster has of {', '.join(self.order.names)}", partial(self._forget, run))
+        yield stage(
+            PHASE, f"delete what the cluster has of {', '.join(self.node_request.names)}", partial(self._forget, run)
+        )
         yield stage("up", "apply the inventory to the hosts", partial(self._converge, run, after))
         if self.edit_inventory:
             yield action(
@@ -128,27 +132,27 @@ class Departure:
 
     def _disarm(self, run: Run) -> None:
         disarm(run.cluster, run.connections, self.assessment.corrupt or (), run.emit)
-        self.assessment = assess_request(run, self.order, recovering=True).require()
+        self.assessment = assess_request(run, self.node_request, recovering=True).require()
 
     def _wipe(self, run: Run, cluster: Cluster, name: str) -> None:
         serving = self.assessment.serving(run.connections)
-        around = {n: one for n, one in serving.items() if n not in self.order.names or wipe_key(n) in run.memory}
+        around = {n: one for n, one in serving.items() if n not in self.node_request.names or wipe_key(n) in run.memory}
         around[name] = run.connections[name]
         ctx = GuardContext(cluster, cluster.host(name), around, run.owner.run, run.emit, run.allowed)
-        decommission(run, ctx, graceful=not self.order.gone)
+        decommission(run, ctx, graceful=not self.node_request.gone)
         del run.memory[wipe_key(name)]
 
     def _forget(self, run: Run) -> None:
-        cluster, order, assessment = run.cluster, self.order, self.assessment
-        others = {name: one for name, one in assessment.serving(run.connections).items() if name not in order.names}
-        nodes, lost = assessment.nodes_to_delete(cluster), [n for n in order.names if _lost_key(n) in run.memory]
-        if order.removes and (refused := [name for name in nodes if name in lost or order.gone]):
+        cluster, request, assessment = run.cluster, self.node_request, self.assessment
+        others = {name: one for name, one in assessment.serving(run.connections).items() if name not in request.names}
+        nodes, lost = assessment.nodes_to_delete(cluster), [n for n in request.names if _lost_key(n) in run.memory]
+        if request.removes and (refused := [name for name in nodes if name in lost or request.gone]):
             refuse_nodes(cluster, others, refused)
             run.emit(Note(f"the cluster refuses {', '.join(refused)} until the inventory lists the name again"))
         delete_nodes(cluster, others, nodes, run.emit)
         recreate_claims(cluster, others, assessment.lost_claims, run.emit)
-        end_maintenance(cluster, run.connections, order.names)
-        hosts = {host.name: host for host in order.hosts(cluster)}
+        end_maintenance(cluster, run.connections, request.names)
+        hosts = {host.name: host for host in request.hosts(cluster)}
         for name in lost:
             run.emit(Note(lost_keys_warning(hosts.get(name)), name, "warning"))
 
@@ -161,13 +165,13 @@ class Departure:
 
     def _plan(self, run: Run, cluster: Cluster, *, ahead: bool = False) -> PlanContext:
         connections = {host.name: run.connections[host.name] for host in cluster.hosts if host.name in run.connections}
-        goal = self._goal(run, cluster)
-        goal = replace(goal, assume=self._after_departure) if ahead else goal
-        return check_and_plan(cluster, connections, goal, partial(self._emit_once, run))
+        request = self._playbook_request(run, cluster)
+        request = replace(request, assume=self._after_departure) if ahead else request
+        return check_and_plan(cluster, connections, request, partial(self._emit_once, run))
 
-    def _goal(self, run: Run, cluster: Cluster) -> PlaybookRequest:
+    def _playbook_request(self, run: Run, cluster: Cluster) -> PlaybookRequest:
         limit = tuple(f"!{name}" for name in sorted(cluster.away))
-        exempt = {*self.order.names, *cluster.away} & run.connections.keys()
+        exempt = {*self.node_request.names, *cluster.away} & run.connections.keys()
         including = tuple(host.name for host in cluster.hosts if host.name in exempt)
         return PlaybookRequest(builtin_playbook("up"), limit=limit, including=including, repairs=True)
 
@@ -188,7 +192,9 @@ class Departure:
         if (status := facts[STATUS]) and status.has_alarm(AlarmKind.CORRUPT):
             values[STATUS] = replace(status, alarms=())
         if api := facts.get(NODES, None):
-            values[NODES] = replace(api, nodes=tuple(node for node in api.nodes if node.name not in self.order.names))
+            values[NODES] = replace(
+                api, nodes=tuple(node for node in api.nodes if node.name not in self.node_request.names)
+            )
         return facts.merged(Facts(values))
 
 

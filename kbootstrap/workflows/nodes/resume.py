@@ -61,8 +61,8 @@ class Resume:
             run.emit(Note("is not in maintenance, and not fenced", name))
         if not layout_of(cluster).converges:
             return Proposal(untaint)
-        goal = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
-        catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, goal, run.emit))
+        request = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
+        catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, request, run.emit))
         last = steps_stage(ctx, PHASE, dict(_steps(ctx)))
         if entry is None:
             last = last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))

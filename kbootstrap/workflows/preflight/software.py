@@ -70,7 +70,7 @@ def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Probl
             "to keep that cluster: `kbootstrap inventory discover HOST`, or `kbootstrap adopt` if that has begun;"
             " to delete it, reset the host with its tool"
         )
-        yield Problem.of(host.name, "services-other-kubernetes", "belongs to a cluster of kubeadm or kubespray", hint)
+        yield Problem.of(host.name, "services-other-kubernetes", "belongs to a kubeadm or kubespray cluster", hint)
         return
     yield from _taken_ports(cluster, host, facts)
     yield from _other_installations(cluster, host, facts)

@@ -58,8 +58,8 @@ class Patch:
     def propose(self, run: Run) -> Proposal:
         finder = UpdateFinder(run.cluster, run.emit, self.security_only, run.dry_run)
         self.updates = finder.find(run.targets)
-        goal = PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=self._steps)
-        plan_ctx = check_and_plan(run.cluster, run.connections, goal, run.emit)
+        request = PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=self._steps)
+        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
         stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
         @contextmanager

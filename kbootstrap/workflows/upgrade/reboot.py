@@ -52,8 +52,8 @@ class RollingReboot:
         def steps(phase: Phase, _ctx: HostContext) -> Sequence[Step]:
             return [Reboot(requested=reboots_all)] if phase.rolling else []
 
-        goal = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
-        plan_ctx = check_and_plan(run.cluster, run.connections, goal, run.emit)
+        request = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
+        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
         stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
         def apply(plan: Plan) -> None:

@@ -85,7 +85,7 @@ class FakeUpgrade:
     """A fake upgrade that records its arguments."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.orders: list[UpgradeOptions] = []
+        self.given: list[UpgradeOptions] = []
         self.fails = False
         cluster = ctx(3, 2)
         there: Installed = everywhere(cluster, OLD)
@@ -98,7 +98,7 @@ class FakeUpgrade:
         monkeypatch.setattr(runner, "run_operation", self.upgrade)
 
     def upgrade(self, cluster: Cluster, operation: Upgrade, _operator: runner.Operator) -> Outcome:
-        self.orders.append(operation.options)
+        self.given.append(operation.options)
         self.batch = cluster.settings.upgrades.batch
         if self.fails:
             raise CheckFailed("node-ready did not pass within 120 s", host="w1")
@@ -112,7 +112,7 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> FakeUpgrade:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "order"),
+    ("arguments", "options"),
     [
         ([], UpgradeOptions()),
         (["--to", "1.37.1"], UpgradeOptions(target=NEW)),
@@ -124,10 +124,10 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> FakeUpgrade:
     ],
 )
 def test_options_reach_the_workflow(
-    arguments: list[str], order: UpgradeOptions, fake: FakeUpgrade, inventory: Path
+    arguments: list[str], options: UpgradeOptions, fake: FakeUpgrade, inventory: Path
 ) -> None:
     assert run(["upgrade", "-i", str(inventory), "--no-verify", *arguments]) == 0
-    assert fake.orders == [order]
+    assert fake.given == [options]
 
 
 @pytest.mark.parametrize(

@@ -6,5 +6,5 @@ from tests.unit.model.inventories import InventoryLoader
 
 
 @pytest.fixture
-def desk(tmp_path: Path) -> InventoryLoader:
+def loader(tmp_path: Path) -> InventoryLoader:
     return InventoryLoader(tmp_path)

@@ -77,12 +77,12 @@ def test_addon_supports_every_release(name: str) -> None:
     )
 
 
-def test_only_one_component_may_enforce_network_policies(desk: InventoryLoader) -> None:
+def test_only_one_component_may_enforce_network_policies(loader: InventoryLoader) -> None:
     text = f"{BASE}tenants: {{shop: {{namespaces: [shop]}}}}\naddons: {{network-policies: {{}}}}\n"
-    cluster = desk.load(text)
-    assert desk.notes == []
+    cluster = loader.load(text)
+    assert loader.notes == []
     assert cluster.enforces_policies
-    [problem] = desk.problems(f"{text}network: {{enforces_policies: true}}\n")
+    [problem] = loader.problems(f"{text}network: {{enforces_policies: true}}\n")
     assert problem.message == (
         "addons.network-policies: your network plugin already enforces NetworkPolicies, "
         "according to `network.enforces_policies`"
@@ -90,8 +90,8 @@ def test_only_one_component_may_enforce_network_policies(desk: InventoryLoader) 
 
 
 @pytest.mark.parametrize("written", ["{}", "", "{replicas: 2}"])
-def test_key_without_a_value_enables_the_addon(desk: InventoryLoader, written: str) -> None:
-    cluster = desk.load(f"{BASE}addons:\n  metrics-server: {written}\n")
+def test_key_without_a_value_enables_the_addon(loader: InventoryLoader, written: str) -> None:
+    cluster = loader.load(f"{BASE}addons:\n  metrics-server: {written}\n")
     [one] = enabled_addons(cluster.settings.addons)
     assert (one.name, dict(one.settings)) == ("metrics-server", {"replicas": 2, "resolution_seconds": 15})
 
@@ -100,8 +100,8 @@ def test_settings_can_be_pickled() -> None:
     assert pickle.loads(pickle.dumps(ADDONS.settings)) == ADDONS.settings
 
 
-def test_no_addon_is_enabled_by_default(desk: InventoryLoader) -> None:
-    assert list(enabled_addons(desk.load(BASE).settings.addons)) == []
+def test_no_addon_is_enabled_by_default(loader: InventoryLoader) -> None:
+    assert list(enabled_addons(loader.load(BASE).settings.addons)) == []
 
 
 @pytest.mark.parametrize(
@@ -117,8 +117,8 @@ def test_no_addon_is_enabled_by_default(desk: InventoryLoader) -> None:
         ("metrics-server: {replicas: 0}", "addons.metrics-server.replicas: '0' must be at least 1", None),
     ],
 )
-def test_invalid_setting_is_rejected(desk: InventoryLoader, written: str, message: str, hint: str | None) -> None:
-    problem = desk.problem(f"{BASE}addons:\n  {written}\n")
+def test_invalid_setting_is_rejected(loader: InventoryLoader, written: str, message: str, hint: str | None) -> None:
+    problem = loader.problem(f"{BASE}addons:\n  {written}\n")
     assert (problem.message, problem.hint) == (message, hint)
 
 
@@ -128,18 +128,18 @@ def test_versions() -> None:
     assert (str(fit), str(VersionRange(since="1.31"))) == ("1.9 to 1.36", "1.31 or later")
 
 
-def test_addon_incompatible_with_the_cluster_version(desk: InventoryLoader, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_addon_incompatible_with_the_cluster_version(loader: InventoryLoader, monkeypatch: pytest.MonkeyPatch) -> None:
     old = known_addons()["metrics-server"].model_copy(update={"kubernetes": VersionRange(since="1.20", until="1.35")})
     monkeypatch.setattr(addons, "known_addons", lambda: {"metrics-server": old})
-    problem = desk.problem(f"{BASE}addons: {{metrics-server: {{}}}}\n")
+    problem = loader.problem(f"{BASE}addons: {{metrics-server: {{}}}}\n")
     assert problem.message == "addons.metrics-server: this add-on does not run on Kubernetes 1.36.4"
     assert problem.hint == "it needs Kubernetes 1.20 to 1.35"
 
 
-def test_manifest_entry_cannot_reuse_an_addon_name(desk: InventoryLoader) -> None:
-    (desk.directory / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
+def test_manifest_entry_cannot_reuse_an_addon_name(loader: InventoryLoader) -> None:
+    (loader.directory / "a.yaml").write_text("{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}")
     text = f"{BASE}addons: {{metrics-server: {{}}}}\nmanifests: {{metrics-server: a.yaml}}\n"
-    assert "metrics-server is the name of an add-on" in desk.problem(text).message
+    assert "metrics-server is the name of an add-on" in loader.problem(text).message
 
 
 def manifest(kind: str, name: str, api: str = "v1", **more: str) -> Object:
@@ -184,26 +184,27 @@ def test_pods_are_spread_over_hosts(name: str, topology: str, host: str, replica
         ("{path: /srv/nas, shared: true}", {"nodePathMap": [], "sharedFileSystemPath": "/srv/nas"}),
     ],
 )
-def test_volumes_use_the_configured_path(desk: InventoryLoader, written: str, config: dict[str, object]) -> None:
-    rendered = objects("local-path", desk.load(f"{BASE}addons: {{local-path: {written}}}\n"))
+def test_volumes_use_the_configured_path(loader: InventoryLoader, written: str, config: dict[str, object]) -> None:
+    rendered = objects("local-path", loader.load(f"{BASE}addons: {{local-path: {written}}}\n"))
     [data] = [item["data"] for item in rendered if item["kind"] == "ConfigMap"]
     assert json.loads(data["config.json"]) == config
 
 
-def test_load_balancers_send_applications_to_traefik(desk: InventoryLoader) -> None:
+def test_load_balancers_send_applications_to_traefik(loader: InventoryLoader) -> None:
     shop = applications(shop="{protocol: http, server_names: [a.example], ingress: traefik}")
-    cluster = desk.load(f"{shop}addons: {{traefik: {{http_port: 30090}}}}\n", local=False)
+    cluster = loader.load(f"{shop}addons: {{traefik: {{http_port: 30090}}}}\n", local=False)
     [config] = [step for step in edge(ctx(cluster, "lb1")) if isinstance(step, File) and step.path == CONFIG]
     assert b"server 198.18.0.21:30090 " in config.content
     assert "available: traefik" in (
-        desk.problem(f"{shop}addons: {{traefik: }}\n".replace("ingress: traefik", "ingress: x"), local=False).hint or ""
+        loader.problem(f"{shop}addons: {{traefik: }}\n".replace("ingress: traefik", "ingress: x"), local=False).hint
+        or ""
     )
 
 
-def test_applications_may_be_behind_an_instance(desk: InventoryLoader) -> None:
+def test_applications_may_be_behind_an_instance(loader: InventoryLoader) -> None:
     shop = applications(shop="{protocol: http, server_names: [a.example], ingress: traefik-own}")
     own = "own: {http_port: 30108, https_port: 30143}"
-    cluster = desk.load(f"{shop}addons: {{traefik: {{instances: {{{own}}}}}}}\n", local=False)
+    cluster = loader.load(f"{shop}addons: {{traefik: {{instances: {{{own}}}}}}}\n", local=False)
     [config] = [step for step in edge(ctx(cluster, "lb1")) if isinstance(step, File) and step.path == CONFIG]
     assert b"server 198.18.0.21:30108 " in config.content
 
@@ -263,8 +264,8 @@ def test_additional_instance_leaves_the_first_unchanged() -> None:
         ),
     ],
 )
-def test_ports_and_names_must_be_unique(desk: InventoryLoader, written: str, message: str) -> None:
-    assert desk.problem(f"{BASE}{written}\n").message == message
+def test_ports_and_names_must_be_unique(loader: InventoryLoader, written: str, message: str) -> None:
+    assert loader.problem(f"{BASE}{written}\n").message == message
 
 
 @pytest.mark.parametrize(
@@ -304,15 +305,15 @@ def test_custom_resources_wait_for_the_chart_with_their_crd() -> None:
     assert custom_objects(ctx(ADDONS, "cp1")) == []
 
 
-def test_applications_have_their_own_ca(desk: InventoryLoader) -> None:
+def test_applications_have_their_own_ca(loader: InventoryLoader) -> None:
     """An ACME issuer is added if an account is set. Inventory values stay text."""
-    rendered = objects("cert-manager", desk.load(f"{BASE}addons: {{cert-manager: }}\n"))
+    rendered = objects("cert-manager", loader.load(f"{BASE}addons: {{cert-manager: }}\n"))
     assert [item["metadata"]["name"] for item in rendered if item["kind"] == "ClusterIssuer"] == [
         "applications-root",
         "applications",
     ]
     account = "{email: \"'{b}:#'@example.com\", acme_directory: 'https://acme.example/directory', ingress_class: own}"
-    [acme, *_] = objects("cert-manager", desk.load(f"{BASE}addons: {{cert-manager: {account}}}\n"))
+    [acme, *_] = objects("cert-manager", loader.load(f"{BASE}addons: {{cert-manager: {account}}}\n"))
     assert (acme["spec"]["acme"]["email"], acme["spec"]["acme"]["server"]) == (
         "'{b}:#'@example.com",
         "https://acme.example/directory",
@@ -334,17 +335,17 @@ def test_applications_have_their_own_ca(desk: InventoryLoader) -> None:
         ),
     ],
 )
-def test_missing_cert_manager_settings(desk: InventoryLoader, written: str, message: str) -> None:
-    assert desk.problem(f"{BASE}addons: {{cert-manager: {written}}}\n").message == message
+def test_missing_cert_manager_settings(loader: InventoryLoader, written: str, message: str) -> None:
+    assert loader.problem(f"{BASE}addons: {{cert-manager: {written}}}\n").message == message
 
 
-def test_acme_server_with_a_private_ca(desk: InventoryLoader) -> None:
+def test_acme_server_with_a_private_ca(loader: InventoryLoader) -> None:
     account = f"{BASE}addons: {{cert-manager: {{email: a@example.com, acme_ca_file: ca.crt}}, traefik: {{}}}}\n"
-    (desk.directory / "ca.crt").write_bytes(b"0\x82")  # DER, as Windows saves it
-    assert "it contains no readable certificate" in desk.problem(account).message
+    (loader.directory / "ca.crt").write_bytes(b"0\x82")  # DER, as Windows saves it
+    assert "it contains no readable certificate" in loader.problem(account).message
     pem = ctx(ADDONS, "cp1").pki.kubernetes.certificate
-    (desk.directory / "ca.crt").write_bytes(pem)
-    cluster = desk.load(account)
+    (loader.directory / "ca.crt").write_bytes(pem)
+    cluster = loader.load(account)
     due = replace(ctx(cluster, "cp1"), files=read_inventory_files(cluster))
     *_, step = inventory_objects(due)
     assert isinstance(step, InventoryObjects)
@@ -352,12 +353,12 @@ def test_acme_server_with_a_private_ca(desk: InventoryLoader) -> None:
     assert b64decode(acme["spec"]["acme"]["caBundle"]) == pem
 
 
-def test_acme_challenges_need_an_ingress_controller(desk: InventoryLoader) -> None:
+def test_acme_challenges_need_an_ingress_controller(loader: InventoryLoader) -> None:
     account = f"{BASE}addons: {{cert-manager: {{email: a@example.com}}"
-    assert "no add-on serves Ingresses of the class 'traefik'" in desk.warning(f"{account}}}\n")
+    assert "no add-on serves Ingresses of the class 'traefik'" in loader.warning(f"{account}}}\n")
     for more in (", traefik: {}}", "}\ncharts: {own: {chart: 'oci://charts.example/y', version: 1.0.0}}"):
-        desk.load(f"{account}{more}\n")
-        assert desk.notes == []
+        loader.load(f"{account}{more}\n")
+        assert loader.notes == []
 
 
 def test_unreadable_addon_is_rejected_and_not_deleted(monkeypatch: pytest.MonkeyPatch) -> None:

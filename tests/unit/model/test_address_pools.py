@@ -36,17 +36,17 @@ def pool(addresses, more="", beside="", addons=""):
         ("addons: {metallb: }", "required key is missing"),
     ],
 )
-def test_a_mistake_gives_one_error(desk, text, message):
-    assert message in desk.problem(BASE + text).message
+def test_a_mistake_gives_one_error(loader, text, message):
+    assert message in loader.problem(BASE + text).message
 
 
-def test_ipv6_over_bgp_needs_frr(desk):
-    assert "own BGP" in desk.problem(DUAL + pool("2001:db8::/120", "protocol: bgp", PEER)).message
-    desk.load(DUAL + pool("2001:db8::/120", "protocol: bgp", PEER + ", values: {frrk8s: {enabled: true}}"))
+def test_ipv6_over_bgp_needs_frr(loader):
+    assert "own BGP" in loader.problem(DUAL + pool("2001:db8::/120", "protocol: bgp", PEER)).message
+    loader.load(DUAL + pool("2001:db8::/120", "protocol: bgp", PEER + ", values: {frrk8s: {enabled: true}}"))
 
 
-def test_each_pool_is_announced_by_its_protocol(desk):
-    cluster = desk.load(BASE + pool("192.0.2.0/28, 192.0.2.77", "protocol: bgp, auto_assign: false", PEER))
+def test_each_pool_is_announced_by_its_protocol(loader):
+    cluster = loader.load(BASE + pool("192.0.2.0/28, 192.0.2.77", "protocol: bgp, auto_assign: false", PEER))
     specs = {item["kind"]: item.get("spec") for item in objects("metallb", cluster)}
     assert specs == {
         "Namespace": None,
@@ -56,9 +56,9 @@ def test_each_pool_is_announced_by_its_protocol(desk):
     }
 
 
-def test_the_ingress_controller_asks_for_its_addresses(desk):
+def test_the_ingress_controller_asks_for_its_addresses(loader):
     both = "198.18.0.200, 2001:2::200"
-    cluster = desk.load(DUAL + pool(both, addons=f"traefik: {{address: [{both}]}}"))
+    cluster = loader.load(DUAL + pool(both, addons=f"traefik: {{address: [{both}]}}"))
     [service] = [item for item in objects("traefik", cluster) if item.get("spec", {}).get("type") == "LoadBalancer"]
     assert service["metadata"]["annotations"] == {"metallb.io/loadBalancerIPs": "198.18.0.200,2001:2::200"}
     assert [port["port"] for port in service["spec"]["ports"]] == [80, 443]
@@ -73,19 +73,19 @@ def test_the_ingress_controller_asks_for_its_addresses(desk):
         ("198.18.0.112/28", "198.18.0.0/25", "address 198.18.0.127 of 198.18.0.0/25", "198.18.0.112-198.18.0.126"),
     ],
 )
-def test_the_ends_of_the_subnet_get_a_warning(desk, addresses, subnets, reserved, better):
+def test_the_ends_of_the_subnet_get_a_warning(loader, addresses, subnets, reserved, better):
     head = f"{BASE}network: {{hosts: [{subnets}]}}\n"
-    warning = desk.warning(head + pool(addresses))
+    warning = loader.warning(head + pool(addresses))
     assert reserved in warning
     assert f"write {better}" in warning
-    desk.load(head + pool(better))
-    assert desk.notes == []
+    loader.load(head + pool(better))
+    assert loader.notes == []
 
 
-def test_255_is_an_ordinary_address_with_bgp_or_in_a_larger_subnet(desk):
+def test_255_is_an_ordinary_address_with_bgp_or_in_a_larger_subnet(loader):
     for text in (
         pool("198.18.0.240/28", "protocol: bgp", PEER),
         pool("198.18.0.240/28") + "network: {hosts: [198.18.0.0/23]}",
     ):
-        desk.load(BASE + text)
-        assert desk.notes == []
+        loader.load(BASE + text)
+        assert loader.notes == []

@@ -21,18 +21,18 @@ receivers: [{name: nobody}, {name: chat, slack_configs: [{api_url_file: /secrets
 SETTINGS = "alertmanager: am.yml, secrets: {chat: {file: chat.url}}"
 
 
-def inventory(desk: InventoryLoader, config: str | bytes = CONFIG, settings: str = SETTINGS) -> str:
-    (desk.directory / "am.yml").write_bytes(config.encode() if isinstance(config, str) else config)
-    (desk.directory / "chat.url").touch(0o600)
-    (desk.directory / "chat.url").write_bytes(b"\xef\xbb\xbfhttps://chat.test/t0ken\r\n")
+def inventory(loader: InventoryLoader, config: str | bytes = CONFIG, settings: str = SETTINGS) -> str:
+    (loader.directory / "am.yml").write_bytes(config.encode() if isinstance(config, str) else config)
+    (loader.directory / "chat.url").touch(0o600)
+    (loader.directory / "chat.url").write_bytes(b"\xef\xbb\xbfhttps://chat.test/t0ken\r\n")
     return f"{BASE}addons: {{local-path: {{}}, monitoring: {{{settings}}}}}\n"
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_the_file_is_passed_on_and_secrets_are_only_in_secrets(desk: InventoryLoader, encoding: str) -> None:
+def test_the_file_is_passed_on_and_secrets_are_only_in_secrets(loader: InventoryLoader, encoding: str) -> None:
     config = CONFIG.replace("\n", "\r\n").encode(encoding)
-    cluster = desk.load(inventory(desk, config))
-    assert desk.notes == []
+    cluster = loader.load(inventory(loader, config))
+    assert loader.notes == []
     proxy = ProxyConfig("http://ada:t0ken@proxy.test", None, ())
     first = ctx(cluster, cluster.control_planes[0].name)
     *_, step = inventory_objects(
@@ -45,8 +45,8 @@ def test_the_file_is_passed_on_and_secrets_are_only_in_secrets(desk: InventoryLo
     assert "t0ken" not in json.dumps(mask_data(step.entries["monitoring"]))
 
 
-def test_a_webhook_is_only_in_a_secret(desk: InventoryLoader) -> None:
-    cluster = desk.load(inventory(desk, settings="webhook: 'https://chat.test/t0ken'"))
+def test_a_webhook_is_only_in_a_secret(loader: InventoryLoader) -> None:
+    cluster = loader.load(inventory(loader, settings="webhook: 'https://chat.test/t0ken'"))
     *_, step = inventory_objects(ctx(cluster, cluster.control_planes[0].name))
     assert "t0ken" not in json.dumps(mask_data(step.entries["monitoring"]))
 
@@ -65,14 +65,14 @@ def test_a_webhook_is_only_in_a_secret(desk: InventoryLoader) -> None:
         (CONFIG, "alertmanager: am.yml, secrets: {../chat: {file: chat.url}}", "is not a file name"),
     ],
 )
-def test_refused(desk: InventoryLoader, config: str, settings: str, message: str) -> None:
-    assert message in desk.problems(inventory(desk, config, settings))[0].message
+def test_refused(loader: InventoryLoader, config: str, settings: str, message: str) -> None:
+    assert message in loader.problems(inventory(loader, config, settings))[0].message
 
 
-def test_warnings(desk: InventoryLoader) -> None:
-    text = inventory(desk, CONFIG.replace("Watchdog", "Other"), "alertmanager: am.yml, secrets: {chat: {env: UNSET}}")
-    cluster = desk.load(f"{text}proxy: {{http: 'http://proxy.test:3128'}}\n")
+def test_warnings(loader: InventoryLoader) -> None:
+    text = inventory(loader, CONFIG.replace("Watchdog", "Other"), "alertmanager: am.yml, secrets: {chat: {env: UNSET}}")
+    cluster = loader.load(f"{text}proxy: {{http: 'http://proxy.test:3128'}}\n")
     for words in ("no route matches the alert Watchdog", "do not use the inventory's proxy", "UNSET is not set"):
-        assert words in str(desk.notes)
+        assert words in str(loader.notes)
     with pytest.raises(InvalidInput, match=r"addons.monitoring.secrets.chat should be in \$UNSET"):
         addon_secrets(cluster)

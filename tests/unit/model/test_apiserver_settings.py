@@ -92,8 +92,8 @@ def issuer(keys: str) -> str:
         ("kube_scheduler: {extra_args: {config: /etc/kubernetes/files/a}}", "files/kube-scheduler/a here"),
     ],
 )
-def test_invalid_settings_are_rejected(desk: InventoryLoader, text: str, expected: str) -> None:
-    problem = desk.problem(f"{BASE}{text}\n")
+def test_invalid_settings_are_rejected(loader: InventoryLoader, text: str, expected: str) -> None:
+    problem = loader.problem(f"{BASE}{text}\n")
     assert expected in f"{problem.message} {problem.hint}"
 
 
@@ -109,55 +109,55 @@ def test_invalid_settings_are_rejected(desk: InventoryLoader, text: str, expecte
         ),
     ],
 )
-def test_doubtful_settings_are_reported(desk: InventoryLoader, text: str, warning: str) -> None:
-    assert warning in desk.warning(f"{BASE}{text}\n")
+def test_doubtful_settings_are_reported(loader: InventoryLoader, text: str, warning: str) -> None:
+    assert warning in loader.warning(f"{BASE}{text}\n")
 
 
 @pytest.mark.parametrize(("policy", "expected"), BAD_POLICIES)
-def test_an_invalid_audit_policy_is_rejected(desk: InventoryLoader, policy: str, expected: str) -> None:
-    (desk.directory / "policy").write_text(policy)
-    assert expected in desk.problem(f"{BASE}kube_apiserver: {{audit_policy: policy}}\n").message
+def test_an_invalid_audit_policy_is_rejected(loader: InventoryLoader, policy: str, expected: str) -> None:
+    (loader.directory / "policy").write_text(policy)
+    assert expected in loader.problem(f"{BASE}kube_apiserver: {{audit_policy: policy}}\n").message
 
 
-def test_a_copy_of_the_default_audit_policy_is_valid_and_needs_no_log_file(desk: InventoryLoader) -> None:
-    policy = f"{apiserver_files(desk.load(BASE))['audit-policy.yaml']}# mine\n"
-    (desk.directory / "policy").write_text(policy)
-    files = apiserver_files(desk.load(f"{BASE}kube_apiserver: {{audit_policy: policy, audit_log_days: 0}}\n"))
+def test_a_copy_of_the_default_audit_policy_is_valid_and_needs_no_log_file(loader: InventoryLoader) -> None:
+    policy = f"{apiserver_files(loader.load(BASE))['audit-policy.yaml']}# mine\n"
+    (loader.directory / "policy").write_text(policy)
+    files = apiserver_files(loader.load(f"{BASE}kube_apiserver: {{audit_policy: policy, audit_log_days: 0}}\n"))
     assert files["audit-policy.yaml"] == policy
     assert "--audit-policy-file" in files[kube_apiserver.UNIT]
     assert "--audit-log-path" not in files[kube_apiserver.UNIT]
 
 
-def test_a_key_in_the_ca_file_does_not_reach_the_hosts(desk: InventoryLoader) -> None:
+def test_a_key_in_the_ca_file_does_not_reach_the_hosts(loader: InventoryLoader) -> None:
     ca = create_pki("demo", datetime.now(UTC), 10).kubernetes
-    (desk.directory / "ca").write_bytes(ca.certificate + ca.key)
-    files = apiserver_files(desk.load(BASE + issuer("url: 'https://a', ca_file: ca")))
+    (loader.directory / "ca").write_bytes(ca.certificate + ca.key)
+    files = apiserver_files(loader.load(BASE + issuer("url: 'https://a', ca_file: ca")))
     [jwt] = yaml.safe_load(files["authentication.yaml"])["jwt"]
     assert jwt["issuer"]["certificateAuthority"] == files["corp.crt"] == ca.certificate.decode()
 
 
-def test_only_an_apiserver_with_an_issuer_uses_the_proxy(desk: InventoryLoader) -> None:
+def test_only_an_apiserver_with_an_issuer_uses_the_proxy(loader: InventoryLoader) -> None:
     proxied = f"{BASE}proxy: {{http: 'http://proxy.example:3128'}}\n"
-    assert apiserver_files(desk.load(proxied)) == apiserver_files(desk.load(BASE))
-    cluster = desk.load(proxied + ISSUER)
+    assert apiserver_files(loader.load(proxied)) == apiserver_files(loader.load(BASE))
+    cluster = loader.load(proxied + ISSUER)
     files = apiserver_files(cluster)
     assert "https_proxy=http://proxy.example:3128\nno_proxy=localhost,127.0.0.0/8,198.18.0.0/24" in files["proxy.env"]
     assert f"EnvironmentFile={kube_apiserver.PROXY}" in files[kube_apiserver.UNIT]
     assert kube_apiserver.PROXY in inputs_of(steps_of(cluster))
 
 
-def test_admins_and_login_settings_do_not_restart_the_apiservers(desk: InventoryLoader) -> None:
-    plain = desk.load(BASE + ISSUER)
-    cluster = desk.load(f"{BASE}authentication: {{issuers: {{{CORP}, scopes: [a]}}}}, admins: ['corp:ops']}}")
+def test_admins_and_login_settings_do_not_restart_the_apiservers(loader: InventoryLoader) -> None:
+    plain = loader.load(BASE + ISSUER)
+    cluster = loader.load(f"{BASE}authentication: {{issuers: {{{CORP}, scopes: [a]}}}}, admins: ['corp:ops']}}")
     assert apiserver_files(cluster) == apiserver_files(plain)
     assert admin_objects(plain) == ()
     assert [subject["name"] for subject in admin_objects(cluster)[0]["subjects"]] == ["corp:ops"]
 
 
-def test_kube_system_stays_exempt_from_pod_security(desk: InventoryLoader) -> None:
+def test_kube_system_stays_exempt_from_pod_security(loader: InventoryLoader) -> None:
     plugins = "{PodSecurity: {defaults: {warn: restricted}, exemptions: {namespaces: [storage]}}}"
     files = apiserver_files(
-        desk.load(f"{BASE}kube_apiserver: {{pod_security: baseline, admission_plugins: {plugins}}}")
+        loader.load(f"{BASE}kube_apiserver: {{pod_security: baseline, admission_plugins: {plugins}}}")
     )
     [plugin] = yaml.safe_load(files["admission.yaml"])["plugins"]
     assert plugin["configuration"]["defaults"] == {"enforce": "baseline", "warn": "restricted", "audit": "baseline"}
@@ -165,30 +165,30 @@ def test_kube_system_stays_exempt_from_pod_security(desk: InventoryLoader) -> No
 
 
 @pytest.mark.parametrize(("level", "expected"), [("privileged", "baseline"), ("restricted", "restricted")])
-def test_a_tenant_does_not_weaken_the_default_level(desk: InventoryLoader, level: str, expected: str) -> None:
-    cluster = desk.load(f"{BASE}kube_apiserver: {{pod_security: {level}}}\ntenants: {{a: {{namespaces: [a]}}}}")
+def test_a_tenant_does_not_weaken_the_default_level(loader: InventoryLoader, level: str, expected: str) -> None:
+    cluster = loader.load(f"{BASE}kube_apiserver: {{pod_security: {level}}}\ntenants: {{a: {{namespaces: [a]}}}}")
     [namespace] = (item for item in tenant_objects(cluster) if item["kind"] == "Namespace")
     assert namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] == expected
 
 
 @pytest.mark.parametrize("section", SECTIONS)
-def test_a_file_restarts_its_daemon_and_can_be_recovered(desk: InventoryLoader, section: str) -> None:
-    (desk.directory / "mine").touch(0o600)
+def test_a_file_restarts_its_daemon_and_can_be_recovered(loader: InventoryLoader, section: str) -> None:
+    (loader.directory / "mine").touch(0o600)
     path = files_directory(section) / "a.yaml"
-    cluster = desk.load(f"{BASE}{section}: {{secret_files: {{a.yaml: mine}}, extra_args: {{a: {path}}}}}")
+    cluster = loader.load(f"{BASE}{section}: {{secret_files: {{a.yaml: mine}}, extra_args: {{a: {path}}}}}")
     steps = steps_of(cluster, section.replace("_", "-"))
     assert path in inputs_of(steps)
     assert UserFile(path, b"", 0o600, secret=True) in steps
-    [reference] = list_references(read_document(desk.file), desk.environ)
+    [reference] = list_references(read_document(loader.file), loader.environ)
     assert reference.copy.startswith(f"{path} on ")
 
 
-def test_only_a_plan_needs_the_secret_files(desk: InventoryLoader) -> None:
+def test_only_a_plan_needs_the_secret_files(loader: InventoryLoader) -> None:
     text = f"{BASE}kubelet: {{secret_files: {{a: absent}}}}"
-    assert "cannot be read" in desk.warning(text)
-    assert read_inventory_files(desk.load(text)) == {}
+    assert "cannot be read" in loader.warning(text)
+    assert read_inventory_files(loader.load(text)) == {}
     with pytest.raises(InvalidInput):
-        read_daemon_files(desk.load(text))[desk.directory / "absent"]
+        read_daemon_files(loader.load(text))[loader.directory / "absent"]
 
 
 def _user_file(path: Path, content: bytes) -> UserFile:

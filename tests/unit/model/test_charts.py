@@ -15,10 +15,10 @@ from tests.unit.model.inventories import BASE, InventoryLoader
 CHART_YAML = "apiVersion: v2\nname: shop\nversion: 1.2.3\n"
 
 
-def directory(desk: InventoryLoader, metadata: str = CHART_YAML, name: str = "shop") -> Path:
-    (desk.directory / name).mkdir()
-    (desk.directory / name / "Chart.yaml").write_text(metadata)
-    return desk.directory / name
+def directory(loader: InventoryLoader, metadata: str = CHART_YAML, name: str = "shop") -> Path:
+    (loader.directory / name).mkdir()
+    (loader.directory / name / "Chart.yaml").write_text(metadata)
+    return loader.directory / name
 
 
 def write_archive(path: Path, *names: str) -> Path:
@@ -30,19 +30,21 @@ def write_archive(path: Path, *names: str) -> Path:
     return path
 
 
-def test_paths_are_relative_to_the_inventory(desk: InventoryLoader) -> None:
-    path = directory(desk)
-    (desk.directory / "values.yaml").write_text("replicas: 3\n")
-    cluster = desk.load(f"{BASE}charts: {{web: {{chart: shop, values_files: [values.yaml], values: {{port: 80}}}}}}\n")
+def test_paths_are_relative_to_the_inventory(loader: InventoryLoader) -> None:
+    path = directory(loader)
+    (loader.directory / "values.yaml").write_text("replicas: 3\n")
+    cluster = loader.load(
+        f"{BASE}charts: {{web: {{chart: shop, values_files: [values.yaml], values: {{port: 80}}}}}}\n"
+    )
     chart = cluster.settings.charts["web"]
-    assert (chart.path, chart.values_files) == (path, (desk.directory / "values.yaml",))
+    assert (chart.path, chart.values_files) == (path, (loader.directory / "values.yaml",))
     assert (chart.namespace, chart.values, chart.is_remote) == ("default", {"port": 80}, False)
 
 
-def test_values_are_what_helm_would_read(desk: InventoryLoader) -> None:
-    directory(desk)
+def test_values_are_what_helm_would_read(loader: InventoryLoader) -> None:
+    directory(loader)
     written = "{time: 12:30, mode: 0o644, on: yes, tag: '1.10', inner: [1, null]}"
-    values = desk.load(f"{BASE}charts: {{web: {{chart: shop, values: {written}}}}}\n").settings.charts["web"].values
+    values = loader.load(f"{BASE}charts: {{web: {{chart: shop, values: {written}}}}}\n").settings.charts["web"].values
     assert values == {"time": "12:30", "mode": 420, "on": True, "tag": "1.10", "inner": [1, None]}
 
 
@@ -54,8 +56,8 @@ def test_values_are_what_helm_would_read(desk: InventoryLoader) -> None:
         "chart: oci://charts.example:5000/stable/shop, version: 1.2.3+7",
     ],
 )
-def test_remote_charts(desk: InventoryLoader, written: str) -> None:
-    assert desk.load(f"{BASE}charts: {{web: {{{written}}}}}\n").settings.charts["web"].is_remote
+def test_remote_charts(loader: InventoryLoader, written: str) -> None:
+    assert loader.load(f"{BASE}charts: {{web: {{{written}}}}}\n").settings.charts["web"].is_remote
 
 
 @pytest.mark.parametrize(
@@ -71,33 +73,33 @@ def test_remote_charts(desk: InventoryLoader, written: str) -> None:
         ("chart: b, repository: 'https://a', version: ^1", "charts.web.version: '^1' is not a chart version", "1.19.1"),
     ],
 )
-def test_invalid_entries_are_rejected(desk: InventoryLoader, written: str, message: str, hint: str | None) -> None:
-    directory(desk).rename(desk.directory / "x")
-    problem = desk.problem(f"{BASE}charts: {{web: {{{written}}}}}\n", local=False)
+def test_invalid_entries_are_rejected(loader: InventoryLoader, written: str, message: str, hint: str | None) -> None:
+    directory(loader).rename(loader.directory / "x")
+    problem = loader.problem(f"{BASE}charts: {{web: {{{written}}}}}\n", local=False)
     assert problem.message.startswith(message)
     assert (hint or "") in (problem.hint or "")
 
 
-def test_release_name_that_helm_rejects(desk: InventoryLoader) -> None:
-    directory(desk)
-    assert "is too long for Helm" in desk.problem(f"{BASE}charts: {{{'a' * 54}: {{chart: shop}}}}\n").message
+def test_release_name_that_helm_rejects(loader: InventoryLoader) -> None:
+    directory(loader)
+    assert "is too long for Helm" in loader.problem(f"{BASE}charts: {{{'a' * 54}: {{chart: shop}}}}\n").message
 
 
-def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
-    directory(desk)
-    directory(desk, f"{CHART_YAML}type: library\n", "library")
-    (desk.directory / "empty").mkdir()
-    (desk.directory / "text.tgz").write_text("text")
-    (desk.directory / "list.yaml").write_text("- a\n")
+def test_all_errors_are_reported_together(loader: InventoryLoader) -> None:
+    directory(loader)
+    directory(loader, f"{CHART_YAML}type: library\n", "library")
+    (loader.directory / "empty").mkdir()
+    (loader.directory / "text.tgz").write_text("text")
+    (loader.directory / "list.yaml").write_text("- a\n")
     charts = ", ".join(
         f"{name}: {{chart: {chart}}}"
         for name, chart in {"b": "empty", "c": "none", "d": "text.tgz", "e": "library"}.items()
     )
     text = f"{BASE}charts: {{{charts}, f: {{chart: shop, values_files: [list.yaml, none.yaml]}}}}\n"
-    messages = "\n".join(problem.message for problem in desk.problems(text))
-    assert f"charts.b: {desk.directory}/empty: this directory has no Chart.yaml, so it is not a chart" in messages
-    assert f"charts.c: {desk.directory}/none: there is no such directory or archive" in messages
-    assert f"charts.d: {desk.directory}/text.tgz: this is not a packaged chart" in messages
+    messages = "\n".join(problem.message for problem in loader.problems(text))
+    assert f"charts.b: {loader.directory}/empty: this directory has no Chart.yaml, so it is not a chart" in messages
+    assert f"charts.c: {loader.directory}/none: there is no such directory or archive" in messages
+    assert f"charts.d: {loader.directory}/text.tgz: this is not a packaged chart" in messages
     assert "this is a library chart" in messages
     assert "list.yaml: the file must hold `key: value` lines" in messages
     assert "none.yaml: there is no such file" in messages
@@ -110,8 +112,8 @@ def test_name_and_version_are_read_from_an_archive(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", [f"\ufeff{CHART_YAML}", CHART_YAML.replace("\n", "\r\n")])
-def test_file_encodings(desk: InventoryLoader, text: str) -> None:
-    path = directory(desk, "")
+def test_file_encodings(loader: InventoryLoader, text: str) -> None:
+    path = directory(loader, "")
     (path / "Chart.yaml").write_bytes(text.encode())
     assert list(chart_problems(Chart(chart=str(path)))) == []
 

@@ -17,8 +17,8 @@ def chart(cluster):
     return addon_files.charts(cluster, release_of(cluster))["cilium"]
 
 
-def test_the_name_alone_installs_it(desk):
-    cluster = desk.load(CILIUM)
+def test_the_name_alone_installs_it(loader):
+    cluster = loader.load(CILIUM)
     assert (chart(cluster).repository, chart(cluster).values["k8sServiceHost"]) == (
         "https://helm.cilium.io",
         "198.18.0.100",
@@ -31,19 +31,19 @@ def test_the_name_alone_installs_it(desk):
         "kube-watchdog.service",
         "kube-certificate-renewal.timer",
     )
-    assert cluster.enforces_policies and not desk.notes
+    assert cluster.enforces_policies and not loader.notes
 
 
 @pytest.mark.parametrize("is_fast", [False, True])
-def test_the_fast_timing_has_local_dns_but_cannot_route_the_api_service(desk, is_fast):
-    cluster = desk.load(CILIUM)
+def test_the_fast_timing_has_local_dns_but_cannot_route_the_api_service(loader, is_fast):
+    cluster = loader.load(CILIUM)
     values = addon_files.charts(cluster, release_of(cluster), fast_failover=is_fast)["cilium"].values
     assert values.get("loadBalancer") == ({"serviceTopology": True} if is_fast else None)
-    assert (steers(desk.load(BASE)), steers(cluster)) == (True, False)
+    assert (steers(loader.load(BASE)), steers(cluster)) == (True, False)
 
 
-def test_values_are_merged_and_kube_proxy_is_replaced(desk):
-    cluster = desk.load(
+def test_values_are_merged_and_kube_proxy_is_replaced(loader):
+    cluster = loader.load(
         f"{CILIUM}addons: {{cilium: {{replace_kube_proxy: true, values: {{operator: {{replicas: 3}}}}}}}}"
     )
     operator = chart(cluster).values["operator"]
@@ -64,8 +64,8 @@ def test_values_are_merged_and_kube_proxy_is_replaced(desk):
         (f"{BASE}network: {{cni: none, cni_ports: [4789/UDP, 179/tcp]}}", [4789]),
     ],
 )
-def test_the_ports_between_nodes(desk, text, ports):
-    assert [port.number for port in overlay_ports(desk.load(text))] == ports
+def test_the_ports_between_nodes(loader, text, ports):
+    assert [port.number for port in overlay_ports(loader.load(text))] == ports
 
 
 @pytest.mark.parametrize(
@@ -85,9 +85,9 @@ def test_the_ports_between_nodes(desk, text, ports):
         (f"{MOVING}addons: {{cilium: {{port: 8472}}}}", "flannel uses the UDP port"),
     ],
 )
-def test_a_mistake_gives_one_error(desk, text, message):
-    assert message in desk.problem(text).message
+def test_a_mistake_gives_one_error(loader, text, message):
+    assert message in loader.problem(text).message
 
 
-def test_a_migration_warns_that_policies_are_not_enforced(desk):
-    assert "do not enforce NetworkPolicies" in desk.warning(f"{MOVING}addons: {{network-policies: }}")
+def test_a_migration_warns_that_policies_are_not_enforced(loader):
+    assert "do not enforce NetworkPolicies" in loader.warning(f"{MOVING}addons: {{network-policies: }}")

@@ -60,8 +60,8 @@ def unit_flags(cluster: Cluster, daemon: str) -> list[str]:
         ("kube_proxy: {config: {conntrack: {min: [1]}}}", "kube-proxy would not start", ""),
     ],
 )
-def test_settings_that_break_a_daemon_are_rejected(desk: InventoryLoader, text: str, message: str, hint: str) -> None:
-    problem = desk.problem(f"{BASE}{text}\n")
+def test_settings_that_break_a_daemon_are_rejected(loader: InventoryLoader, text: str, message: str, hint: str) -> None:
+    problem = loader.problem(f"{BASE}{text}\n")
     assert message in problem.message
     assert hint in (problem.hint or "")
     assert problem.line == 9
@@ -81,8 +81,8 @@ def test_settings_that_break_a_daemon_are_rejected(desk: InventoryLoader, text: 
         ("kubelet: {extra_args: {node-ip: 10.0.0.1}}", "every host gets this same value"),
     ],
 )
-def test_risky_settings_get_a_warning(desk: InventoryLoader, text: str, warning: str) -> None:
-    assert warning in desk.warning(f"{BASE}{text}\n")
+def test_risky_settings_get_a_warning(loader: InventoryLoader, text: str, warning: str) -> None:
+    assert warning in loader.warning(f"{BASE}{text}\n")
 
 
 @pytest.mark.parametrize(
@@ -95,14 +95,14 @@ def test_risky_settings_get_a_warning(desk: InventoryLoader, text: str, warning:
         "kubelet: {config: {registerWithTaints: [{key: a, effect: NoSchedule}], evictionHard: null}}",
     ],
 )
-def test_valid_settings_get_no_warning(desk: InventoryLoader, text: str) -> None:
-    desk.load(f"{BASE}{text}\n")
-    assert desk.notes == []
+def test_valid_settings_get_no_warning(loader: InventoryLoader, text: str) -> None:
+    loader.load(f"{BASE}{text}\n")
+    assert loader.notes == []
 
 
-def test_values_get_the_type_that_the_daemon_decodes(desk: InventoryLoader) -> None:
+def test_values_get_the_type_that_the_daemon_decodes(loader: InventoryLoader) -> None:
     config = "{systemReserved: {cpu: 1.50, pid: 1e3}, maxPods: '50', failSwapOn: 'false', imageMinimumGCAge: 0}"
-    text = rendered_file(desk.load(f"{BASE}kubelet: {{config: {config}}}\n"), "kubelet", "config.yaml")
+    text = rendered_file(loader.load(f"{BASE}kubelet: {{config: {config}}}\n"), "kubelet", "config.yaml")
     for line in ("  cpu: '1.50'", "  pid: '1e3'", "maxPods: 50", "failSwapOn: false", "imageMinimumGCAge: '0'"):
         assert line in text.splitlines()
 
@@ -112,10 +112,10 @@ def test_strings_that_go_would_read_as_another_type_are_quoted() -> None:
 
 
 @pytest.mark.parametrize("component", ["kubelet", "kube-proxy"])
-def test_default_configurations_are_valid(desk: InventoryLoader, component: str) -> None:
-    config = yaml.safe_load(rendered_file(desk.load(BASE), component, "config.yaml"))
-    desk.load(BASE + yaml.safe_dump({component.replace("-", "_"): {"config": config}}))
-    assert desk.notes == []
+def test_default_configurations_are_valid(loader: InventoryLoader, component: str) -> None:
+    config = yaml.safe_load(rendered_file(loader.load(BASE), component, "config.yaml"))
+    loader.load(BASE + yaml.safe_dump({component.replace("-", "_"): {"config": config}}))
+    assert loader.notes == []
 
 
 def test_the_keys_were_generated_for_every_release() -> None:
@@ -123,7 +123,7 @@ def test_the_keys_were_generated_for_every_release() -> None:
     assert f"# Releases: {' '.join(load_catalogue().releases)}" in lines, "run scripts/daemon-config-keys"
 
 
-def test_checks_match_the_flags_that_components_set(desk: InventoryLoader) -> None:
-    names = {flag.removeprefix("--").partition("=")[0] for flag in unit_flags(desk.load(BASE), "etcd")}
+def test_checks_match_the_flags_that_components_set(loader: InventoryLoader) -> None:
+    names = {flag.removeprefix("--").partition("=")[0] for flag in unit_flags(loader.load(BASE), "etcd")}
     assert names == flag_checks.ETCD_FLAGS
     assert (etcd.DATA, kube_apiserver.AUDIT_LOG.parent) == (flag_checks.ETCD_DATA, flag_checks.AUDIT_LOGS)

@@ -7,8 +7,8 @@ from kbootstrap.verify import layout
 from tests.unit.model.inventories import BASE
 
 
-def test_names_and_lists_as_typed(desk):
-    dns = desk.load(
+def test_names_and_lists_as_typed(loader):
+    dns = loader.load(
         BASE + "dns:\n  records: {DB.Example.com.: 10.0.0.5}\n  upstream_servers: 9.9.9.9, [fd00::9]:5353\n"
         "  plugins: {log: , debug: true, loop: false, cache: 300}\n"
     ).settings.dns
@@ -54,14 +54,14 @@ def test_names_and_lists_as_typed(desk):
         ),
     ],
 )
-def test_mistakes_are_named(desk, text, words):
-    problem = desk.problem(f"{BASE}{text}\n")
+def test_mistakes_are_named(loader, text, words):
+    problem = loader.problem(f"{BASE}{text}\n")
     assert words in f"{problem.message} {problem.hint}"
 
 
 @pytest.mark.parametrize("hosts", [r"{\n10.0.0.5 a.example\n fallthrough\n}", r"none example {\n10.0.0.5 a.example\n}"])
-def test_hosts_that_leave_other_names_alone_are_accepted(desk, hosts):
-    assert desk.load(f'{BASE}dns: {{plugins: {{hosts: "{hosts}"}}}}\n').settings.dns.plugins["hosts"]
+def test_hosts_that_leave_other_names_alone_are_accepted(loader, hosts):
+    assert loader.load(f'{BASE}dns: {{plugins: {{hosts: "{hosts}"}}}}\n').settings.dns.plugins["hosts"]
 
 
 @pytest.mark.parametrize(
@@ -72,8 +72,8 @@ def test_hosts_that_leave_other_names_alone_are_accepted(desk, hosts):
         ("{limits: {memory: 64Mi}}", ("64Mi", "64Mi")),
     ],
 )
-def test_no_default_makes_a_request_exceed_its_limit(desk, text, request_and_limit):
-    resources = desk.load(f"{BASE}dns: {{resources: {text}}}\n").settings.dns.resources.with_defaults("100m")
+def test_no_default_makes_a_request_exceed_its_limit(loader, text, request_and_limit):
+    resources = loader.load(f"{BASE}dns: {{resources: {text}}}\n").settings.dns.resources.with_defaults("100m")
     assert (resources["requests"]["memory"], resources["limits"]["memory"]) == request_and_limit
 
 
@@ -91,13 +91,15 @@ def test_no_default_makes_a_request_exceed_its_limit(desk, text, request_and_lim
         ),
     ],
 )
-def test_verify_and_the_firewall_follow_the_address_of_metrics(desk, text, port, addresses):
-    cluster = desk.load(f"{BASE}{text}\n")
-    assert not desk.notes
+def test_verify_and_the_firewall_follow_the_address_of_metrics(loader, text, port, addresses):
+    cluster = loader.load(f"{BASE}{text}\n")
+    assert not loader.notes
     assert [one.addresses for one in layout.ports(cluster, cluster.host("cp1")) if one.number == port] == [addresses]
     [sources] = (one.sources for one in declared_ports(cluster.settings) if one.number == port)
     assert (sources is LOOPBACK, sources.pods) == (not text, bool(text))
 
 
-def test_metrics_that_leave_loopback_are_a_warning(desk):
-    assert "127.0.0.1:2381" in desk.warning(BASE + "etcd: {extra_args: {listen-metrics-urls: 'http://0.0.0.0:9379'}}\n")
+def test_metrics_that_leave_loopback_are_a_warning(loader):
+    assert "127.0.0.1:2381" in loader.warning(
+        BASE + "etcd: {extra_args: {listen-metrics-urls: 'http://0.0.0.0:9379'}}\n"
+    )

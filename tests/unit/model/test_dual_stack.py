@@ -14,8 +14,8 @@ DUAL = re.sub(r"198\.18\.0\.(\d+)", r"[\g<0>, 2001:2::\1]", BASE) + NETWORK
 @pytest.mark.parametrize(
     "written", ["[198.18.0.21, 2001:2::21]", '"198.18.0.21,2001:2::21"', "[198.18.0.21, 2001:2:0:0:0:0:0:0021]"]
 )
-def test_each_key_has_both_families(desk, written):
-    cluster = desk.load(DUAL.replace("[198.18.0.21, 2001:2::21]", written))
+def test_each_key_has_both_families(loader, written):
+    cluster = loader.load(DUAL.replace("[198.18.0.21, 2001:2::21]", written))
     network = cluster.settings.network
     assert [*map(str, cluster.node_addresses(cluster.host("w1")))] == ["198.18.0.21", "2001:2::21"]
     assert [*map(str, cluster.with_vips6(cluster.vips))] == ["198.18.0.100", "2001:2::100"]
@@ -25,15 +25,15 @@ def test_each_key_has_both_families(desk, written):
         "fd00:10:96::a",
     )
     assert {"2001:2::/64", "fd00:10:244::/48", "fd00:10:96::/108"} <= {*no_proxy_entries(cluster)}
-    assert not desk.notes
+    assert not loader.notes
 
 
-def test_a_list_of_one_is_single_stack(desk):
-    assert not desk.load(f"{BASE}network: {{pods: [10.1.0.0/16]}}").settings.network.is_dual_stack
+def test_a_list_of_one_is_single_stack(loader):
+    assert not loader.load(f"{BASE}network: {{pods: [10.1.0.0/16]}}").settings.network.is_dual_stack
 
 
-def test_an_ipv6_vip_needs_no_ipv6_pods(desk):
-    cluster = desk.load(DUAL.replace(NETWORK, "").replace("[198.18.0.21, 2001:2::21]", "198.18.0.21"))
+def test_an_ipv6_vip_needs_no_ipv6_pods(loader):
+    cluster = loader.load(DUAL.replace(NETWORK, "").replace("[198.18.0.21, 2001:2::21]", "198.18.0.21"))
     assert cluster.vips6 and len(cluster.node_addresses(cluster.host("cp1"))) == 1
 
 
@@ -60,5 +60,5 @@ def test_an_ipv6_vip_needs_no_ipv6_pods(desk):
         ("network: {", "network: {pods6: fd00::/48, ", "unknown key"),
     ],
 )
-def test_a_mistake_gives_one_error(desk, old, new, message):
-    assert message in desk.problem(DUAL.replace(old, new)).message
+def test_a_mistake_gives_one_error(loader, old, new, message):
+    assert message in loader.problem(DUAL.replace(old, new)).message

@@ -152,15 +152,15 @@ def test_full_disk(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     st.builds(Version, st.integers(1, 3), st.integers(0, 99), st.integers(0, 99)),
 )
 def test_only_the_version_changes(tmp_path_factory: pytest.TempPathFactory, comment: str, version: Version) -> None:
-    desk = InventoryLoader(tmp_path_factory.mktemp("desk"))
+    loader = InventoryLoader(tmp_path_factory.mktemp("inventory"))
     text = f"# {comment}\n" + BASE.replace("kubernetes: 1.36.4,", f"kubernetes: 1.36.4, # {comment}\n ")
-    before = read_document_of(desk, text)
-    set_version(desk.file, version)
-    after = read_document(desk.file).value
+    before = read_document_of(loader, text)
+    set_version(loader.file, version)
+    after = read_document(loader.file).value
     assert after == {**before, "cluster": {**before["cluster"], "kubernetes": str(version)}}
 
 
-def read_document_of(desk: InventoryLoader, text: str) -> dict[str, dict[str, object]]:
-    desk.file.write_text(text, encoding="utf-8")
-    value: dict[str, dict[str, object]] = read_document(desk.file).value  # type: ignore[assignment]
+def read_document_of(loader: InventoryLoader, text: str) -> dict[str, dict[str, object]]:
+    loader.file.write_text(text, encoding="utf-8")
+    value: dict[str, dict[str, object]] = read_document(loader.file).value  # type: ignore[assignment]
     return value

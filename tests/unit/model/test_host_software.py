@@ -7,9 +7,9 @@ from tests.unit.model.inventories import BASE
 from tests.unit.model.test_dual_stack import DUAL
 
 
-def refusal(desk, text):
+def refusal(loader, text):
     with pytest.raises(InvalidInput) as raised:
-        desk.load(text)
+        loader.load(text)
     return " ".join(f"{problem.message} {problem.hint}" for problem in raised.value.problems)
 
 
@@ -23,13 +23,13 @@ def refusal(desk, text):
         ("mode: 4755", 0o4755),
     ],
 )
-def test_a_mode_is_always_octal(desk, more, mode):
-    cluster = desk.load(f"{BASE}host: {{files: {{/etc/a: {{content: '', {more}}}}}}}")
+def test_a_mode_is_always_octal(loader, more, mode):
+    cluster = loader.load(f"{BASE}host: {{files: {{/etc/a: {{content: '', {more}}}}}}}")
     assert cluster.settings.host.files["/etc/a"].permissions == mode
 
 
-def test_a_groups_file_replaces_that_of_the_top_level(desk):
-    cluster = desk.load(
+def test_a_groups_file_replaces_that_of_the_top_level(loader):
+    cluster = loader.load(
         f"{BASE}host: {{files: {{/etc/a: {{content: a, mode: 700}}, /etc/b: {{content: b}}}}}}\n"
         "groups: {storage: {hosts: [w1], host: "
         "{modules: [dm-crypt], services: [iscsid], files: {/etc/a: inventory.yml}}}}"
@@ -63,8 +63,8 @@ def test_a_groups_file_replaces_that_of_the_top_level(desk):
         ("files: {/proc/sys/vm/swappiness: {content: '1'}}", "host.sysctls"),
     ],
 )
-def test_mistakes_are_refused(desk, section, words):
-    assert words in refusal(desk, f"{BASE}host: {{{section}}}")
+def test_mistakes_are_refused(loader, section, words):
+    assert words in refusal(loader, f"{BASE}host: {{{section}}}")
 
 
 @pytest.mark.parametrize(
@@ -79,13 +79,13 @@ def test_mistakes_are_refused(desk, section, words):
         ("/etc/systemd/system/kubelet.service.d/10-own.conf: {content: a}", ""),
     ],
 )
-def test_files_that_would_not_work_get_a_warning(desk, entry, words):
-    desk.load(f"{BASE}host: {{files: {{{entry}}}}}")
-    assert [words in str(note) for note in desk.notes] == ([True] if words else [])
+def test_files_that_would_not_work_get_a_warning(loader, entry, words):
+    loader.load(f"{BASE}host: {{files: {{{entry}}}}}")
+    assert [words in str(note) for note in loader.notes] == ([True] if words else [])
 
 
-def test_flannel_settings_that_cannot_work_are_refused(desk):
-    assert "of 1350 between nodes" in refusal(desk, f"{DUAL}flannel: {{mtu: 1349}}")
-    assert "wireguard_port" in refusal(desk, f"{BASE}flannel: {{backend: wireguard, port: 51820}}")
+def test_flannel_settings_that_cannot_work_are_refused(loader):
+    assert "of 1350 between nodes" in refusal(loader, f"{DUAL}flannel: {{mtu: 1349}}")
+    assert "wireguard_port" in refusal(loader, f"{BASE}flannel: {{backend: wireguard, port: 51820}}")
     moving = f"{BASE}network: {{former_pods: [10.1.0.0/16]}}\nflannel: {{backend: wireguard}}"
-    assert "cannot be migrated with WireGuard" in refusal(desk, moving)
+    assert "cannot be migrated with WireGuard" in refusal(loader, moving)

@@ -45,18 +45,18 @@ def applications(**written: str) -> str:
     return TIER + "applications:\n" + "".join(f"  {name}: {text}\n" for name, text in written.items())
 
 
-def messages(desk: InventoryLoader, text: str, *, local: bool = False) -> list[str]:
+def messages(loader: InventoryLoader, text: str, *, local: bool = False) -> list[str]:
     """Return the error messages, without positions."""
-    return [problem.message for problem in desk.problems(text, local=local)]
+    return [problem.message for problem in loader.problems(text, local=local)]
 
 
-def test_load_balancer_vip_is_the_api_endpoint(desk: InventoryLoader) -> None:
-    cluster = desk.load(TIER + "load_balancer: {instances: {more: {vip: 198.18.0.101, preferred: lb2}}}\n")
+def test_load_balancer_vip_is_the_api_endpoint(loader: InventoryLoader) -> None:
+    cluster = loader.load(TIER + "load_balancer: {instances: {more: {vip: 198.18.0.101, preferred: lb2}}}\n")
     assert cluster.endpoint_host == "198.18.0.100"
     assert [host.name for host in cluster.vip_hosts] == ["lb1", "lb2"]
     assert [str(vip) for vip in cluster.vips] == ["198.18.0.100", "198.18.0.101"]
     assert not any(host.is_node for host in cluster.load_balancers)
-    assert desk.notes == []
+    assert loader.notes == []
 
 
 @pytest.mark.parametrize(
@@ -83,24 +83,24 @@ def test_load_balancer_vip_is_the_api_endpoint(desk: InventoryLoader) -> None:
         ),
     ],
 )
-def test_invalid_load_balancer_setup_is_rejected(desk: InventoryLoader, text: str, reason: str) -> None:
-    assert reason in desk.problem(text).message
+def test_invalid_load_balancer_setup_is_rejected(loader: InventoryLoader, text: str, reason: str) -> None:
+    assert reason in loader.problem(text).message
 
 
-def test_lvs_needs_load_balancers(desk: InventoryLoader) -> None:
-    assert desk.load(TIER).lvs is None
-    found = desk.load(TIER + "load_balancer: {lvs: {method: nat}}\n").lvs
+def test_lvs_needs_load_balancers(loader: InventoryLoader) -> None:
+    assert loader.load(TIER).lvs is None
+    found = loader.load(TIER + "load_balancer: {lvs: {method: nat}}\n").lvs
     assert found is not None
     assert (found.method, found.scheduler, found.connection_sync) == ("nat", "wlc", True)
 
 
-def test_single_load_balancer_gets_a_warning(desk: InventoryLoader) -> None:
-    assert "only one load balancer" in desk.warning(HEAD + HOSTS + BALANCERS.splitlines(keepends=True)[0])
+def test_single_load_balancer_gets_a_warning(loader: InventoryLoader) -> None:
+    assert "only one load balancer" in loader.warning(HEAD + HOSTS + BALANCERS.splitlines(keepends=True)[0])
 
 
-def test_section_without_load_balancer_hosts_gets_a_warning(desk: InventoryLoader) -> None:
+def test_section_without_load_balancer_hosts_gets_a_warning(loader: InventoryLoader) -> None:
     text = "apiVersion: kbootstrap/v1\ncluster: {name: demo, kubernetes: 1.36.4}\n" + HOSTS
-    assert "no host has the role load-balancer" in desk.warning(text + "load_balancer: {}\n")
+    assert "no host has the role load-balancer" in loader.warning(text + "load_balancer: {}\n")
 
 
 @pytest.mark.parametrize(
@@ -133,13 +133,13 @@ def test_section_without_load_balancer_hosts_gets_a_warning(desk: InventoryLoade
         ("{protocol: http, server_names: [a.b], node_port: 30080, allowed_sources: [10.0.0.0]}", "no prefix length"),
     ],
 )
-def test_an_application_that_cannot_be_served_is_refused(desk: InventoryLoader, one: str, reason: str) -> None:
-    assert reason in desk.problem(applications(web=one), local=False).message
+def test_an_application_that_cannot_be_served_is_refused(loader: InventoryLoader, one: str, reason: str) -> None:
+    assert reason in loader.problem(applications(web=one), local=False).message
 
 
-def test_all_conflicts_between_applications_are_reported_together(desk: InventoryLoader) -> None:
+def test_all_conflicts_between_applications_are_reported_together(loader: InventoryLoader) -> None:
     found = messages(
-        desk,
+        loader,
         applications(
             a="{protocol: http, server_names: [x.example], node_port: 30080}",
             b="{protocol: http, server_names: [x.example], node_port: 30080}",
@@ -158,58 +158,58 @@ def test_all_conflicts_between_applications_are_reported_together(desk: Inventor
     assert "protocol http needs 'server_names'" in joined
 
 
-def test_applications_behind_one_ingress_controller_share_its_port(desk: InventoryLoader) -> None:
+def test_applications_behind_one_ingress_controller_share_its_port(loader: InventoryLoader) -> None:
     text = applications(
         a="{protocol: http, server_names: [a.example], ingress: public}",
         b="{protocol: http, server_names: [b.example], ingress: public}",
     )
-    cluster = desk.load(text + "ingress_controllers: {public: {node_port: 30090}}\n")
+    cluster = loader.load(text + "ingress_controllers: {public: {node_port: 30090}}\n")
     assert set(cluster.settings.applications) == {"a", "b"}
 
 
-def test_tls_passthrough_needs_a_tls_node_port(desk: InventoryLoader) -> None:
+def test_tls_passthrough_needs_a_tls_node_port(loader: InventoryLoader) -> None:
     text = applications(a="{protocol: tls, server_names: [a.example], ingress: public}")
     plain = text + "ingress_controllers: {public: {node_port: 30090}}\n"
-    assert desk.problem(plain).message == (
+    assert loader.problem(plain).message == (
         "ingress_controllers.public: the ingress controller public has no NodePort for TLS"
     )
     for more in ("protocol: https", "tls_node_port: 30091"):
-        desk.load(plain.replace("30090", f"30090, {more}"))
-    desk.load(text.replace("public", "traefik") + "addons: {traefik: {}}\n")
+        loader.load(plain.replace("30090", f"30090, {more}"))
+    loader.load(text.replace("public", "traefik") + "addons: {traefik: {}}\n")
 
 
-def test_applications_need_load_balancers(desk: InventoryLoader) -> None:
+def test_applications_need_load_balancers(loader: InventoryLoader) -> None:
     text = applications(a="{protocol: http, server_names: [a.example], node_port: 30080}").replace(BALANCERS, "")
-    assert "no host has the role load-balancer to expose applications" in " ".join(messages(desk, text))
+    assert "no host has the role load-balancer to expose applications" in " ".join(messages(loader, text))
 
 
-def test_a_good_certificate_is_accepted(desk: InventoryLoader, ca: CA) -> None:
-    write_certificate(desk.directory, ca, "shop", "shop.example.com", "*.shop.example.com")
+def test_a_good_certificate_is_accepted(loader: InventoryLoader, ca: CA) -> None:
+    write_certificate(loader.directory, ca, "shop", "shop.example.com", "*.shop.example.com")
     names = "[shop.example.com, www.shop.example.com]"
-    cluster = desk.load(applications(shop=SHOP.replace("[shop.example.com]", names)))
-    assert cluster.settings.applications["shop"].certificate == desk.directory / "shop.crt"
-    assert desk.notes == []
+    cluster = loader.load(applications(shop=SHOP.replace("[shop.example.com]", names)))
+    assert cluster.settings.applications["shop"].certificate == loader.directory / "shop.crt"
+    assert loader.notes == []
 
 
-def test_all_certificate_errors_are_reported(desk: InventoryLoader, ca: CA) -> None:
+def test_all_certificate_errors_are_reported(loader: InventoryLoader, ca: CA) -> None:
     other = create_pki("other", NOW, 3650).kubernetes
-    write_certificate(desk.directory, ca, "old", "old.example.com", days=3, now=NOW - timedelta(days=9))
-    write_certificate(desk.directory, ca, "early", "early.example.com", now=NOW + timedelta(days=9))
-    write_certificate(desk.directory, ca, "other", "other.example.com")
-    write_certificate(desk.directory, ca, "shop", "shop.example.com")
-    (desk.directory / "other.key").write_bytes((desk.directory / "shop.key").read_bytes())
-    chain = (desk.directory / "shop.crt").read_bytes().replace(ca.certificate, other.certificate)
-    (desk.directory / "shop.crt").write_bytes(chain)
-    (desk.directory / "broken.crt").write_text("no certificate\n")
-    (desk.directory / "broken.key").write_text("no key\n")
-    (desk.directory / "broken.key").chmod(0o644)
+    write_certificate(loader.directory, ca, "old", "old.example.com", days=3, now=NOW - timedelta(days=9))
+    write_certificate(loader.directory, ca, "early", "early.example.com", now=NOW + timedelta(days=9))
+    write_certificate(loader.directory, ca, "other", "other.example.com")
+    write_certificate(loader.directory, ca, "shop", "shop.example.com")
+    (loader.directory / "other.key").write_bytes((loader.directory / "shop.key").read_bytes())
+    chain = (loader.directory / "shop.crt").read_bytes().replace(ca.certificate, other.certificate)
+    (loader.directory / "shop.crt").write_bytes(chain)
+    (loader.directory / "broken.crt").write_text("no certificate\n")
+    (loader.directory / "broken.key").write_text("no key\n")
+    (loader.directory / "broken.key").chmod(0o644)
     names = ("old", "early", "other", "shop", "broken", "absent")
     written = {
         name: f"{{server_names: [{name}.example.com], certificate: {name}.crt, key: {name}.key, node_port: {port}}}"
         for port, name in enumerate(names, 30080)
     }
     written["shop"] = written["shop"].replace("[shop.example.com]", "[shop.example.com, shop.example.org]")
-    found = messages(desk, applications(**written), local=True)
+    found = messages(loader, applications(**written), local=True)
     expected = {
         "applications.old.certificate": "the certificate expired on",
         "applications.early.certificate": "the certificate is not valid before",
@@ -237,30 +237,30 @@ def renewed(ca: CA, began: datetime, days: int) -> CA:
     [(-30, 20, "its certificate 2 (CN=Outside CA,O=outside) expired on"), (9, 90, "is not valid before")],
 )
 def test_intermediate_certificate_outside_its_validity_period(
-    desk: InventoryLoader, began: int, days: int, reason: str
+    loader: InventoryLoader, began: int, days: int, reason: str
 ) -> None:
     """Clients would refuse the chain."""
     outside = create_ca("Outside CA", "outside", NOW, 3650)
-    write_certificate(desk.directory, outside, "shop", "shop.example.com")
+    write_certificate(loader.directory, outside, "shop", "shop.example.com")
     between = renewed(outside, NOW + timedelta(days=began), days)
-    chain = (desk.directory / "shop.crt").read_bytes().replace(outside.certificate, between.certificate)
-    (desk.directory / "shop.crt").write_bytes(chain)
-    [message] = messages(desk, applications(shop=SHOP), local=True)
+    chain = (loader.directory / "shop.crt").read_bytes().replace(outside.certificate, between.certificate)
+    (loader.directory / "shop.crt").write_bytes(chain)
+    [message] = messages(loader, applications(shop=SHOP), local=True)
     assert reason in message
 
 
-def test_expiring_intermediate_certificate_gets_a_warning(desk: InventoryLoader) -> None:
+def test_expiring_intermediate_certificate_gets_a_warning(loader: InventoryLoader) -> None:
     outside = create_ca("Outside CA", "outside", NOW, 3650)
-    write_certificate(desk.directory, outside, "shop", "shop.example.com")
-    chain = (desk.directory / "shop.crt").read_bytes()
+    write_certificate(loader.directory, outside, "shop", "shop.example.com")
+    chain = (loader.directory / "shop.crt").read_bytes()
     short = renewed(outside, NOW, 6).certificate
-    (desk.directory / "shop.crt").write_bytes(chain.replace(outside.certificate, short))
-    assert "expires in 5 days" in desk.warning(applications(shop=SHOP))
+    (loader.directory / "shop.crt").write_bytes(chain.replace(outside.certificate, short))
+    assert "expires in 5 days" in loader.warning(applications(shop=SHOP))
 
 
-def test_expiring_certificate_gets_a_warning(desk: InventoryLoader, ca: CA) -> None:
-    write_certificate(desk.directory, ca, "shop", "shop.example.com", days=5)
-    assert "expires in" in desk.warning(applications(shop=SHOP))
+def test_expiring_certificate_gets_a_warning(loader: InventoryLoader, ca: CA) -> None:
+    write_certificate(loader.directory, ca, "shop", "shop.example.com", days=5)
+    assert "expires in" in loader.warning(applications(shop=SHOP))
 
 
 @pytest.mark.parametrize(

@@ -23,30 +23,30 @@ def refused(text: str) -> list[str]:
     return [f"{problem.place} {problem.message}" for problem in read(text).problems]
 
 
-def test_paths_are_relative_to_the_inventory(desk: InventoryLoader) -> None:
-    (desk.directory / "deploy").mkdir()
-    (desk.directory / "deploy/shop.yaml").write_text(CONFIG)
-    cluster = desk.load(f"{BASE}manifests: {{shop: deploy/shop.yaml}}\n")
-    assert cluster.settings.manifests["shop"].path == desk.directory / "deploy/shop.yaml"
+def test_paths_are_relative_to_the_inventory(loader: InventoryLoader) -> None:
+    (loader.directory / "deploy").mkdir()
+    (loader.directory / "deploy/shop.yaml").write_text(CONFIG)
+    cluster = loader.load(f"{BASE}manifests: {{shop: deploy/shop.yaml}}\n")
+    assert cluster.settings.manifests["shop"].path == loader.directory / "deploy/shop.yaml"
 
 
-def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
-    (desk.directory / "a.yaml").write_text(f"{CONFIG}---\nkind: Pod\nmetadata: {{name: 7}}\n")
-    (desk.directory / "b.yaml").write_text(CONFIG)
-    (desk.directory / "empty").mkdir()
+def test_all_errors_are_reported_together(loader: InventoryLoader) -> None:
+    (loader.directory / "a.yaml").write_text(f"{CONFIG}---\nkind: Pod\nmetadata: {{name: 7}}\n")
+    (loader.directory / "b.yaml").write_text(CONFIG)
+    (loader.directory / "empty").mkdir()
     text = f"{BASE}manifests: {{one: a.yaml, two: b.yaml, three: none.yaml, four: empty}}\n"
-    messages = "\n".join(problem.message for problem in desk.problems(text))
-    assert f"manifests.one: {desk.directory}/a.yaml:5:1: 'apiVersion' is missing" in messages
-    assert f"manifests.one: {desk.directory}/a.yaml:6:12: 'name' must be a string" in messages
-    assert f"b.yaml:1:1: ConfigMap a is already defined in {desk.directory}/a.yaml:1" in messages
+    messages = "\n".join(problem.message for problem in loader.problems(text))
+    assert f"manifests.one: {loader.directory}/a.yaml:5:1: 'apiVersion' is missing" in messages
+    assert f"manifests.one: {loader.directory}/a.yaml:6:12: 'name' must be a string" in messages
+    assert f"b.yaml:1:1: ConfigMap a is already defined in {loader.directory}/a.yaml:1" in messages
     assert "none.yaml: there is no such file" in messages
     assert "empty: there are no manifests in this directory" in messages
 
 
-def test_a_kustomization_is_built_later(desk: InventoryLoader) -> None:
-    (desk.directory / "shop").mkdir()
-    (desk.directory / "shop/kustomization.yaml").write_text("resources: [a.yaml]\n")
-    desk.load(f"{BASE}manifests: {{shop: shop}}\n")
+def test_a_kustomization_is_built_later(loader: InventoryLoader) -> None:
+    (loader.directory / "shop").mkdir()
+    (loader.directory / "shop/kustomization.yaml").write_text("resources: [a.yaml]\n")
+    loader.load(f"{BASE}manifests: {{shop: shop}}\n")
 
 
 def test_directory_is_read_as_by_kubectl(tmp_path: Path) -> None:
@@ -152,11 +152,11 @@ def test_deep_schema_is_accepted_and_yaml_bomb_is_rejected() -> None:
     "content", ["", "\n", "# Source: a.yaml\n", "---\n---\n", "null", "apiVersion: v1\nkind: List\nitems: []\n"]
 )
 @pytest.mark.parametrize("entry", ["deploy", "deploy/shop.yaml"])
-def test_an_entry_without_objects_is_an_error(desk: InventoryLoader, content: str, entry: str) -> None:
-    (desk.directory / "deploy").mkdir()
-    (desk.directory / "deploy/shop.yaml").write_text(content)
-    problem = desk.problem(f"{BASE}manifests: {{shop: {entry}}}\n")
-    assert problem.message == f"manifests.shop: {desk.directory / entry}: there are no Kubernetes objects in it"
+def test_an_entry_without_objects_is_an_error(loader: InventoryLoader, content: str, entry: str) -> None:
+    (loader.directory / "deploy").mkdir()
+    (loader.directory / "deploy/shop.yaml").write_text(content)
+    problem = loader.problem(f"{BASE}manifests: {{shop: {entry}}}\n")
+    assert problem.message == f"manifests.shop: {loader.directory / entry}: there are no Kubernetes objects in it"
     assert "remove the entry" in (problem.hint or "")
 
 
@@ -218,11 +218,11 @@ def test_the_namespace_of_an_entry_is_for_namespaced_objects_without_one() -> No
     assert [item["metadata"].get("namespace") for item in objects] == ["cd", "default", None, "cd"]
 
 
-def test_one_file_may_serve_two_namespaces(desk: InventoryLoader) -> None:
-    (desk.directory / "a.yaml").write_text("{apiVersion: v1, kind: Secret, metadata: {name: a}}")
+def test_one_file_may_serve_two_namespaces(loader: InventoryLoader) -> None:
+    (loader.directory / "a.yaml").write_text("{apiVersion: v1, kind: Secret, metadata: {name: a}}")
     entries = "manifests: {one: {path: a.yaml, namespace: one}, two: {path: a.yaml, namespace: NAME}}\n"
-    desk.load(BASE + entries.replace("NAME", "two"))
-    assert "Secret one/a is already defined in" in desk.problem(BASE + entries.replace("NAME", "one")).message
+    loader.load(BASE + entries.replace("NAME", "two"))
+    assert "Secret one/a is already defined in" in loader.problem(BASE + entries.replace("NAME", "one")).message
 
 
 @pytest.mark.parametrize(
@@ -239,5 +239,5 @@ def test_one_file_may_serve_two_namespaces(desk: InventoryLoader) -> None:
         ("{path: a.yaml, sha256: DIGEST}", "'sha256' applies only to a 'url'"),
     ],
 )
-def test_an_entry_has_one_source(desk: InventoryLoader, entry: str, message: str) -> None:
-    assert message in desk.problem(f"{BASE}manifests: {{shop: {entry.replace('DIGEST', '1' * 64)}}}\n").message
+def test_an_entry_has_one_source(loader: InventoryLoader, entry: str, message: str) -> None:
+    assert message in loader.problem(f"{BASE}manifests: {{shop: {entry.replace('DIGEST', '1' * 64)}}}\n").message

@@ -198,26 +198,26 @@ WRONG = [
 
 
 @pytest.mark.parametrize(("text", "place", "message", "hint"), WRONG)
-def test_single_error(desk: InventoryLoader, text: str, place: tuple[int, int], message: str, hint: str) -> None:
-    found = desk.problems(text)
+def test_single_error(loader: InventoryLoader, text: str, place: tuple[int, int], message: str, hint: str) -> None:
+    found = loader.problems(text)
     problem = found[0]
     assert message in problem.message
     assert (problem.line, problem.column) == place
     assert hint in (problem.hint or "")
-    assert problem.file == str(desk.file)
+    assert problem.file == str(loader.file)
 
 
-def test_baseline_inventory_is_valid(desk: InventoryLoader) -> None:
-    desk.load(BASE)
+def test_baseline_inventory_is_valid(loader: InventoryLoader) -> None:
+    loader.load(BASE)
 
 
-def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
+def test_all_errors_are_reported_together(loader: InventoryLoader) -> None:
     text = (
         HEAD.replace("1.36.4", "1.0.0")
         + "etcd: {election_ms: 1, heartbeat_ms: 100}\nfoo: 1\nnetwork: {pods: 198.18.0.0/24}\n"
         + HOSTS.replace("[worker]}\n  w2", "[wroker]}\n  w2").replace(".12,", ".11,")
     )
-    found = [(problem.line, problem.message.split(":")[0]) for problem in desk.problems(text)]
+    found = [(problem.line, problem.message.split(":")[0]) for problem in loader.problems(text)]
     assert found == [
         (2, "cluster.kubernetes"),
         (2, "cluster.endpoint.vip"),
@@ -233,19 +233,19 @@ def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
     ]
 
 
-def test_malformed_sections_cause_no_false_alarms(desk: InventoryLoader) -> None:
+def test_malformed_sections_cause_no_false_alarms(loader: InventoryLoader) -> None:
     # With cp2 unreadable there would be two control-plane hosts left, and the group's member would be missing.
     text = BASE.replace("address: 198.18.0.12", "address: x") + "groups: {g: {hosts: [cp2]}}\n"
-    assert [problem.message.split(":")[0] for problem in desk.problems(text)] == ["hosts.cp2.address"]
+    assert [problem.message.split(":")[0] for problem in loader.problems(text)] == ["hosts.cp2.address"]
 
 
-def test_misspelled_key_is_not_also_reported_missing(desk: InventoryLoader) -> None:
-    problem = desk.problem(BASE.replace("w1: {address", "w1: {adress"))
+def test_misspelled_key_is_not_also_reported_missing(loader: InventoryLoader) -> None:
+    problem = loader.problem(BASE.replace("w1: {address", "w1: {adress"))
     assert problem.message == "hosts.w1.adress: unknown key"
     assert problem.hint == "did you mean 'address'?"
 
 
-def test_inline_password_is_not_shown(desk: InventoryLoader) -> None:
+def test_inline_password_is_not_shown(loader: InventoryLoader) -> None:
     for text in (
         BASE + "ssh: {sudo_password: hunter2}\n",
         BASE + "ssh: {password: hunter2}\n",
@@ -257,69 +257,69 @@ def test_inline_password_is_not_shown(desk: InventoryLoader) -> None:
         BASE + "proxy: {http: 'socks5://u:hunter2@p'}\n",
         BASE + "proxy: {http: p, username: u, password: hunter2}\n",
     ):
-        for problem in desk.problems(text):
+        for problem in loader.problems(text):
             assert "hunter2" not in f"{problem.message} {problem.hint} {problem.excerpt}"
 
 
-def test_credentials_for_several_mirrors_get_a_warning(desk: InventoryLoader) -> None:
-    (desk.directory / "p").touch(mode=0o600)
+def test_credentials_for_several_mirrors_get_a_warning(loader: InventoryLoader) -> None:
+    (loader.directory / "p").touch(mode=0o600)
     text = BASE + "containerd: {registries: {r: {mirrors: [a, b], username: u, password_file: p}}}\n"
-    assert "a, b all get these credentials" in desk.warning(text)
+    assert "a, b all get these credentials" in loader.warning(text)
 
 
-def test_circular_jumps(desk: InventoryLoader) -> None:
+def test_circular_jumps(loader: InventoryLoader) -> None:
     text = BASE.replace("11, roles: [control-plane]", "11, roles: [control-plane], ssh: {jump: w1}").replace(
         "21, roles: [worker]", "21, roles: [worker], ssh: {jump: cp1}"
     )
-    assert "form a loop" in desk.problem(text).message
+    assert "form a loop" in loader.problem(text).message
 
 
-def test_two_hosts_with_the_same_ssh_address(desk: InventoryLoader) -> None:
+def test_two_hosts_with_the_same_ssh_address(loader: InventoryLoader) -> None:
     text = BASE.replace("21, roles", "21, ssh_address: gate, roles").replace(
         "22, roles", "22, ssh_address: gate, roles"
     )
-    assert "gate port 22 is already the SSH address of w1" in desk.problem(text).message
-    desk.load(
+    assert "gate port 22 is already the SSH address of w1" in loader.problem(text).message
+    loader.load(
         text.replace(
             "ssh_address: gate, roles: [worker]}\n", "ssh_address: gate, ssh: {port: 23}, roles: [worker]}\n", 1
         )
     )
 
 
-def test_secret_files_are_private(desk: InventoryLoader) -> None:
+def test_secret_files_are_private(loader: InventoryLoader) -> None:
     for name in ("sudo", "registry", "key"):
-        (desk.directory / name).touch(mode=0o644)
-        os.chmod(desk.directory / name, 0o644)  # noqa: PTH101 - the umask may have been strict
+        (loader.directory / name).touch(mode=0o644)
+        os.chmod(loader.directory / name, 0o644)  # noqa: PTH101 - the umask may have been strict
     text = (
         BASE + "ssh: {user: a, identity_file: key, sudo_password: {file: sudo}}\n"
         "containerd: {registries: {r: {username: u, password_file: registry}}}\n"
     )
-    found = desk.problems(text)
+    found = loader.problems(text)
     assert [problem.hint for problem in found] == [
-        f"chmod 600 {desk.directory / name}" for name in ("sudo", "registry")
+        f"chmod 600 {loader.directory / name}" for name in ("sudo", "registry")
     ]
-    assert "can be read by others" in desk.notes[0].text
+    assert "can be read by others" in loader.notes[0].text
 
 
-def test_local_file_checks_can_be_skipped(desk: InventoryLoader) -> None:
+def test_local_file_checks_can_be_skipped(loader: InventoryLoader) -> None:
     text = BASE + "ssh: {identity_file: none, known_hosts: none, sudo_password: {env: NOT_SET}}\n"
-    desk.problems(text)
-    desk.load(text, local=False)
+    loader.problems(text)
+    loader.load(text, local=False)
 
 
-def test_public_key_selects_a_key_in_the_agent(desk: InventoryLoader) -> None:
-    (desk.directory / "id.pub").write_text("ssh-ed25519 AAAA")
-    (desk.directory / "id.pub").chmod(0o644)
-    desk.load(BASE + "ssh: {identity_file: id.pub}\n")
-    assert desk.notes == []
+def test_public_key_selects_a_key_in_the_agent(loader: InventoryLoader) -> None:
+    (loader.directory / "id.pub").write_text("ssh-ed25519 AAAA")
+    (loader.directory / "id.pub").chmod(0o644)
+    loader.load(BASE + "ssh: {identity_file: id.pub}\n")
+    assert loader.notes == []
 
 
-def test_known_hosts_may_be_missing_with_accept_new(desk: InventoryLoader) -> None:
-    desk.load(BASE + "ssh: {known_hosts: none, host_keys: accept-new}\n")
+def test_known_hosts_may_be_missing_with_accept_new(loader: InventoryLoader) -> None:
+    loader.load(BASE + "ssh: {known_hosts: none, host_keys: accept-new}\n")
 
 
-def test_any_version_without_a_catalogue(desk: InventoryLoader) -> None:
-    desk.load(BASE.replace("1.36.4", "9.9.9"), known=None)
+def test_any_version_without_a_catalogue(loader: InventoryLoader) -> None:
+    loader.load(BASE.replace("1.36.4", "9.9.9"), known=None)
 
 
 @pytest.mark.parametrize(
@@ -339,10 +339,10 @@ def test_any_version_without_a_catalogue(desk: InventoryLoader) -> None:
         (BASE + "containerd: {registries: {a: {mirrors: [b:5000]}, b: {insecure: true}}}\n", "write 'b:5000'"),
     ],
 )  # fmt: skip
-def test_risky_settings_get_a_warning(desk: InventoryLoader, text: str, words: str) -> None:
-    warning = desk.warning(text)
+def test_risky_settings_get_a_warning(loader: InventoryLoader, text: str, words: str) -> None:
+    warning = loader.warning(text)
     assert words in warning
-    assert warning.startswith(f"{desk.file}:")
+    assert warning.startswith(f"{loader.file}:")
 
 
 @pytest.mark.parametrize(
@@ -361,19 +361,19 @@ def test_risky_settings_get_a_warning(desk: InventoryLoader, text: str, words: s
         "containerd: {registries: {_default: {mirrors: [m.example]}, m.example: {insecure: true}}}",
     ],
 )
-def test_unusual_but_valid_settings(desk: InventoryLoader, extra: str) -> None:
-    desk.load(f"{BASE}{extra}\n")
-    assert desk.notes == []
+def test_unusual_but_valid_settings(loader: InventoryLoader, extra: str) -> None:
+    loader.load(f"{BASE}{extra}\n")
+    assert loader.notes == []
 
 
-def test_network_hosts_allows_a_vip_in_another_subnet(desk: InventoryLoader) -> None:
+def test_network_hosts_allows_a_vip_in_another_subnet(loader: InventoryLoader) -> None:
     text = BASE.replace("198.18.0.100", "10.1.0.100")
-    desk.problems(text)
-    desk.load(text + "network: {hosts: [198.18.0.0/24, 10.1.0.0/24]}\n")
-    assert desk.notes == []
+    loader.problems(text)
+    loader.load(text + "network: {hosts: [198.18.0.0/24, 10.1.0.0/24]}\n")
+    assert loader.notes == []
 
 
-def test_a_thousand_hosts_load_quickly(desk: InventoryLoader) -> None:
+def test_a_thousand_hosts_load_quickly(loader: InventoryLoader) -> None:
     names = [f"w{n}" for n in range(1000)]
     hosts = "".join(
         f"  {name}: {{address: 198.18.{n // 250 + 1}.{n % 250 + 1}, roles: [worker]}}\n" for n, name in enumerate(names)
@@ -381,13 +381,13 @@ def test_a_thousand_hosts_load_quickly(desk: InventoryLoader) -> None:
     text = BASE + hosts.replace("  w1:", "  w1000:").replace("  w2:", "  w1001:")
     text += f"network: {{pods: 10.240.0.0/12}}\ngroups: {{g: {{hosts: [{', '.join(names[3:])}]}}}}\n"
     began = time.process_time()
-    assert len(desk.load(text).hosts) == 1005
+    assert len(loader.load(text).hosts) == 1005
     assert time.process_time() - began < 3
 
 
 def test_relative_files_are_looked_up_beside_the_inventory(
-    desk: InventoryLoader, monkeypatch: pytest.MonkeyPatch
+    loader: InventoryLoader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (desk.directory / "id").touch(mode=0o600)
+    (loader.directory / "id").touch(mode=0o600)
     monkeypatch.chdir(Path("/"))
-    desk.load(BASE + "ssh: {identity_file: id}\n")
+    loader.load(BASE + "ssh: {identity_file: id}\n")

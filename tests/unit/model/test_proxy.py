@@ -8,8 +8,8 @@ from tests.unit.model.inventories import BASE, InventoryLoader
 PROXY = "proxy: {http: 'http://proxy.example:3128', no_proxy: .corp.example}\n"
 
 
-def test_http_proxy_is_the_default_for_https(desk: InventoryLoader) -> None:
-    way = http_proxy(desk.load(BASE + PROXY))
+def test_http_proxy_is_the_default_for_https(loader: InventoryLoader) -> None:
+    way = http_proxy(loader.load(BASE + PROXY))
     assert way is not None
     assert way.environment == {
         "http_proxy": "http://proxy.example:3128",
@@ -18,37 +18,37 @@ def test_http_proxy_is_the_default_for_https(desk: InventoryLoader) -> None:
     }
 
 
-def test_former_domains_bypass_the_proxy(desk: InventoryLoader) -> None:
-    way = http_proxy(desk.load(BASE + PROXY + "network: {domain: new.example, former_domains: [cluster.local]}\n"))
+def test_former_domains_bypass_the_proxy(loader: InventoryLoader) -> None:
+    way = http_proxy(loader.load(BASE + PROXY + "network: {domain: new.example, former_domains: [cluster.local]}\n"))
     assert way is not None
     assert ".new.example,.cluster.local," in way.environment["no_proxy"]
 
 
-def test_no_configuration_without_a_proxy(desk: InventoryLoader) -> None:
-    assert http_proxy(desk.load(BASE)) is None
+def test_no_configuration_without_a_proxy(loader: InventoryLoader) -> None:
+    assert http_proxy(loader.load(BASE)) is None
 
 
-def test_proxy_for_https_only(desk: InventoryLoader) -> None:
-    way = http_proxy(desk.load(BASE + "proxy: {https: proxy.example}\n"))
+def test_proxy_for_https_only(loader: InventoryLoader) -> None:
+    way = http_proxy(loader.load(BASE + "proxy: {https: proxy.example}\n"))
     assert way is not None
     assert way.environment.keys() == {"https_proxy", "no_proxy"}
 
 
-def test_credentials_are_url_encoded_and_hidden(desk: InventoryLoader) -> None:
-    (desk.directory / "password").write_text("unused")
-    (desk.directory / "password").chmod(0o600)
-    cluster = desk.load(BASE + "proxy: {http: proxy.example, username: 'ad\\u', password: {file: password}}\n")
+def test_credentials_are_url_encoded_and_hidden(loader: InventoryLoader) -> None:
+    (loader.directory / "password").write_text("unused")
+    (loader.directory / "password").chmod(0o600)
+    cluster = loader.load(BASE + "proxy: {http: proxy.example, username: 'ad\\u', password: {file: password}}\n")
     way = http_proxy(cluster, "p@s/s:%")
     assert way is not None
     assert way.http == "http://ad%5Cu:p%40s%2Fs%3A%25@proxy.example"
     assert "p%40s" not in repr(way)
     assert cluster.settings.proxy.password is not None
-    assert cluster.settings.proxy.password.file == desk.directory / "password"
+    assert cluster.settings.proxy.password.file == loader.directory / "password"
 
 
-def test_another_host_of_the_subnet_changes_nothing(desk: InventoryLoader) -> None:
+def test_another_host_of_the_subnet_changes_nothing(loader: InventoryLoader) -> None:
     more = BASE + "  w3: {address: 198.18.0.23, roles: [worker]}\n"
-    assert http_proxy(desk.load(BASE + PROXY)) == http_proxy(desk.load(more + PROXY))
+    assert http_proxy(loader.load(BASE + PROXY)) == http_proxy(loader.load(more + PROXY))
 
 
 @pytest.mark.parametrize(
@@ -61,14 +61,14 @@ def test_another_host_of_the_subnet_changes_nothing(desk: InventoryLoader) -> No
         ("network: {services: 10.97.0.0/16, former_services: [10.96.0.0/16]}\n", "10.96.0.0/16"),
     ],
 )
-def test_cluster_addresses_bypass_the_proxy(desk: InventoryLoader, more: str, direct: str) -> None:
-    way = http_proxy(desk.load(BASE + PROXY + more))
+def test_cluster_addresses_bypass_the_proxy(loader: InventoryLoader, more: str, direct: str) -> None:
+    way = http_proxy(loader.load(BASE + PROXY + more))
     assert way is not None
     assert direct in way.no_proxy
 
 
-def test_password_source_must_exist(desk: InventoryLoader) -> None:
+def test_password_source_must_exist(loader: InventoryLoader) -> None:
     text = BASE + "proxy: {http: p, username: u, password: {env: NOT_SET}}\n"
-    problem = desk.problem(text)
+    problem = loader.problem(text)
     assert problem.message == "proxy.password.env: the variable NOT_SET is not set"
-    desk.load(text, local=False)
+    loader.load(text, local=False)

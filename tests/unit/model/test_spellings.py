@@ -48,9 +48,9 @@ FIVE_WORKERS = f"{HEAD}hosts:\n  cp: {{address: 198.18.0.9, roles: [control-plan
         ("keepalived.interface", "''", ""),
     ],
 )
-def test_usual_spellings(desk: InventoryLoader, key: str, text: str, value: object) -> None:
+def test_usual_spellings(loader: InventoryLoader, key: str, text: str, value: object) -> None:
     section, name = key.split(".")
-    assert attrgetter(key)(desk.load(f"{BASE}{section}:\n  {name}: {text}\n").settings) == value
+    assert attrgetter(key)(loader.load(f"{BASE}{section}:\n  {name}: {text}\n").settings) == value
 
 
 ISSUER = "authentication: {issuers: {a: {url: 'https://a', client_id: a, %s}}}"
@@ -112,14 +112,14 @@ KUBELET = "kubelet: {config: {%s}}"
         ("backup: {metrics: here}\naddons: {local-path: {}, monitoring: {}}", "absolute path", "/var/lib"),
     ],
 )
-def test_hints_lead_to_the_right_key_or_spelling(desk: InventoryLoader, text: str, message: str, hint: str) -> None:
-    problem = desk.problem(f"{BASE}{text}\n")
+def test_hints_lead_to_the_right_key_or_spelling(loader: InventoryLoader, text: str, message: str, hint: str) -> None:
+    problem = loader.problem(f"{BASE}{text}\n")
     assert message in problem.message
     assert hint in (problem.hint or "")
 
 
-def test_every_component_of_the_catalogue_can_have_another_version(desk: InventoryLoader) -> None:
-    cluster = desk.load(f"{BASE}artifacts: {{versions: {{metrics-server: v0.8.0}}}}\n")
+def test_every_component_of_the_catalogue_can_have_another_version(loader: InventoryLoader) -> None:
+    cluster = loader.load(f"{BASE}artifacts: {{versions: {{metrics-server: v0.8.0}}}}\n")
     release = load_catalogue().release(cluster.kubernetes, cluster.settings.artifacts.versions)
     assert release.image_reference("metrics-server").endswith(":v0.8.0")
     assert set(get_args(Companion)) == release.versions.keys() - {"kubernetes"}
@@ -141,14 +141,14 @@ def test_ranges_are_those_of_ansible(pattern: str, names: str) -> None:
 
 
 @pytest.mark.parametrize(("pattern", "names"), [("w[1:4]", "w1 w2 w3 w4"), ("w[14]", "w1 w4"), ("?[4:5]", "w4 w5")])
-def test_a_group_has_every_host_of_a_range(desk: InventoryLoader, pattern: str, names: str) -> None:
-    cluster = desk.load(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['{pattern}'], taints: ['db:NoSchedule']}}}}\n")
+def test_a_group_has_every_host_of_a_range(loader: InventoryLoader, pattern: str, names: str) -> None:
+    cluster = loader.load(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['{pattern}'], taints: ['db:NoSchedule']}}}}\n")
     assert [host.name for host in cluster.hosts if host.taints] == names.split()
-    assert desk.notes == []
+    assert loader.notes == []
 
 
-def test_gaps_in_a_range_are_reported(desk: InventoryLoader) -> None:
-    assert "not in this inventory: w6, w7" in desk.warning(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['w[4:7]']}}}}\n")
+def test_gaps_in_a_range_are_reported(loader: InventoryLoader) -> None:
+    assert "not in this inventory: w6, w7" in loader.warning(f"{FIVE_WORKERS}groups: {{db: {{hosts: ['w[4:7]']}}}}\n")
 
 
 CHART = "charts: {a: {chart: 'oci://a/b', version: 1.0.0, values: VALUES}}"
@@ -180,8 +180,8 @@ CHART = "charts: {a: {chart: 'oci://a/b', version: 1.0.0, values: VALUES}}"
         (REGISTRY.replace("docker.io", "'*'") % "mirrors: [a]", "write _default"),
     ],
 )
-def test_text_that_misleads_gets_a_warning(desk: InventoryLoader, text: str, warning: str) -> None:
-    assert warning in desk.warning(f"{BASE}{text}\n")
+def test_text_that_misleads_gets_a_warning(loader: InventoryLoader, text: str, warning: str) -> None:
+    assert warning in loader.warning(f"{BASE}{text}\n")
 
 
 @pytest.mark.parametrize(
@@ -194,31 +194,31 @@ def test_text_that_misleads_gets_a_warning(desk: InventoryLoader, text: str, war
         "host: {firewall_clients: [10.1.2.0/24]}\ngroups: {a: {hosts: [cp1], host: {firewall: manage}}}",
     ],
 )
-def test_plausible_values_get_no_warning(desk: InventoryLoader, text: str) -> None:
-    desk.load(f"{BASE}{text}\n")
-    assert desk.notes == []
+def test_plausible_values_get_no_warning(loader: InventoryLoader, text: str) -> None:
+    loader.load(f"{BASE}{text}\n")
+    assert loader.notes == []
 
 
-def test_literal_chart_values_get_no_warning(desk: InventoryLoader) -> None:
+def test_literal_chart_values_get_no_warning(loader: InventoryLoader) -> None:
     values = "{a: '{{ .Release.Name }}', b: $(POD_NAME), c: $2y$10$ABC, d: '1.10', e: 0.5, f: 1234e567}"
-    desk.load(BASE + CHART.replace("VALUES", values))
-    assert desk.notes == []
+    loader.load(BASE + CHART.replace("VALUES", values))
+    assert loader.notes == []
 
 
-def test_a_login_in_a_mirror_is_sent_and_never_shown(desk: InventoryLoader) -> None:
+def test_a_login_in_a_mirror_is_sent_and_never_shown(loader: InventoryLoader) -> None:
     text = f"{BASE}containerd: {{registries: {{docker.io: {{mirrors: ['https://me:hunter%402@m.example/v2/a']}}}}}}\n"
-    warning = desk.warning(text)
+    warning = loader.warning(text)
     assert "add an entry m.example with username and password_file" in warning
     assert "hunter" not in warning
-    cluster = desk.load(text)
+    cluster = loader.load(text)
     [toml] = [step for step in registries(ctx(cluster, "w1")) if isinstance(step, File)]
     assert '[host."https://m.example/v2/a"]' in toml.content.decode()
     assert b"Basic " + base64.b64encode(b"me:hunter@2") in toml.content
     assert toml.secret
 
 
-def test_flags_stay_one_word_of_one_line(desk: InventoryLoader) -> None:
-    cluster = desk.load(BASE + 'kubelet: {extra_args: {a: "b\\rUser=x\\n$(c) %n"}}\n')
+def test_flags_stay_one_word_of_one_line(loader: InventoryLoader) -> None:
+    cluster = loader.load(BASE + 'kubelet: {extra_args: {a: "b\\rUser=x\\n$(c) %n"}}\n')
     assert r'"--a=b\rUser=x\n$$(c) %%n"' in rendered_file(cluster, "kubelet", "kubelet.service")
 
 
@@ -227,8 +227,8 @@ def backed_up(more: str) -> str:
     return f"{BASE}{addons}\nbackup: {{recipients: [{KEY}], schedule: daily, {more}}}\n"
 
 
-def test_paths_stay_one_word_in_units(desk: InventoryLoader) -> None:
-    cluster = desk.load(backed_up("metrics: '/a b/$(c)%d', targets: {t: {type: local, path: '/mnt/my disk'}}"))
+def test_paths_stay_one_word_in_units(loader: InventoryLoader) -> None:
+    cluster = loader.load(backed_up("metrics: '/a b/$(c)%d', targets: {t: {type: local, path: '/mnt/my disk'}}"))
     assert ' "-/a b/$(c)%%d" "-/mnt/my disk"\n' in rendered_file(cluster, "backup", "etcd-backup.service")
     [unit] = [
         step for step in metrics(ctx(cluster, "cp1")) if isinstance(step, File) and step.path.name == TEXTFILE_UNIT
@@ -236,8 +236,8 @@ def test_paths_stay_one_word_in_units(desk: InventoryLoader) -> None:
     assert b'/bin/rm -f "/a b/$$(c)%%d/kbootstrap-host.prom"\n' in unit.content
 
 
-def test_an_inline_secret_reaches_rclone_and_no_diff(desk: InventoryLoader) -> None:
-    cluster = desk.load(backed_up("targets: {t: {type: s3, path: b, options: {secret_access_key: hunter2}}}"))
+def test_an_inline_secret_reaches_rclone_and_no_diff(loader: InventoryLoader) -> None:
+    cluster = loader.load(backed_up("targets: {t: {type: s3, path: b, options: {secret_access_key: hunter2}}}"))
     files = [step for step in backup(ctx(cluster, "cp1")) if isinstance(step, File) and b"hunter2" in step.content]
     assert [(file.path.name, file.secret) for file in files] == [("rclone.conf", True)]
 
@@ -249,22 +249,22 @@ charts: {{a: {{chart: 'oci://a/b', version: 1.0.0, values_files: [values.yaml, d
 """
 
 
-def test_without_local_the_repository_is_checked_and_secrets_are_not(desk: InventoryLoader) -> None:
-    desk.environ = {"HOME": "/nonexistent"}
-    subprocess.run(["git", "init", "--quiet", desk.directory], check=True)
-    (desk.directory / ".gitignore").write_text("decrypted.yaml\n")
-    (desk.directory / "shop.yaml").write_text("kind: [")
-    shop, values = desk.problems(REPOSITORY, local=False)
+def test_without_local_the_repository_is_checked_and_secrets_are_not(loader: InventoryLoader) -> None:
+    loader.environ = {"HOME": "/nonexistent"}
+    subprocess.run(["git", "init", "--quiet", loader.directory], check=True)
+    (loader.directory / ".gitignore").write_text("decrypted.yaml\n")
+    (loader.directory / "shop.yaml").write_text("kind: [")
+    shop, values = loader.problems(REPOSITORY, local=False)
     assert "YAML syntax" in shop.message
     assert "values.yaml: there is no such file" in values.message
-    (desk.directory / "shop.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
-    (desk.directory / "values.yaml").touch()
-    desk.load(REPOSITORY, local=False)
-    assert len(desk.problems(REPOSITORY)) == 4
+    (loader.directory / "shop.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+    (loader.directory / "values.yaml").touch()
+    loader.load(REPOSITORY, local=False)
+    assert len(loader.problems(REPOSITORY)) == 4
 
 
-def test_an_empty_file_among_manifests_is_named(desk: InventoryLoader) -> None:
-    (desk.directory / "shop").mkdir()
-    (desk.directory / "shop/a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
-    (desk.directory / "shop/b.yaml").touch()
-    assert "b.yaml is empty" in desk.warning(f"{BASE}manifests: {{shop: shop}}\n")
+def test_an_empty_file_among_manifests_is_named(loader: InventoryLoader) -> None:
+    (loader.directory / "shop").mkdir()
+    (loader.directory / "shop/a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+    (loader.directory / "shop/b.yaml").touch()
+    assert "b.yaml is empty" in loader.warning(f"{BASE}manifests: {{shop: shop}}\n")

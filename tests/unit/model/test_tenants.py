@@ -14,8 +14,8 @@ def with_tenants(*tenants: str) -> str:
     return "\n".join((f"{ENFORCED}tenants:", *(f"  {tenant}" for tenant in tenants), ""))
 
 
-def test_namespace_rules_are_merged_with_the_tenants(desk: InventoryLoader) -> None:
-    cluster = desk.load(
+def test_namespace_rules_are_merged_with_the_tenants(loader: InventoryLoader) -> None:
+    cluster = loader.load(
         f"""{ENFORCED}
 tenants:
   shop:
@@ -27,7 +27,7 @@ tenants:
     access: {{edit: [team], view: [support]}}
 """
     )
-    assert desk.notes == []
+    assert loader.notes == []
     shop, test = (cluster.settings.tenants["shop"].rules(name) for name in ("shop", "shop-test"))
     assert shop.quota == {"cpu": "8", "pods": "100"}
     assert test.quota == {"cpu": "2", "pods": "100"}
@@ -38,13 +38,13 @@ tenants:
     assert (shop.pod_security, test.pod_security) == ("baseline", "restricted")
 
 
-def test_namespaces_may_be_a_list_of_names(desk: InventoryLoader) -> None:
-    tenant = desk.load(with_tenants("shop: {namespaces: [shop, shop-test]}")).settings.tenants["shop"]
+def test_namespaces_may_be_a_list_of_names(loader: InventoryLoader) -> None:
+    tenant = loader.load(with_tenants("shop: {namespaces: [shop, shop-test]}")).settings.tenants["shop"]
     assert list(tenant.namespaces) == ["shop", "shop-test"]
     assert tenant.rules("shop").quota == {}
 
 
-def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
+def test_all_errors_are_reported_together(loader: InventoryLoader) -> None:
     text = with_tenants(
         "shop:",
         "  namespaces: [shop, kube-system, default]",
@@ -57,7 +57,7 @@ def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
         "empty: {namespaces: []}",
         "none: {}",
     )
-    found = {problem.message: problem.hint for problem in desk.problems(text)}
+    found = {problem.message: problem.hint for problem in loader.problems(text)}
     assert found == {
         "tenants.shop.namespaces.kube-system: this namespace is reserved for the cluster": "choose another name",
         "tenants.shop.namespaces.default: this namespace is reserved for the cluster": "choose another name",
@@ -87,12 +87,12 @@ def test_all_errors_are_reported_together(desk: InventoryLoader) -> None:
     }
 
 
-def test_quota_on_limits_needs_default_limits(desk: InventoryLoader) -> None:
+def test_quota_on_limits_needs_default_limits(loader: InventoryLoader) -> None:
     shop = "shop: {namespaces: [a, b], quota: {limits.memory: 8Gi, cpu: 4, limits.ephemeral-storage: 1Ti}%s}"
     message = "tenants.shop.quota.limits.memory: the API will reject pods whose containers set no memory limit"
-    assert message in desk.warning(with_tenants(shop % ""))
-    desk.load(with_tenants(shop % ", defaults: {limits: {memory: 1Gi}}"))
-    assert desk.notes == []
+    assert message in loader.warning(with_tenants(shop % ""))
+    loader.load(with_tenants(shop % ", defaults: {limits: {memory: 1Gi}}"))
+    assert loader.notes == []
 
 
 @pytest.mark.parametrize(
@@ -102,21 +102,21 @@ def test_quota_on_limits_needs_default_limits(desk: InventoryLoader) -> None:
         ("none", "it is not known whether your pod network"),
     ],
 )
-def test_unenforced_isolation_gets_a_warning(desk: InventoryLoader, network: str, why: str) -> None:
-    warning = desk.warning(f"{BASE}network: {{cni: {network}}}\ntenants: {{shop: {{namespaces: [shop]}}}}\n")
+def test_unenforced_isolation_gets_a_warning(loader: InventoryLoader, network: str, why: str) -> None:
+    warning = loader.warning(f"{BASE}network: {{cni: {network}}}\ntenants: {{shop: {{namespaces: [shop]}}}}\n")
     assert f"pods of one tenant can reach those of others: {why}" in warning
 
 
-def test_tenant_namespace_cannot_also_be_in_a_manifest(desk: InventoryLoader) -> None:
-    (desk.directory / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
+def test_tenant_namespace_cannot_also_be_in_a_manifest(loader: InventoryLoader) -> None:
+    (loader.directory / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
     text = with_tenants("shop: {namespaces: [shop]}")
     assert (
         "Namespace shop is already defined in tenants.shop"
-        in desk.problem(f"{text}manifests: {{mine: a.yaml}}\n").message
+        in loader.problem(f"{text}manifests: {{mine: a.yaml}}\n").message
     )
-    (desk.directory / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: other}}")
-    desk.load(f"{BASE}manifests: {{tenants: a.yaml}}\n")
-    taken = desk.problem(f"{text}manifests: {{tenants: a.yaml}}\n")
+    (loader.directory / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: other}}")
+    loader.load(f"{BASE}manifests: {{tenants: a.yaml}}\n")
+    taken = loader.problem(f"{text}manifests: {{tenants: a.yaml}}\n")
     assert taken.message == "manifests.tenants: this name is reserved for the objects of `tenants`"
 
 
@@ -142,11 +142,15 @@ def test_invalid_quantities_are_rejected(text: str) -> None:
         ("namespaces: [shop]", "addons: {tenant-views: {}}", "there are no metrics or logs to show"),
     ],
 )
-def test_settings_that_break_isolation_are_rejected(desk: InventoryLoader, shop: str, more: str, message: str) -> None:
+def test_settings_that_break_isolation_are_rejected(
+    loader: InventoryLoader, shop: str, more: str, message: str
+) -> None:
     tenants = f"tenants: {{shop: {{{shop}}}, bank: {{namespaces: [bank], hostnames: [bank.test]}}}}"
-    assert message in desk.problem(f"{BASE}{tenants}\n{more}\n").message
+    assert message in loader.problem(f"{BASE}{tenants}\n{more}\n").message
 
 
-def test_namespaces_that_traefik_confuses_get_a_warning(desk: InventoryLoader) -> None:
-    desk.load(f"{BASE}addons: {{traefik: {{}}}}\ntenants: {{a: {{namespaces: [a, a-c]}}, b: {{namespaces: [a-b]}}}}\n")
-    assert ["namespaces.a-b" in str(note) for note in desk.notes if "Traefik cannot tell" in str(note)] == [True]
+def test_namespaces_that_traefik_confuses_get_a_warning(loader: InventoryLoader) -> None:
+    loader.load(
+        f"{BASE}addons: {{traefik: {{}}}}\ntenants: {{a: {{namespaces: [a, a-c]}}, b: {{namespaces: [a-b]}}}}\n"
+    )
+    assert ["namespaces.a-b" in str(note) for note in loader.notes if "Traefik cannot tell" in str(note)] == [True]

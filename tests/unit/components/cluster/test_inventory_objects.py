@@ -40,20 +40,22 @@ def memory(*objects: Object, entry: str = "shop") -> dict[str, LastApplied]:
 
 def change(
     *objects: Object,
-    memories: dict[str, LastApplied] | None = None,
-    there: tuple[Object, ...] = (),
+    last_applied: dict[str, LastApplied] | None = None,
+    existing: tuple[Object, ...] = (),
     entry: str = "shop",
 ) -> Change | None:
     """The change for an inventory with these objects, in a cluster that has others."""
     step = InventoryObjects({entry: objects} if objects else {})
-    live = {ObjectKey.of(item): with_ownership(item, OWNER, entry) for item in there}
+    live = {ObjectKey.of(item): with_ownership(item, OWNER, entry) for item in existing}
     applied, remembered = AppliedObjects.of(objects), LastAppliedRecords()
     assert [*step.needs()] == [remembered, applied]
-    return step.diff(Facts({remembered: memories or {}, applied: live}), frozenset())
+    return step.diff(Facts({remembered: last_applied or {}, applied: live}), frozenset())
 
 
-def due(*objects: Object, memories: dict[str, LastApplied] | None = None, there: tuple[Object, ...] = ()) -> Change:
-    found = change(*objects, memories=memories, there=there)
+def due(
+    *objects: Object, last_applied: dict[str, LastApplied] | None = None, existing: tuple[Object, ...] = ()
+) -> Change:
+    found = change(*objects, last_applied=last_applied, existing=existing)
     assert found is not None
     return found
 
@@ -66,7 +68,7 @@ def sent(script: str) -> list[list[str]]:
 
 def test_nothing_to_do() -> None:
     assert change() is None
-    assert change(SHOP, CONFIG, memories=memory(SHOP, CONFIG), there=(SHOP, CONFIG)) is None
+    assert change(SHOP, CONFIG, last_applied=memory(SHOP, CONFIG), existing=(SHOP, CONFIG)) is None
 
 
 def test_namespaces_and_crds_are_applied_and_established_first() -> None:
@@ -80,7 +82,7 @@ def test_namespaces_and_crds_are_applied_and_established_first() -> None:
 
 def test_only_changed_objects_are_applied() -> None:
     changed = {**CONFIG, "data": {"a": "2"}}
-    found = due(SHOP, changed, memories=memory(SHOP, CONFIG), there=(SHOP, CONFIG))
+    found = due(SHOP, changed, last_applied=memory(SHOP, CONFIG), existing=(SHOP, CONFIG))
     assert "change ConfigMap web" in found.diff
     assert "-  a: '1'\n+  a: '2'" in found.diff
     assert sent(found.script) == [["Secret"], ["ConfigMap"]]
@@ -89,7 +91,7 @@ def test_only_changed_objects_are_applied() -> None:
 
 
 def test_objects_removed_from_the_inventory_are_deleted() -> None:
-    found = due(memories=memory(SHOP, CONFIG))
+    found = due(last_applied=memory(SHOP, CONFIG))
     assert found.title == (
         "delete objects removed from the inventory; delete Namespace shop with everything in it, its volumes too"
     )
@@ -98,19 +100,19 @@ def test_objects_removed_from_the_inventory_are_deleted() -> None:
 
 
 def test_an_unconfirmed_deletion_stays_on_record() -> None:
-    found = due(memories=memory(SHOP, CONFIG))
+    found = due(last_applied=memory(SHOP, CONFIG))
     assert found.losses == ("delete Namespace shop with everything in it, its volumes too",)
     assert found.fallback is not None
     assert "delete ConfigMap" in found.fallback.script
     assert "delete Namespace" not in found.fallback.script
     assert sent(found.fallback.script) == [["Secret"]]
-    again = due(memories=memory(SHOP))
+    again = due(last_applied=memory(SHOP))
     assert (again.losses, again.fallback) == (found.losses, None)
 
 
 def test_objects_annotated_as_kept_stay() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEEP_ANNOTATION: "true"}}}
-    found = due(memories=memory(kept, CONFIG))
+    found = due(last_applied=memory(kept, CONFIG))
     assert found.title == (
         "delete objects removed from the inventory; leave Namespace shop with everything in it as it is"
     )
@@ -119,22 +121,22 @@ def test_objects_annotated_as_kept_stay() -> None:
 
 
 def test_an_object_moved_to_another_entry_stays() -> None:
-    found = due(CONFIG, memories=memory(CONFIG, entry="old"), there=())
+    found = due(CONFIG, last_applied=memory(CONFIG, entry="old"), existing=())
     assert "delete ConfigMap" not in found.script
 
 
 def test_namespaces_that_every_cluster_has_stay() -> None:
-    assert "delete Namespace" not in due(memories=memory(made("Namespace", "default"))).script
+    assert "delete Namespace" not in due(last_applied=memory(made("Namespace", "default"))).script
 
 
 def test_secrets_are_not_shown() -> None:
     labelled = {**SECRET["metadata"], "labels": {"a": "b"}}
-    assert "hunter" not in due({**SECRET, "metadata": labelled}, memories=memory(SECRET), there=(SECRET,)).diff
+    assert "hunter" not in due({**SECRET, "metadata": labelled}, last_applied=memory(SECRET), existing=(SECRET,)).diff
     other = {**SECRET, "stringData": {"password": "hunter3"}}
-    found = due(other, memories=memory(SECRET), there=(SECRET,))
+    found = due(other, last_applied=memory(SECRET), existing=(SECRET,))
     assert found.diff.endswith("-  password: '***'\n+  password: '*** (changed)'")
     assert "hunter" not in repr(found)
-    assert found.fingerprint == due(SECRET, memories=memory(other), there=(other,)).fingerprint
+    assert found.fingerprint == due(SECRET, last_applied=memory(other), existing=(other,)).fingerprint
 
 
 def test_applied_objects_are_recorded_in_the_cluster() -> None:
@@ -167,7 +169,7 @@ def test_a_deleted_kind_has_no_objects(tmp_path: Path, monkeypatch: pytest.Monke
         monkeypatch.setattr(
             f"kbootstrap.components.cluster.{module}.kubectl", lambda arguments, **_: f"{program} {arguments}"
         )
-    script = due(memories=memory(WIDGET)).script
+    script = due(last_applied=memory(WIDGET)).script
     done = subprocess.run(["sh", "-eu"], input=script, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr.strip()) == (code, says if code else "")
 
@@ -184,7 +186,7 @@ def test_custom_resources_wait_for_charts() -> None:
 def test_kept_objects_are_ignored_after_charts() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEEP_ANNOTATION: "true"}}}
     then = InventoryObjects({"web": (WIDGET,)}, frozenset({ObjectKey.of(WIDGET)}), only_separate=True)
-    remembered, there = then.needs()
-    found = then.diff(Facts({remembered: memory(kept), there: {}}), frozenset())
+    remembered, existing = then.needs()
+    found = then.diff(Facts({remembered: memory(kept), existing: {}}), frozenset())
     assert found is not None
     assert (found.title, found.diff) == ("apply web", "create Widget one")

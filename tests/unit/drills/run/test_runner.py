@@ -145,8 +145,8 @@ def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
 STATUS = "fix what `kbootstrap status` reports, then run the drill again"
 
 
-def run(one: Drill | None = None, cluster: Cluster = CLUSTER, order: DrillOptions | None = None) -> DrillResult:
-    return run_drill(cluster, one or drill(lambda _ctx: FAULT), order or DrillOptions(), lambda _event: None)
+def run(one: Drill | None = None, cluster: Cluster = CLUSTER, options: DrillOptions | None = None) -> DrillResult:
+    return run_drill(cluster, one or drill(lambda _ctx: FAULT), options or DrillOptions(), lambda _event: None)
 
 
 def test_a_drill_passes(world: World) -> None:
@@ -256,7 +256,7 @@ def test_a_production_cluster_is_refused(world: World) -> None:
     assert result.verdict is Verdict.REFUSED
     assert "is treated as a production cluster" in result.problems[0]
     assert all(host.ran == [] for host in world.hosts.values())
-    assert run(cluster=VIP, order=DrillOptions(confirmed_cluster=VIP.name)).verdict is Verdict.PASSED
+    assert run(cluster=VIP, options=DrillOptions(confirmed_cluster=VIP.name)).verdict is Verdict.PASSED
 
 
 def test_a_degraded_cluster_is_refused(world: World) -> None:
@@ -378,14 +378,14 @@ def test_the_inventory_and_the_flag_set_the_highest_rate(world: World) -> None:
     drills = Drills(production=False, probe_rates=ProbeRates(control=10, worker=3))
     cluster = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"drills": drills}))
     run(cluster=cluster)
-    run(cluster=cluster, order=DrillOptions(rate=30))
+    run(cluster=cluster, options=DrillOptions(rate=30))
     assert world.rates == [10, 30]
 
 
 @pytest.mark.parametrize("rate", [None, 40.0])
 def test_hosts_that_are_too_busy_are_left_alone(world: World, rate: float | None) -> None:
     world.bears = 1
-    result = run(order=DrillOptions(rate=rate))
+    result = run(options=DrillOptions(rate=rate))
     assert result.verdict is Verdict.NOT_MEASURED
     assert "too busy to measure" in result.problems[0]
     assert world.done(STRIKE) == []
@@ -396,6 +396,6 @@ def test_busy_hosts_keep_earlier_remarks(world: World, monkeypatch: pytest.Monke
     monkeypatch.setattr(runner, "read_markers", lambda _connections: {"cp1": mark})
     monkeypatch.setattr(runner, "run_undo", lambda _connections: None)
     world.bears = 25
-    remarks = run(order=DrillOptions(rate=40)).remarks
+    remarks = run(options=DrillOptions(rate=40)).remarks
     assert "disk-full" in remarks[0]
     assert "25 was used" in remarks[1]

@@ -1,4 +1,4 @@
-"""A recorded cluster of kubeadm that tests can edit."""
+"""A recorded kubeadm cluster that tests can edit."""
 
 from pathlib import Path
 

@@ -45,12 +45,12 @@ def test_the_policy_holds_however_often_an_upgrade_is_interrupted(
     data: st.DataObject, cluster: Cluster, target: Version, size: int | str
 ) -> None:
     versions = everywhere(cluster, ORIGIN)
-    for goal in data.draw(st.lists(st.sampled_from([ORIGIN, target]), min_size=1, max_size=4), label="goals"):
-        path = upgrade_path(versions, goal, [])
+    for request in data.draw(st.lists(st.sampled_from([ORIGIN, target]), min_size=1, max_size=4), label="goals"):
+        path = upgrade_path(versions, request, [])
         playbook = with_batch_settings(PLAYBOOKS[path.playbook], Upgrades(batch=size))
-        for stage in rollout_stages(versions, rollout(cluster, playbook, versions, goal), goal):
+        for stage in rollout_stages(versions, rollout(cluster, playbook, versions, request), request):
             assert stage.violations == ()
-        versions = moved(data, cluster, playbook, versions, goal)
+        versions = moved(data, cluster, playbook, versions, request)
 
 
 @given(st.data(), clusters, targets, targets)

@@ -72,11 +72,18 @@ class Hosts:
         self.drained = wanted.names
         return self.stuck if wanted.names else []
 
-    def assess(self, order: NodeRequest) -> NodeAssessment:
+    def assess(self, node_request: NodeRequest) -> NodeAssessment:
         on = {host.name: FakeConnection(host.name) for host in self.cluster.hosts if host.name not in self.off}
-        run = Run(self.cluster, on, Request(order.kind), new_owner(order.command), ignore, taken_over=self.unfinished)
+        run = Run(
+            self.cluster,
+            on,
+            Request(node_request.kind),
+            new_owner(node_request.command),
+            ignore,
+            taken_over=self.unfinished,
+        )
         run.unreachable = {name: Unreachable("no route to host", host=name) for name in self.off}
-        return assess_request(run, order)
+        return assess_request(run, node_request)
 
 
 REPLACE, REMOVE = NodeRequest(("cp3",)), NodeRequest(("cp3",), removes=True)
@@ -112,7 +119,7 @@ def test_an_interrupted_replacement_is_resumed(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize(
-    ("order", "expected"),
+    ("node_request", "expected"),
     [
         (NodeRequest(("w1",), removes=True), ["shop/data-db-0: its volume is only on w1"]),
         (NodeRequest(("w1",), force=True), ["shop/data-db-0: its volume is only on w1"]),
@@ -125,14 +132,14 @@ def test_an_interrupted_replacement_is_resumed(monkeypatch: pytest.MonkeyPatch) 
     ],
 )
 def test_volumes_that_only_the_host_has(
-    order: NodeRequest, expected: list[str], monkeypatch: pytest.MonkeyPatch
+    node_request: NodeRequest, expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = Hosts(monkeypatch, world())
     hosts.volumes = [
         LocalVolume("shop", "data-db-0", frozenset({"w1"})),
         LocalVolume("shop", "mirrored", frozenset({"w1", "w2"})),
     ]
-    assert [problem.message for problem in hosts.assess(order).problems] == expected
+    assert [problem.message for problem in hosts.assess(node_request).problems] == expected
 
 
 @pytest.mark.parametrize(("gone", "lost"), [(True, ["data-db-0"]), (False, [])])
@@ -244,7 +251,7 @@ def test_the_command_to_resume_is_the_same() -> None:
 
 
 @pytest.mark.parametrize(
-    ("order", "drained"),
+    ("node_request", "drained"),
     [
         (REMOVE, ["cp3"]),
         (NodeRequest(("cp3",), force=True), ["cp3"]),
@@ -253,17 +260,17 @@ def test_the_command_to_resume_is_the_same() -> None:
     ],
 )
 def test_pods_of_a_live_host_must_be_evictable(
-    order: NodeRequest, drained: list[str], monkeypatch: pytest.MonkeyPatch
+    node_request: NodeRequest, drained: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = Hosts(monkeypatch, world())
     hosts.stuck = [Problem("default/web-1 on cp3 has data in an emptyDir")]
-    assert ("has data" in messages_of(hosts.assess(order))) == bool(drained)
+    assert ("has data" in messages_of(hosts.assess(node_request))) == bool(drained)
     assert hosts.drained == drained
 
 
 def test_allowed_losses_carry_over_to_the_resumed_run() -> None:
-    order = NodeRequest(("w1",), removes=True, allowed=AllowedLosses(force=True, delete_emptydir_data=True))
-    assert order.command == "node remove w1 --force --delete-emptydir-data"
+    node_request = NodeRequest(("w1",), removes=True, allowed=AllowedLosses(force=True, delete_emptydir_data=True))
+    assert node_request.command == "node remove w1 --force --delete-emptydir-data"
 
 
 def test_the_hint_for_a_crash_looping_member_does_not_suggest_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -306,13 +313,13 @@ def test_removing_all_etcd_hosts_moves_etcd_to_the_control_plane(monkeypatch: py
     external = replace(
         four, hosts=tuple(replace(host, roles=frozenset({role})) for host, role in zip(four.hosts, roles, strict=True))
     )
-    order = NodeRequest(("cp1", "cp2", "cp3"), removes=True)
-    assert [host.name for host in order.remaining_cluster(external).etcd_members] == ["cp4"]
+    node_request = NodeRequest(("cp1", "cp2", "cp3"), removes=True)
+    assert [host.name for host in node_request.remaining_cluster(external).etcd_members] == ["cp4"]
     hosts = Hosts(monkeypatch, world(), cluster=external)
     hosts.problems = [
         Problem.of("etcd", "unhealthy", "0 of 1 members answer", "restore"),
         Problem.of("cp4", "unhealthy", "inactive: etcd", "up"),
     ]
-    hosts.assess(order).require()
+    hosts.assess(node_request).require()
     with pytest.raises(InvalidInput, match="no etcd host is left"):
-        replace(order, gone=True).remaining_cluster(external)
+        replace(node_request, gone=True).remaining_cluster(external)

@@ -78,14 +78,14 @@ class World:
             metric=METRIC, group=group, removed=removed
         )
 
-    def plan(self, order: UpgradeOptions) -> Rollout:
+    def plan(self, options: UpgradeOptions) -> Rollout:
         for host in self.cluster.control_planes:
             fact = DeprecatedRequests(kubectl(f"--server=https://{host.address}:6443"))
             expect_facts(self.hosts[host.name], {fact: self.counted.get(host.name, "").encode()})
-        operation, cluster = Upgrade(order), replace(self.cluster, away=frozenset(self.maintenance))
+        operation, cluster = Upgrade(options), replace(self.cluster, away=frozenset(self.maintenance))
         connections = {name: self.hosts[name] for name in self.present}
         run = Run(cluster, connections, operation.request, new_owner("upgrade"), self.events.append)
-        run.limit, run.maintenance = (*order.limit, *(f"!{name}" for name in cluster.away)), self.maintenance
+        run.limit, run.maintenance = (*options.limit, *(f"!{name}" for name in cluster.away)), self.maintenance
         plan = operation.propose(run).plan
         require_quorum_without_away(run.cluster, plan)
         return operation.rollout
