@@ -10,9 +10,9 @@ from tempfile import TemporaryDirectory
 
 import pyrage  # type: ignore[import-untyped]
 
-from benchmarks.bed import made_bed
 from benchmarks.contest import Spread
 from benchmarks.report import columns, digits
+from benchmarks.testbed import temporary_testbed
 from benchmarks.writer import RATE, Writer
 from kbootstrap.components.control_plane import backup, etcd
 from kbootstrap.errors import CheckFailed
@@ -62,18 +62,18 @@ IDLE, ON, OFF = "idle", f"{RATE:g} writes/s", f"{RATE:g} writes/s, not continuou
 
 def measure(rounds: int, log: Callable[[str], None]) -> Windows:
     """Create a cluster with continuous backups to an object store, and measure it."""
-    with made_bed("bench-cont", "198.18.66.0/24") as bed, TemporaryDirectory() as directory:
-        store = ObjectStore(Path(directory), str(bed.spec.subnet[1]))
+    with temporary_testbed("bench-cont", "198.18.66.0/24") as testbed, TemporaryDirectory() as directory:
+        store = ObjectStore(Path(directory), str(testbed.spec.subnet[1]))
         settings = {
             "continuous": True,
             "recipients": [str(pyrage.x25519.Identity.generate().to_public())],
-            "targets": {"offsite": bucket_target(store, "backups", bed.directory)},
+            "targets": {"offsite": bucket_target(store, "backups", testbed.directory)},
         }
-        bed.configure({"backup": settings})
+        testbed.configure({"backup": settings})
         store.start()
         try:
-            bed.kbootstrap("up")
-            return measure_cluster(bed.cluster, rounds, log)
+            testbed.kbootstrap("up")
+            return measure_cluster(testbed.cluster, rounds, log)
         finally:
             store.stop()
 

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 from rich.box import SIMPLE_HEAD
 from rich.table import Table
 
-from benchmarks import bed
+from benchmarks import testbed
 from kbootstrap.cli.main import COLLECT_AFTER, run
 
 
@@ -31,7 +31,7 @@ def measure_in_subprocess(module: str, argument: object) -> Costs:
     """Run a module's measurement in a separate process, so that each cluster size has its own peak memory."""
     with TemporaryDirectory(prefix="kbootstrap-costs-") as state:
         command = [sys.executable, "-m", module, str(argument)]
-        output = bed.run(command, cwd=Path(__file__).parents[1], environment={"XDG_STATE_HOME": state})
+        output = testbed.run(command, cwd=Path(__file__).parents[1], environment={"XDG_STATE_HOME": state})
     return Costs(**json.loads(output))
 
 

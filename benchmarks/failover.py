@@ -18,8 +18,8 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
 from tests.e2e import foreign
-from tests.e2e.bed import Bed
 from tests.e2e.kubeadm import Kubeadm
+from tests.e2e.testbed import Testbed
 
 ROUNDS = 3
 RATE = 10.0
@@ -45,25 +45,25 @@ def measure(rounds: int, log: Callable[[str], None]) -> list[Round]:
         log(f"failover: creating the cluster `{name}`")
         spec = standard(name="bench-pods", subnet=IPv4Network("198.18.219.0/24"), bare=int(name == KUBEADM))
         with TemporaryDirectory(prefix="kbootstrap-failover-") as directory:
-            bed = Bed(spec, Path(directory), {"timeouts": {"scale": 1}})
+            testbed = Testbed(spec, Path(directory), {"timeouts": {"scale": 1}})
             try:
-                _create(bed, name)
-                results += measure_cluster(name, load_inventory(bed.inventory), rounds, log)
+                _create(testbed, name)
+                results += measure_cluster(name, load_inventory(testbed.inventory), rounds, log)
             finally:
-                bed.lab.down()
+                testbed.lab.down()
     return results
 
 
-def _create(bed: Bed, name: str) -> None:
-    bed.lab.down()
-    bed.boot()
+def _create(testbed: Testbed, name: str) -> None:
+    testbed.lab.down()
+    testbed.boot()
     if name == KUBEADM:
-        Kubeadm(bed).create()
-        foreign.discover(bed)
-        foreign.add_lab_settings(bed)
+        Kubeadm(testbed).create()
+        foreign.discover(testbed)
+        foreign.add_lab_settings(testbed)
     else:
-        bed.write({"failover": {"timing": name}})
-        bed.run("up").expect()
+        testbed.write({"failover": {"timing": name}})
+        testbed.run("up").expect()
 
 
 def measure_cluster(

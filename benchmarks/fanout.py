@@ -2,28 +2,28 @@
 
 import json
 
-from benchmarks.bed import Bed
 from benchmarks.contest import Candidate, Comparison
+from benchmarks.testbed import Testbed
 from kbootstrap.errors import CommandFailed, PreflightFailed
 
 HOSTS = 50
 
 
-def contest(bed: Bed) -> Comparison:
+def contest(testbed: Testbed) -> Comparison:
     """Compare the `preflight` process with running `true` on all hosts in parallel."""
     return Comparison(
         "fanout",
-        f"preflight, {len(bed.hosts)} bare hosts",
+        f"preflight, {len(testbed.hosts)} bare hosts",
         (
-            Candidate("kbootstrap preflight", lambda: _preflight(bed)),
-            Candidate("parallel ssh, `true`", lambda: bed.ssh.run_all(dict.fromkeys(bed.hosts, "true"))),
+            Candidate("kbootstrap preflight", lambda: _preflight(testbed)),
+            Candidate("parallel ssh, `true`", lambda: testbed.ssh.run_all(dict.fromkeys(testbed.hosts, "true"))),
         ),
     )
 
 
-def _preflight(bed: Bed) -> None:
+def _preflight(testbed: Testbed) -> None:
     """Run `preflight` and check that it read every host. The hosts need not pass it."""
-    output = bed.kbootstrap("preflight", "--json", codes=(0, PreflightFailed.exit_code))
+    output = testbed.kbootstrap("preflight", "--json", codes=(0, PreflightFailed.exit_code))
     read = [host for host in json.loads(output)["hosts"] if host["identity"]]
-    if len(read) != len(bed.hosts):
-        raise CommandFailed(f"`kbootstrap preflight` read {len(read)} of {len(bed.hosts)} hosts", output=output)
+    if len(read) != len(testbed.hosts):
+        raise CommandFailed(f"`kbootstrap preflight` read {len(read)} of {len(testbed.hosts)} hosts", output=output)

@@ -13,9 +13,9 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import dataclass, field
 from functools import partial
 
-from benchmarks.bed import Bed
 from benchmarks.contest import nothing
 from benchmarks.reading import plan_ctx
+from benchmarks.testbed import Testbed
 from kbootstrap.checks.catalogue import CHECKS, KUBECTL, CheckContext
 from kbootstrap.engine.delivery import ArtifactDelivery, serve_artifacts
 from kbootstrap.engine.graph import Milestone, TaskGraph, TaskId, task_graph
@@ -43,7 +43,7 @@ READY = "ready"
 class Floor:
     """The lower-bound installation, prepared again before every run."""
 
-    bed: Bed
+    testbed: Testbed
     bare: bool = False
     """Whether the hosts start bare, so that the scripts also fetch the artifacts and install the packages."""
     _artifact_server: ExitStack = field(default_factory=ExitStack)
@@ -52,13 +52,13 @@ class Floor:
 
     def prepare(self) -> None:
         """Recreate the hosts, install artifacts and packages, and plan the remaining scripts."""
-        self.bed.renew()
-        cluster = self.bed.cluster
+        self.testbed.renew()
+        cluster = self.testbed.cluster
         with connect_hosts(cluster) as connections:
             found, fetch = plan_ctx(cluster, connections), LINK
             if self.bare:
                 fetch = self._artifact_server.enter_context(_artifact_server(cluster, found))(
-                    connections[self.bed.first], ()
+                    connections[self.testbed.first], ()
                 )
             else:
                 supply(cluster, connections, found)
@@ -75,7 +75,9 @@ class Floor:
         ):  # a thread each, so waiting blocks no other
             for job, before in self._waits.items():
                 script = self._scripts[job] if isinstance(job, TaskId) else ""
-                send = partial(self.bed.ssh.run, job.host, script) if isinstance(job, TaskId) and script else nothing
+                send = (
+                    partial(self.testbed.ssh.run, job.host, script) if isinstance(job, TaskId) and script else nothing
+                )
                 jobs[job] = pool.submit(_after, [jobs[name] for name in before], send)
         for sent in jobs.values():
             sent.result()

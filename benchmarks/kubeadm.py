@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
-from benchmarks.bed import Bed
 from benchmarks.floor import script_of, supply, until_ready
 from benchmarks.reading import plan_ctx
+from benchmarks.testbed import Testbed
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.images.assemble import write_image
@@ -70,13 +70,13 @@ systemctl daemon-reload
 class Kubeadm:
     """The kubeadm installation, prepared again before every run."""
 
-    bed: Bed
+    testbed: Testbed
     _network: Mapping[str, str] = field(default_factory=dict)
 
     def prepare(self) -> None:
         """Recreate the hosts with all of kubeadm's prerequisites."""
-        self.bed.renew()
-        cluster, ssh = self._cluster, self.bed.ssh
+        self.testbed.renew()
+        cluster, ssh = self._cluster, self.testbed.ssh
         with connect_hosts(cluster) as connections:
             found = plan_ctx(cluster, connections, Playbook.model_validate({"name": "kubeadm", "phases": PHASES}))
             supply(cluster, connections, found)
@@ -98,27 +98,27 @@ class Kubeadm:
         """Create the cluster. Workers join in parallel, and control-plane hosts one at a time, as etcd requires."""
         first, *others = self._cluster.control_planes
         self._kubeadm("init --skip-phases=addon/kube-proxy", first)
-        with ThreadPoolExecutor(len(self.bed.hosts)) as pool:
+        with ThreadPoolExecutor(len(self.testbed.hosts)) as pool:
             workers = [pool.submit(self._kubeadm, "join", host) for host in self._cluster.hosts if host.is_only_worker]
             for host in others:
                 self._kubeadm("join", host)
         for joined in workers:
             joined.result()
-        self.bed.ssh.run(first.name, until_ready(self._cluster))
+        self.testbed.ssh.run(first.name, until_ready(self._cluster))
 
     def _kubeadm(self, command: str, host: Host) -> None:
         line = f"kubeadm {command} --config={CONFIG} --ignore-preflight-errors=all </dev/null"
-        self.bed.ssh.run(host.name, f"set -e\n{line}\n{self._network[host.name]}")
+        self.testbed.ssh.run(host.name, f"set -e\n{line}\n{self._network[host.name]}")
 
     @cached_property
     def _cluster(self) -> Cluster:
-        cluster = self.bed.cluster
+        cluster = self.testbed.cluster
         endpoint = Endpoint(mode="external", address=str(cluster.control_planes[0].address))
         return replace(cluster, settings=cluster.settings.model_copy(update={"endpoint": endpoint}))
 
     @cached_property
     def _program(self) -> Path:
-        kubernetes, work = load_catalogue().projects["kubernetes"], self.bed.directory / "kubeadm"
+        kubernetes, work = load_catalogue().projects["kubernetes"], self.testbed.directory / "kubeadm"
         recipe = kubernetes.go.model_copy(update={"commands": {"kubeadm": "k8s.io/kubernetes/cmd/kubeadm"}})
         project = kubernetes.model_copy(update={"go": recipe})
         work.mkdir()
@@ -129,7 +129,7 @@ class Kubeadm:
         """Build the images from the same binaries that `up` delivers."""
         wanted = release_of(self._cluster).refs(*STATIC_PODS)
         for ref, binary in get_artifacts(wanted, SourceSettings(), default_cache()).items():
-            name, file = ref.name, self.bed.directory / f"{ref.name}.tar"
+            name, file = ref.name, self.testbed.directory / f"{ref.name}.tar"
             image = Image(repository=f"registry.k8s.io/{name}", tag="v{version}", path=f"bin/{name}")
             write_image(file, binary.path, image.reference(binary.ref.version), image, name=name, arch="amd64")
             yield file

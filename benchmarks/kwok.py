@@ -11,7 +11,7 @@ from http import HTTPStatus
 from http.client import HTTPSConnection
 from pathlib import Path
 
-from benchmarks.bed import TIMEOUT, Bed, run
+from benchmarks.testbed import TIMEOUT, Testbed, run
 from kbootstrap.artifacts.go.module import go_environment
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.errors import CheckFailed, CommandFailed
@@ -29,14 +29,14 @@ WRITERS = 8
 
 
 @contextmanager
-def simulated_nodes(bed: Bed, count: int) -> Iterator[Client]:
+def simulated_nodes(testbed: Testbed, count: int) -> Iterator[Client]:
     """Build kwok, run it against the cluster, and create the nodes. Yield a client of the first apiserver."""
-    directory, go = bed.directory, str(find_go(KWOK_GO).path)
+    directory, go = testbed.directory, str(find_go(KWOK_GO).path)
     in_module = partial(run, cwd=directory, environment=go_environment(CGO_ENABLED="0"))
     (directory / "go.mod").write_text(f"module benchmark\ngo {KWOK_GO}\nrequire {KWOK} {KWOK_VERSION}\n")
     in_module([go, "build", "-trimpath", "-buildvcs=false", f"{KWOK}/cmd/kwok"])
     module = Path(in_module([go, "list", "-m", "-f", "{{.Dir}}", KWOK]).strip())
-    bed.kbootstrap("kubeconfig", "--output", "kubeconfig")
+    testbed.kbootstrap("kubeconfig", "--output", "kubeconfig")
     command = [
         *("./kwok", "--kubeconfig=kubeconfig", "--node-lease-duration-seconds=40"),
         f"--manage-nodes-with-label-selector={FAKE}",
@@ -44,7 +44,7 @@ def simulated_nodes(bed: Bed, count: int) -> Iterator[Client]:
     ]
     with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         try:
-            api = _client(bed)
+            api = _client(testbed)
             create_objects(api, "/api/v1/nodes", _node, count)
             yield api
         finally:
@@ -72,8 +72,8 @@ def connect(api: Client) -> HTTPSConnection:
     return HTTPSConnection(api.access.host, api.access.port, timeout=60, context=api.tls)
 
 
-def _client(bed: Bed) -> Client:
-    cluster, first = bed.cluster, bed.cluster.first_control_plane
+def _client(testbed: Testbed) -> Client:
+    cluster, first = testbed.cluster, testbed.cluster.first_control_plane
     with connect_hosts(cluster) as connections:
         credentials = issue_credentials(connections[first.name], CLUSTER_CA, USER, cluster.endpoint_host)
     return create_api(Target(str(first.address), cluster.apiserver_port), credentials)

@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
-from benchmarks.bed import Bed
 from benchmarks.contest import Candidate, Comparison
 from benchmarks.openssh import OpenSsh
 from benchmarks.reading import Exchanges, replay, scripts
+from benchmarks.testbed import Testbed
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
@@ -25,20 +25,20 @@ DELIVERY_SECONDS = 600.0
 
 
 @contextmanager
-def contests(bed: Bed, exchanges: Exchanges) -> Iterator[list[Comparison]]:
+def contests(testbed: Testbed, exchanges: Exchanges) -> Iterator[list[Comparison]]:
     """Yield the comparisons that need open connections to the hosts."""
-    cluster = bed.cluster
+    cluster = testbed.cluster
     with (
         connect_hosts(cluster) as connections,
-        bed.ssh.kept(bed.first, bed.directory / "control") as ssh,
+        testbed.ssh.kept(testbed.first, testbed.directory / "control") as ssh,
         ExitStack() as open_,
     ):
         cached = get_artifacts(release_of(cluster).refs(), SourceSettings(), default_cache())
         artifact = max(cached.values(), key=lambda artifact: artifact.size)
         yield [
-            _facts(bed.first, connections[bed.first], ssh, exchanges),
-            _plan(bed, exchanges),
-            _delivery(bed, connections[bed.first], ssh, artifact, open_),
+            _facts(testbed.first, connections[testbed.first], ssh, exchanges),
+            _plan(testbed, exchanges),
+            _delivery(testbed, connections[testbed.first], ssh, artifact, open_),
         ]
 
 
@@ -56,28 +56,30 @@ def _facts(host: str, connection: Connection, ssh: OpenSsh, exchanges: Exchanges
     )
 
 
-def _plan(bed: Bed, exchanges: Exchanges) -> Comparison:
+def _plan(testbed: Testbed, exchanges: Exchanges) -> Comparison:
     """Time planning without hosts: parsing facts, building steps, and computing changes."""
-    cluster, reading = bed.cluster, scripts(exchanges)
+    cluster, reading = testbed.cluster, scripts(exchanges)
     return Comparison(
         "plan",
-        f"planning from recorded facts, {len(bed.hosts)} hosts",
+        f"planning from recorded facts, {len(testbed.hosts)} hosts",
         (
             Candidate("plan, in process", lambda: replay(cluster, exchanges)),
-            Candidate("parallel ssh, same facts", lambda: bed.ssh.run_all(reading)),
+            Candidate("parallel ssh, same facts", lambda: testbed.ssh.run_all(reading)),
         ),
         repeats=PLANS,
     )
 
 
-def _delivery(bed: Bed, connection: Connection, ssh: OpenSsh, artifact: Artifact, open_: ExitStack) -> Comparison:
+def _delivery(
+    testbed: Testbed, connection: Connection, ssh: OpenSsh, artifact: Artifact, open_: ExitStack
+) -> Comparison:
     """Time each way of transferring the largest artifact to one host, including the digest check."""
     sha256 = artifact.sha256
     # Every transfer method checks digests with this function, which uses the fastest tool on the host.
     check = f"set -e\ncat >{TARGET}\n{fetch_from_dir(INCOMING)}are_whole {sha256} {TARGET}"
 
     def by(way: DeliveryMethod) -> Candidate:
-        addresses = {connection.name: str(bed.spec.hosts[connection.name].address)}
+        addresses = {connection.name: str(testbed.spec.hosts[connection.name].address)}
         deliver = open_.enter_context(serve_artifacts([artifact], addresses, way))
 
         def run() -> None:
@@ -93,7 +95,7 @@ def _delivery(bed: Bed, connection: Connection, ssh: OpenSsh, artifact: Artifact
             by("depot"),
             by("tunnel"),
             by("push"),
-            Candidate("ssh and cat", lambda: ssh.send(bed.first, artifact.path, check)),
+            Candidate("ssh and cat", lambda: ssh.send(testbed.first, artifact.path, check)),
         ),
         megabytes=artifact.size / 1e6,
     )

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from benchmarks.bed import Bed, run
+from benchmarks.testbed import Testbed, run
 from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.store.cache import default_cache
@@ -60,47 +60,47 @@ def versions() -> dict[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Peers:
-    """Ansible and pyinfra, with inventories of the test bed's hosts in their own formats."""
+    """Ansible and pyinfra, with inventories of the testbed's hosts in their own formats."""
 
-    bed: Bed
+    testbed: Testbed
 
     def prepare(self, connections: Mapping[str, Connection]) -> None:
         """Deploy once with each tool, so that later runs have nothing to change."""
         install()
-        _python(self.bed, connections)
-        self._ansible_inventory.write_text(_for_ansible(self.bed))
-        self._pyinfra_inventory.write_text(_for_pyinfra(self.bed))
+        _python(self.testbed, connections)
+        self._ansible_inventory.write_text(_for_ansible(self.testbed))
+        self._pyinfra_inventory.write_text(_for_pyinfra(self.testbed))
         self.ansible(changes=True)
         self.pyinfra(changes=True)
 
     def ansible(self, *, changes: bool) -> None:
         """Deploy with Ansible. Raises CommandFailed unless it makes changes exactly when `changes` is true."""
         command = [_program("ansible-playbook"), "--inventory", str(self._ansible_inventory)]
-        command += ["--forks", str(len(self.bed.hosts)), "--extra-vars", f"@{DEPLOYMENT / 'set.json'}"]
-        directory = str(self.bed.directory / "ansible")
+        command += ["--forks", str(len(self.testbed.hosts)), "--extra-vars", f"@{DEPLOYMENT / 'set.json'}"]
+        directory = str(self.testbed.directory / "ansible")
         output = run(
             [*command, str(DEPLOYMENT / "site.yml")],
-            cwd=self.bed.directory,
+            cwd=self.testbed.directory,
             environment={**ANSIBLE, "ANSIBLE_HOME": directory, "ANSIBLE_SSH_CONTROL_PATH_DIR": directory},
         )
         counts = [int(count) for count in re.findall(r"changed=(\d+)", output)]
-        fine = len(counts) == len(self.bed.hosts) and all((count > 0) == changes for count in counts)
+        fine = len(counts) == len(self.testbed.hosts) and all((count > 0) == changes for count in counts)
         _require(output, fine=fine, changes=changes)
 
     def pyinfra(self, *, changes: bool) -> None:
         """Deploy with pyinfra. Raises CommandFailed unless it makes changes exactly when `changes` is true."""
         inventory, deployment = str(self._pyinfra_inventory), str(DEPLOYMENT / "deploy.py")
-        output = run([_program("pyinfra"), "--yes", "--json", inventory, deployment], cwd=self.bed.directory)
+        output = run([_program("pyinfra"), "--yes", "--json", inventory, deployment], cwd=self.testbed.directory)
         totals = json.loads(output)["results"]["totals"]
         _require(output, fine=not totals["error"] and (totals["success"] > 0) == changes, changes=changes)
 
     @property
     def _ansible_inventory(self) -> Path:
-        return self.bed.directory / "ansible.json"
+        return self.testbed.directory / "ansible.json"
 
     @property
     def _pyinfra_inventory(self) -> Path:
-        return self.bed.directory / "pyinfra_hosts.py"
+        return self.testbed.directory / "pyinfra_hosts.py"
 
 
 def _program(name: str) -> str:
@@ -112,32 +112,32 @@ def _require(output: str, *, fine: bool, changes: bool) -> None:
         raise CommandFailed(f"{'changes' if changes else 'no change'} on any host were expected", output=output)
 
 
-def _for_ansible(bed: Bed) -> str:
+def _for_ansible(testbed: Testbed) -> str:
     """An Ansible inventory as JSON, which is valid YAML."""
-    hosts = {name: {"ansible_host": str(bed.spec.hosts[name].address)} for name in bed.hosts}
+    hosts = {name: {"ansible_host": str(testbed.spec.hosts[name].address)} for name in testbed.hosts}
     everywhere = {
         "ansible_user": "root",
-        "ansible_ssh_common_args": f"-F {bed.lab.ssh_config}",
+        "ansible_ssh_common_args": f"-F {testbed.lab.ssh_config}",
         "ansible_python_interpreter": "/usr/bin/python3",
     }
     return json.dumps({"all": {"hosts": hosts, "vars": everywhere}})
 
 
-def _for_pyinfra(bed: Bed) -> str:
+def _for_pyinfra(testbed: Testbed) -> str:
     """A pyinfra inventory: a Python list of hosts with their connection data."""
     login = {
         "ssh_user": "root",
-        "ssh_key": str(bed.lab.identity_file),
-        "ssh_known_hosts_file": str(bed.lab.known_hosts),
+        "ssh_key": str(testbed.lab.identity_file),
+        "ssh_known_hosts_file": str(testbed.lab.known_hosts),
         "ssh_strict_host_key_checking": "yes",
     }
-    hosts = [(name, {**login, "ssh_hostname": str(bed.spec.hosts[name].address)}) for name in bed.hosts]
+    hosts = [(name, {**login, "ssh_hostname": str(testbed.spec.hosts[name].address)}) for name in testbed.hosts]
     return f"hosts = {hosts!r}\n"
 
 
-def _python(bed: Bed, connections: Mapping[str, Connection]) -> None:
+def _python(testbed: Testbed, connections: Mapping[str, Connection]) -> None:
     """Install Ansible's prerequisites on the hosts, which have no package repositories."""
-    addresses = {name: str(bed.spec.hosts[name].address) for name in connections}
+    addresses = {name: str(testbed.spec.hosts[name].address) for name in connections}
     seen = on_all(connections, lambda _, connection: read_facts(connection, (Identity(), InstalledPackages())))
     debs: dict[str, tuple[Artifact, ...]] = {}
     for name, facts in seen.items():

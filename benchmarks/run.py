@@ -14,13 +14,13 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks import continuous, failover, fanout, many, micro, noop, replay, scale, sshd, timing_cost, up
-from benchmarks.bed import made_bed
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
 from benchmarks.peers import Peers
 from benchmarks.reading import as_up, plan_ctx, record
 from benchmarks.report import as_json, show, surroundings
+from benchmarks.testbed import temporary_testbed
 from kbootstrap import errors
 from kbootstrap.cli.terminal.failures import show_failure
 from kbootstrap.cli.terminal.output import Output
@@ -132,12 +132,12 @@ def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:
         outcomes += _on_a_cluster(names, measured)
     if Name.FANOUT in names:
         log(f"{fanout.HOSTS} bare hosts")
-        with made_bed("bench-fan", "198.18.61.0/24", workers=fanout.HOSTS - 3) as bed:
-            outcomes.append(measured(Name.FANOUT, fanout.contest(bed)))
+        with temporary_testbed("bench-fan", "198.18.61.0/24", workers=fanout.HOSTS - 3) as testbed:
+            outcomes.append(measured(Name.FANOUT, fanout.contest(testbed)))
     if Name.UP in names:
         log("five bare hosts, recreated for every run")
-        with made_bed("bench-up", "198.18.62.0/24") as bed:
-            outcomes.append(measured(Name.UP, up.contest(bed)))
+        with temporary_testbed("bench-up", "198.18.62.0/24") as testbed:
+            outcomes.append(measured(Name.UP, up.contest(testbed)))
     if Name.SCALE in names:
         log("two clusters of two hosts, one of them filled with kwok: ten minutes")
         with scale.contests(log) as contests:
@@ -147,17 +147,17 @@ def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:
 
 def _on_a_cluster(names: set[Name], measured: Measure) -> list[Outcome]:
     outcomes = []
-    with made_bed("bench-five", "198.18.60.0/24") as bed:
-        bed.kbootstrap("up")
-        cluster, peers = bed.cluster, Peers(bed)
+    with temporary_testbed("bench-five", "198.18.60.0/24") as testbed:
+        testbed.kbootstrap("up")
+        cluster, peers = testbed.cluster, Peers(testbed)
         with connect_hosts(cluster) as connections:
             if Name.NOOP in names:
                 peers.prepare(connections)
             whole, exchanges = record(cluster, connections, as_up), record(cluster, connections, plan_ctx)
         if Name.NOOP in names:
-            outcomes.append(measured(Name.NOOP, noop.contest(bed, peers, whole)))
+            outcomes.append(measured(Name.NOOP, noop.contest(testbed, peers, whole)))
         if Name.MICRO in names:
-            with micro.contests(bed, exchanges) as contests:
+            with micro.contests(testbed, exchanges) as contests:
                 outcomes += [measured(Name.MICRO, contest) for contest in contests]
     return outcomes
 

@@ -5,8 +5,8 @@ from contextlib import contextmanager
 from functools import partial
 
 from benchmarks import kwok
-from benchmarks.bed import made_bed
 from benchmarks.contest import Candidate, Comparison
+from benchmarks.testbed import temporary_testbed
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.kube.client import Object
 
@@ -19,12 +19,12 @@ _PODS = "/api/v1/namespaces/default/pods"
 def contests(log: Callable[[str], None]) -> Iterator[list[Comparison]]:
     """Create both clusters, fill one, and yield the comparisons."""
     with (
-        made_bed("bench-full", "198.18.64.0/24", control_planes=1, workers=1) as full,
-        made_bed("bench-empty", "198.18.65.0/24", control_planes=1, workers=1) as empty,
+        temporary_testbed("bench-full", "198.18.64.0/24", control_planes=1, workers=1) as full,
+        temporary_testbed("bench-empty", "198.18.65.0/24", control_planes=1, workers=1) as empty,
     ):
-        for bed in (full, empty):
-            bed.configure({"failover": {"timing": "upstream"}})  # no DaemonSet adds pods
-            bed.kbootstrap("up")
+        for testbed in (full, empty):
+            testbed.configure({"failover": {"timing": "upstream"}})  # no DaemonSet adds pods
+            testbed.kbootstrap("up")
         with kwok.simulated_nodes(full, NODES) as api:
             log(f"creating {PODS:,} pods on {NODES} nodes")
             kwok.create_objects(api, _PODS, _pod, PODS)
@@ -37,14 +37,14 @@ def contests(log: Callable[[str], None]) -> Iterator[list[Comparison]]:
                 "`upgrade --plan`": ("upgrade", "--to", newest, "--plan"),
                 "`plan`": ("plan",),
             }
-            beds = {f"{PODS:,} pods": full, "an empty cluster": empty}
+            testbeds = {f"{PODS:,} pods": full, "an empty cluster": empty}
             yield [
                 Comparison(
                     "scale",
                     f"{title}, {PODS:,} pods on {NODES} other nodes",
                     tuple(
-                        Candidate(name, partial(bed.kbootstrap, *command, codes=(0, CHANGES_PENDING)))
-                        for name, bed in beds.items()
+                        Candidate(name, partial(testbed.kbootstrap, *command, codes=(0, CHANGES_PENDING)))
+                        for name, testbed in testbeds.items()
                     ),
                 )
                 for title, command in commands.items()

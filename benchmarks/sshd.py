@@ -4,8 +4,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from benchmarks.bed import made_bed
 from benchmarks.costs import Costs, measure_in_subprocess, print_costs, seconds_of
+from benchmarks.testbed import temporary_testbed
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.errors import CheckFailed
 from kbootstrap.model.load import load_inventory
@@ -26,8 +26,8 @@ def measure(log: Callable[[str], None]) -> list[Costs]:
     found = []
     for size in SIZES:
         log(f"sshd: {size} bare hosts")
-        with made_bed("bench-sshd", "198.18.63.0/24", workers=size - 3) as bed:
-            found.append(measure_in_subprocess(__name__, bed.inventory))
+        with temporary_testbed("bench-sshd", "198.18.63.0/24", workers=size - 3) as testbed:
+            found.append(measure_in_subprocess(__name__, testbed.inventory))
     return found
 
 

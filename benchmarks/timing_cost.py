@@ -10,8 +10,8 @@ from statistics import fmean
 import pyrage  # type: ignore[import-untyped]
 
 from benchmarks import kwok
-from benchmarks.bed import Bed, made_bed
 from benchmarks.continuous import DAY_SECONDS, segments_within
+from benchmarks.testbed import Testbed, temporary_testbed
 from kbootstrap.components.control_plane import backup
 from kbootstrap.components.endpoint import health
 from kbootstrap.errors import CommandFailed
@@ -43,40 +43,40 @@ class Cost:
 def measure(log: Callable[[str], None]) -> list[Cost]:
     """Measure each cluster with upstream's timing, and then with the fast one: a process rarely returns memory."""
     log("timing-cost: five nodes")
-    with made_bed("bench-cost", "198.18.220.0/24") as bed:
-        _create(bed)
-        costs = [_measure_idle(bed, len(bed.hosts), "upstream")]
-        _change_timing(bed, "fast")
-        costs.append(_measure_idle(bed, len(bed.hosts), "fast"))
+    with temporary_testbed("bench-cost", "198.18.220.0/24") as testbed:
+        _create(testbed)
+        costs = [_measure_idle(testbed, len(testbed.hosts), "upstream")]
+        _change_timing(testbed, "fast")
+        costs.append(_measure_idle(testbed, len(testbed.hosts), "fast"))
     log(f"timing-cost: {SIMULATED} nodes; so far {costs}")
     # With one control-plane host, as with 500 nodes, the leases are upstream's in both timings.
-    with made_bed("bench-cost", "198.18.220.0/24", control_planes=1, workers=1) as bed:
-        _create(bed)
-        with connect_hosts(bed.cluster) as connections:
+    with temporary_testbed("bench-cost", "198.18.220.0/24", control_planes=1, workers=1) as testbed:
+        _create(testbed)
+        with connect_hosts(testbed.cluster) as connections:
             for connection in connections.values():  # no query to a simulated pod may leave the lab
                 connection.run(f"ip route add unreachable {PODS}").require()
-        with kwok.simulated_nodes(bed, SIMULATED - len(bed.hosts)) as api, ExitStack() as watches:
+        with kwok.simulated_nodes(testbed, SIMULATED - len(testbed.hosts)) as api, ExitStack() as watches:
             time.sleep(REGISTRATION_SECONDS)
-            costs.append(_measure_idle(bed, SIMULATED, "upstream"))
-            _change_timing(bed, "fast", "--limit", bed.first)  # a whole run would report the simulated nodes
+            costs.append(_measure_idle(testbed, SIMULATED, "upstream"))
+            _change_timing(testbed, "fast", "--limit", testbed.first)  # a whole run would report the simulated nodes
             daemon_set = f"/apis/apps/v1/namespaces/kube-system/daemonsets/{LOCAL_DNS}"
             kwok.wait_until(lambda: api.get(daemon_set)["status"]["numberReady"] == SIMULATED, "CoreDNS's pods")
-            _open_watches(api, SIMULATED - len(bed.hosts), watches)
-            costs.append(_measure_idle(bed, SIMULATED, "fast"))
+            _open_watches(api, SIMULATED - len(testbed.hosts), watches)
+            costs.append(_measure_idle(testbed, SIMULATED, "fast"))
     return costs
 
 
-def _create(bed: Bed) -> None:
+def _create(testbed: Testbed) -> None:
     recipient = str(pyrage.x25519.Identity.generate().to_public())
     default_gc = {"etcd": {}, "kube_apiserver": {}}
-    bed.configure({"backup": {"continuous": True, "recipients": [recipient]}, "network": {"pods": PODS}})
-    bed.configure(default_gc)
-    _change_timing(bed, "upstream")
+    testbed.configure({"backup": {"continuous": True, "recipients": [recipient]}, "network": {"pods": PODS}})
+    testbed.configure(default_gc)
+    _change_timing(testbed, "upstream")
 
 
-def _change_timing(bed: Bed, timing: str, *options: str) -> None:
-    bed.configure({"failover": {"timing": timing}})
-    bed.kbootstrap("up", *options)
+def _change_timing(testbed: Testbed, timing: str, *options: str) -> None:
+    testbed.configure({"failover": {"timing": timing}})
+    testbed.kbootstrap("up", *options)
 
 
 def _open_watches(api: Client, pods: int, stack: ExitStack) -> None:
@@ -90,11 +90,11 @@ def _open_watches(api: Client, pods: int, stack: ExitStack) -> None:
                 raise CommandFailed(f"the API returned {response.status}", command=f"WATCH {path}")
 
 
-def _measure_idle(bed: Bed, nodes: int, timing: str) -> Cost:
-    with connect_hosts(bed.cluster) as connections:
+def _measure_idle(testbed: Testbed, nodes: int, timing: str) -> Cost:
+    with connect_hosts(testbed.cluster) as connections:
 
         def output(command: str) -> str:
-            return connections[bed.first].run(command).require().text
+            return connections[testbed.first].run(command).require().text
 
         def revision() -> int:
             return json.loads(output("etcdctl endpoint status --write-out=json"))[0]["Status"]["header"]["revision"]

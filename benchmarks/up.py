@@ -2,22 +2,22 @@
 
 from functools import partial
 
-from benchmarks.bed import Bed
 from benchmarks.contest import Candidate, Comparison
 from benchmarks.floor import Floor
 from benchmarks.kubeadm import Kubeadm
+from benchmarks.testbed import Testbed
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 
 
-def contest(bed: Bed) -> Comparison:
+def contest(testbed: Testbed) -> Comparison:
     """Compare `up` with its lower bound and with kubeadm, each from new hosts until nodes and DNS are ready."""
-    floor, bare, kubeadm = Floor(bed), Floor(bed, bare=True), Kubeadm(bed)
-    nothing_left = partial(bed.kbootstrap, "plan", "--no-diff")
+    floor, bare, kubeadm = Floor(testbed), Floor(testbed, bare=True), Kubeadm(testbed)
+    nothing_left = partial(testbed.kbootstrap, "plan", "--no-diff")
     return Comparison(
         "up",
-        f"bare hosts to a ready cluster, {len(bed.hosts)} hosts",
+        f"bare hosts to a ready cluster, {len(testbed.hosts)} hosts",
         (
-            Candidate("kbootstrap up", lambda: bed.kbootstrap("up"), prepare=lambda: _bare(bed)),
+            Candidate("kbootstrap up", lambda: testbed.kbootstrap("up"), prepare=lambda: _bare(testbed)),
             Candidate("floor", floor.run, prepare=floor.prepare, verify=nothing_left),
             Candidate("floor, on bare hosts", bare.run, prepare=bare.prepare, verify=nothing_left),
             Candidate("kubeadm, on prepared hosts", kubeadm.run, prepare=kubeadm.prepare),
@@ -25,7 +25,7 @@ def contest(bed: Bed) -> Comparison:
     )
 
 
-def _bare(bed: Bed) -> None:
+def _bare(testbed: Testbed) -> None:
     """Recreate the hosts, and fill the cache by planning, which changes nothing on them."""
-    bed.renew()
-    bed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))
+    testbed.renew()
+    testbed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))

@@ -14,8 +14,8 @@ from kbootstrap.pki.ca import CA
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.e2e.bed import Bed
 from tests.e2e.probe import InTurn, Probe, Request
+from tests.e2e.testbed import Testbed
 
 NAMES = {"shop": 30080, "billing": 30081}
 """The applications, and their NodePorts."""
@@ -106,9 +106,9 @@ class AtNodes(InTurn):
         return "" if status == 200 else f"status {status}"
 
 
-def everywhere(bed: Bed) -> AtNodes:
+def everywhere(testbed: Testbed) -> AtNodes:
     """Return a probe that requests the deployed application on every node."""
-    nodes = tuple(str(bed.spec.hosts[name].address) for name in bed.nodes)
+    nodes = tuple(str(testbed.spec.hosts[name].address) for name in testbed.nodes)
     return AtNodes("", next(iter(NAMES.values())), "", interval=0.1, hosts=nodes)
 
 
@@ -140,18 +140,20 @@ def renew(directory: Path, outside: CA) -> None:
         (directory / f"{name}.key").chmod(0o600)
 
 
-def deploy(bed: Bed) -> None:
+def deploy(testbed: Testbed) -> None:
     """Deploy two pods, and a Service for each name that is reachable on every node."""
-    image = bed.kubectl("-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'")
-    bed.ssh("cp1", "kubectl apply -f -", stdin=APPLICATION.replace("IMAGE", image) + "".join(map(service, NAMES)))
-    bed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
-    wait_for_answers(bed)
+    image = testbed.kubectl(
+        "-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'"
+    )
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=APPLICATION.replace("IMAGE", image) + "".join(map(service, NAMES)))
+    testbed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
+    wait_for_answers(testbed)
 
 
-def wait_for_answers(bed: Bed) -> None:
+def wait_for_answers(testbed: Testbed) -> None:
     """Wait until the application responds at its NodePorts on every node."""
     ports = f"http://$(hostname --all-ip-addresses | cut -d' ' -f1):{{{','.join(map(str, NAMES.values()))}}}/"
-    bed.on_all(f"curl --silent --show-error --retry 30 --retry-delay 1 --retry-all-errors {ports}", bed.nodes)
+    testbed.on_all(f"curl --silent --show-error --retry 30 --retry-delay 1 --retry-all-errors {ports}", testbed.nodes)
 
 
 def service(name: str) -> str:

@@ -14,11 +14,11 @@ import pytest
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e import foreign
-from tests.e2e.bed import CHANGES, DEFAULT_TIMEOUTS, SLOWDOWN, Bed, Outcome
 from tests.e2e.continuous import Continuous, continuous_cluster
 from tests.e2e.journey import DRILL_SETTINGS, Journey
 from tests.e2e.kubeadm import HighlyAvailable
 from tests.e2e.observe import footprint, installed_state
+from tests.e2e.testbed import CHANGES, DEFAULT_TIMEOUTS, SLOWDOWN, Outcome, Testbed
 from tests.e2e.variants import not_drawn
 
 PREFIX = "e2e-"
@@ -27,7 +27,7 @@ PREFIX = "e2e-"
 REPAIRS_SUBNET = IPv4Network("198.18.67.0/24")
 DRILLS_SUBNET = IPv4Network("198.18.51.0/24")
 
-BEDS = pytest.StashKey[list[Bed]]()
+TESTBEDS = pytest.StashKey[list[Testbed]]()
 NOTES = pytest.StashKey[list[str]]()
 NOTE = "note"
 
@@ -45,10 +45,10 @@ journalctl --no-pager --unit=kubelet --lines=300 | grep 'kubelet\\[[0-9]*\\]: [E
 """Script that prints diagnostics for a host, and for the cluster as seen from it."""
 
 
-class BedFactory(Protocol):
-    """Creates a bed; `settings` override its inventory, and `environment` is passed to the CLI."""
+class TestbedFactory(Protocol):
+    """Creates a testbed; `settings` override its inventory, and `environment` is passed to the CLI."""
 
-    def __call__(self, spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed: ...
+    def __call__(self, spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Testbed: ...
 
 
 def ordinary_hosts(name: str, subnet: IPv4Network) -> tuple[LabSpec, dict[str, Any]]:
@@ -71,10 +71,10 @@ class Shared:
     use.
     """
 
-    def __init__(self, bed: Bed) -> None:
-        self.bed = bed
+    def __init__(self, testbed: Testbed) -> None:
+        self.testbed = testbed
         self.bare_plan: Outcome | None = None
-        self.saved_plan = bed.directory / "first.plan"
+        self.saved_plan = testbed.directory / "first.plan"
         self.first_up: Outcome | None = None
         self.found: dict[str, str] = {}
         """The cluster-related state that the hosts had before the cluster was created."""
@@ -82,24 +82,24 @@ class Shared:
     def make(self) -> None:
         """Create the cluster on bare hosts, from a saved plan."""
         if self.first_up is None:
-            self.bed.boot()
-            self.found = installed_state(self.bed)
-            self.bare_plan = self.bed.run("plan", "--out", str(self.saved_plan)).expect(CHANGES)
-            self.first_up = self.bed.run("up", "--plan", str(self.saved_plan))
+            self.testbed.boot()
+            self.found = installed_state(self.testbed)
+            self.bare_plan = self.testbed.run("plan", "--out", str(self.saved_plan)).expect(CHANGES)
+            self.first_up = self.testbed.run("up", "--plan", str(self.saved_plan))
             self.first_up.expect()
         if self.first_up.code != 0:
             pytest.skip("the shared cluster has not come up")
 
-    def bare(self) -> Bed:
-        """Return the bed without a cluster: the existing hosts after a reset, otherwise new ones."""
+    def bare(self) -> Testbed:
+        """Return the testbed without a cluster: the existing hosts after a reset, otherwise new ones."""
         if self.first_up is not None:
             self.remove()
-        self.bed.boot()
-        return self.bed
+        self.testbed.boot()
+        return self.testbed
 
     def remove(self) -> None:
         """Delete the cluster and its hosts; the next request creates a new one."""
-        self.bed.lab.down()
+        self.testbed.lab.down()
         self.first_up = None
 
 
@@ -107,7 +107,7 @@ SHARED = pytest.StashKey[Shared]()
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.stash[BEDS] = []
+    config.stash[TESTBEDS] = []
     config.stash[NOTES] = []
 
 
@@ -137,17 +137,17 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
     report.user_properties = [(NOTE, note) for note in notes]  # they reach the process that prints the summary
     notes.clear()
     if report.failed and report.when != "teardown":
-        for bed in item.config.stash[BEDS]:
-            report.sections.append((f"hosts of {bed.spec.name}", _what_failed(bed)))
+        for testbed in item.config.stash[TESTBEDS]:
+            report.sections.append((f"hosts of {testbed.spec.name}", _what_failed(testbed)))
     return report  # type: ignore[return-value]
 
 
-def _what_failed(bed: Bed) -> str:
+def _what_failed(testbed: Testbed) -> str:
     lines = []
     with suppress(KbootstrapError):
-        bed = replace(bed, spec=bed.lab.spec)  # a test may have added hosts
-        for host in bed.lab.status():
-            output = bed.ssh(host.name, _WHAT_FAILED, check=False) if host.ssh else "off, or does not answer"
+        testbed = replace(testbed, spec=testbed.lab.spec)  # a test may have added hosts
+        for host in testbed.lab.status():
+            output = testbed.ssh(host.name, _WHAT_FAILED, check=False) if host.ssh else "off, or does not answer"
             lines.append(f"--- {host.name}\n{output}")
     return "\n".join(lines)
 
@@ -156,21 +156,21 @@ def _what_failed(bed: Bed) -> str:
 def _nothing_stays_behind(request: pytest.FixtureRequest) -> Iterator[None]:
     """Check that no lab leaves anything on this machine."""
     yield
-    left = [line for bed in request.config.stash[BEDS] for line in footprint(bed.spec.name)]
+    left = [line for testbed in request.config.stash[TESTBEDS] for line in footprint(testbed.spec.name)]
     assert not left, "\n".join(left)
 
 
 @pytest.fixture(scope="session")
-def new_bed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> BedFactory:
-    """Defines a bed without creating its hosts. Removes any existing lab of the same name."""
-    known = request.config.stash[BEDS]
+def new_testbed(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> TestbedFactory:
+    """Defines a testbed without creating its hosts. Removes any existing lab of the same name."""
+    known = request.config.stash[TESTBEDS]
 
-    def describe(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed:
+    def describe(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Testbed:
         directory = tmp_path_factory.mktemp(spec.name)
-        bed = Bed(spec, directory, settings or {}, environment, note=_noting(request.config))
-        bed.lab.down()
-        known[:] = [*(other for other in known if other.spec.name != spec.name), bed]
-        return bed
+        testbed = Testbed(spec, directory, settings or {}, environment, note=_noting(request.config))
+        testbed.lab.down()
+        known[:] = [*(other for other in known if other.spec.name != spec.name), testbed]
+        return testbed
 
     return describe
 
@@ -184,114 +184,118 @@ def _noting(config: pytest.Config) -> Callable[[str], None]:
 
 
 @pytest.fixture(scope="module")
-def beds(request: pytest.FixtureRequest, new_bed: BedFactory, journey: Journey) -> Iterator[BedFactory]:
-    """Creates booted beds for one module. Shared clusters are removed first, to free the CPUs."""
-    made: list[Bed] = []
+def testbeds(request: pytest.FixtureRequest, new_testbed: TestbedFactory, journey: Journey) -> Iterator[TestbedFactory]:
+    """Creates booted testbeds for one module. Shared clusters are removed first, to free the CPUs."""
+    made: list[Testbed] = []
     journey.end()
     if SHARED in request.config.stash:
         request.config.stash[SHARED].remove()
 
-    def make(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Bed:
-        made.append(new_bed(spec, settings, **environment))
+    def make(spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Testbed:
+        made.append(new_testbed(spec, settings, **environment))
         made[-1].boot()
         return made[-1]
 
     yield make
-    for bed in made:
-        bed.lab.down()
+    for testbed in made:
+        testbed.lab.down()
 
 
 @pytest.fixture(scope="session")
-def shared_cluster(request: pytest.FixtureRequest, new_bed: BedFactory, journey: Journey) -> Iterator[Shared]:
+def shared_cluster(request: pytest.FixtureRequest, new_testbed: TestbedFactory, journey: Journey) -> Iterator[Shared]:
     journey.end()
-    cluster = Shared(new_bed(*ordinary_hosts(f"{PREFIX}ha", IPv4Network("198.18.40.0/24")), DEPLOY_SUDO="deploy"))
+    cluster = Shared(new_testbed(*ordinary_hosts(f"{PREFIX}ha", IPv4Network("198.18.40.0/24")), DEPLOY_SUDO="deploy"))
     request.config.stash[SHARED] = cluster
     yield cluster
     cluster.remove()
 
 
 @pytest.fixture
-def shared(shared_cluster: Shared) -> Bed:
-    """The bed of the shared cluster, which is up."""
+def shared(shared_cluster: Shared) -> Testbed:
+    """The testbed of the shared cluster, which is up."""
     shared_cluster.make()
-    return shared_cluster.bed
+    return shared_cluster.testbed
 
 
 @pytest.fixture(scope="session")
-def continuous(new_bed: BedFactory) -> Iterator[Continuous]:
+def continuous(new_testbed: TestbedFactory) -> Iterator[Continuous]:
     """A cluster of three control planes and two workers, with continuous backups and the add-on local-path."""
-    with continuous_cluster(new_bed(standard(name=f"{PREFIX}pitr", subnet=IPv4Network("198.18.139.0/24")))) as found:
+    with continuous_cluster(
+        new_testbed(standard(name=f"{PREFIX}pitr", subnet=IPv4Network("198.18.139.0/24")))
+    ) as found:
         wait_until(lambda: found.has(0), seconds=120, what="the first snapshot and changes are in the object store")
         yield found
 
 
 @pytest.fixture(scope="session")
-def plain(new_bed: BedFactory) -> Iterator[Bed]:
+def plain(new_testbed: TestbedFactory) -> Iterator[Testbed]:
     """A cluster of three control planes and two workers, with default settings."""
-    bed = new_bed(standard(name=f"{PREFIX}plain", subnet=IPv4Network("198.18.150.0/24")), DEFAULT_TIMEOUTS)
+    testbed = new_testbed(standard(name=f"{PREFIX}plain", subnet=IPv4Network("198.18.150.0/24")), DEFAULT_TIMEOUTS)
     try:
-        bed.boot()
-        bed.run("up").expect()
-        yield bed
+        testbed.boot()
+        testbed.run("up").expect()
+        yield testbed
     finally:
-        bed.lab.down()
+        testbed.lab.down()
 
 
 @pytest.fixture(scope="session")
-def journey(request: pytest.FixtureRequest, new_bed: BedFactory) -> Iterator[Journey]:
-    running = Journey(new_bed, lambda: request.session.testsfailed)
+def journey(request: pytest.FixtureRequest, new_testbed: TestbedFactory) -> Iterator[Journey]:
+    running = Journey(new_testbed, lambda: request.session.testsfailed)
     yield running
     running.end()
 
 
 @pytest.fixture(scope="module")
-def hosts_journey(journey: Journey) -> Iterator[Bed]:
+def hosts_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `hosts`, on five differently configured hosts."""
     spec, settings = ordinary_hosts(f"{PREFIX}hosts", IPv4Network("198.18.60.0/24"))
     settings["etcd"] = {"extra_args": {"compact-hash-check-time": "5s"}}
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("DEPLOY_SUDO", "deploy")  # probes connect from this process
-        with journey.part(spec, settings) as bed:
-            yield bed
+        with journey.part(spec, settings) as testbed:
+            yield testbed
 
 
 @pytest.fixture(scope="module")
-def keys_journey(journey: Journey) -> Iterator[Bed]:
+def keys_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `keys`, on five hosts, of which cp2 is reached through sudo."""
     spec = standard(name=f"{PREFIX}keys", subnet=IPv4Network("198.18.102.0/24"))
     spec.hosts["cp2"] = spec.hosts["cp2"].model_copy(update={"login": "admin"})
-    with journey.part(spec, {}) as bed:
-        yield bed
+    with journey.part(spec, {}) as testbed:
+        yield testbed
 
 
 @pytest.fixture(scope="module")
-def repairs_journey(journey: Journey) -> Iterator[Bed]:
+def repairs_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `repairs`, on five hosts, with continuous backups."""
     spec = standard(name=f"{PREFIX}repairs", subnet=REPAIRS_SUBNET)
-    with journey.part(spec, {"backup": {"continuous": True}}) as bed:
-        yield bed
+    with journey.part(spec, {"backup": {"continuous": True}}) as testbed:
+        yield testbed
 
 
 @pytest.fixture(scope="module")
-def drills_journey(journey: Journey) -> Iterator[Bed]:
+def drills_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `drills`, on five hosts, with the unscaled fast failover timing."""
-    with journey.part(standard(name=f"{PREFIX}drills", subnet=DRILLS_SUBNET), DRILL_SETTINGS) as bed:
-        yield bed
+    with journey.part(standard(name=f"{PREFIX}drills", subnet=DRILLS_SUBNET), DRILL_SETTINGS) as testbed:
+        yield testbed
 
 
 @pytest.fixture(scope="module")
-def addons_journey(journey: Journey) -> Iterator[Bed]:
+def addons_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `addons`, on five hosts."""
-    with journey.part(standard(name=f"{PREFIX}addons", subnet=IPv4Network("198.18.170.0/24")), {}) as bed:
-        yield bed
+    with journey.part(standard(name=f"{PREFIX}addons", subnet=IPv4Network("198.18.170.0/24")), {}) as testbed:
+        yield testbed
 
 
 @pytest.fixture(scope="module")
-def kubeadm_journey(journey: Journey) -> Iterator[Bed]:
+def kubeadm_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `kubeadm`, as kubeadm's HA guide builds it, with a discovered inventory."""
     spec = standard(name=f"{PREFIX}kubeadm", subnet=IPv4Network("198.18.193.0/24"))
-    with journey.part(spec, {}, lambda bed, _: foreign.install(HighlyAvailable(bed)), foreign.require_intact) as bed:
-        yield bed
+    with journey.part(
+        spec, {}, lambda testbed, _: foreign.install(HighlyAvailable(testbed)), foreign.require_intact
+    ) as testbed:
+        yield testbed
 
 
 def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:

@@ -9,43 +9,45 @@ from typing import Any
 
 import pyrage  # type: ignore[import-untyped]
 
-from tests.e2e.bed import Bed, Outcome
 from tests.e2e.object_store import ObjectStore, bucket_target
+from tests.e2e.testbed import Outcome, Testbed
 
 
 @dataclass(frozen=True, slots=True)
 class Continuous:
     """A cluster whose backups go to the target `offsite`; the private key is only on this machine."""
 
-    bed: Bed
+    testbed: Testbed
     store: ObjectStore
     identity: Path
 
     @property
     def directory(self) -> Path:
         """The cluster's directory in the object store."""
-        return self.store.directory / "backups/prod" / self.bed.spec.name
+        return self.store.directory / "backups/prod" / self.testbed.spec.name
 
     @property
     def members(self) -> list[str]:
         """The hosts that run etcd."""
-        return [name for name, host in self.bed.spec.hosts.items() if "etcd" in host.roles] or self.bed.control_planes
+        return [
+            name for name, host in self.testbed.spec.hosts.items() if "etcd" in host.roles
+        ] or self.testbed.control_planes
 
     def run(self, *arguments: str) -> Outcome:
         """Run a command that needs the private key."""
-        return self.bed.run(*arguments, "--identity", str(self.identity))
+        return self.testbed.run(*arguments, "--identity", str(self.identity))
 
     def listing(self) -> dict[str, Any]:
         """The output of `backup list`."""
-        return json.loads(self.bed.run("backup", "list", "--json").out)
+        return json.loads(self.testbed.run("backup", "list", "--json").out)
 
     def revision(self) -> int:
         """etcd's current revision."""
-        return json.loads(self.bed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]["revision"]
+        return json.loads(self.testbed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]["revision"]
 
     def has(self, revision: int) -> bool:
         """Whether the object store has a snapshot and changes up to a revision, of the running etcd cluster."""
-        header = json.loads(self.bed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]
+        header = json.loads(self.testbed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]
         cluster = f"{header['cluster_id']:x}"
         snapshots = (
             json.loads(file.read_text()) for host in self.members for file in self.directory.glob(f"*Z-{host}.json")
@@ -55,20 +57,20 @@ class Continuous:
 
 
 @contextmanager
-def continuous_cluster(bed: Bed) -> Iterator[Continuous]:
-    """Boot the bed's hosts and create the cluster."""
+def continuous_cluster(testbed: Testbed) -> Iterator[Continuous]:
+    """Boot the testbed's hosts and create the cluster."""
     key = pyrage.x25519.Identity.generate()
-    identity = bed.directory / "key.txt"
+    identity = testbed.directory / "key.txt"
     identity.write_text(f"{key}\n")
-    store = ObjectStore(bed.directory / "store", str(bed.spec.subnet[1]))
-    targets = {"offsite": bucket_target(store, "backups", bed.directory)}
+    store = ObjectStore(testbed.directory / "store", str(testbed.spec.subnet[1]))
+    targets = {"offsite": bucket_target(store, "backups", testbed.directory)}
     backup = {"recipients": [str(key.to_public())], "targets": targets, "continuous": True, "volumes": True}
     try:
-        bed.boot()
-        bed.write({"backup": backup, "addons": {"local-path": {}}})
+        testbed.boot()
+        testbed.write({"backup": backup, "addons": {"local-path": {}}})
         store.start()
-        bed.run("up").expect()
-        yield Continuous(bed, store, identity)
+        testbed.run("up").expect()
+        yield Continuous(testbed, store, identity)
     finally:
         store.stop()
-        bed.lab.down()
+        testbed.lab.down()

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from kbootstrap.layouts.comparison import flatten, flatten_containerd
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 PAGE = Path(__file__).parents[2] / "docs/reference/kubeadm-differences.md"
 
@@ -48,16 +48,21 @@ echo "token=$(cut -d. -f1,2 /proc/$pid/$account/token)"
 """
 
 
-def observe(bed: Bed) -> Observed:
+def observe(testbed: Testbed) -> Observed:
     """Read a cluster on its first control-plane host and its first worker."""
-    first, worker = bed.control_planes[0], next(node for node in bed.nodes if node not in bed.control_planes)
-    found = dict([*_daemons(bed, first, worker), *_objects(bed), *_anonymous(bed, first), *_node(bed, worker)])
-    hosts = "|".join(bed.spec.hosts)
+    first, worker = (
+        testbed.control_planes[0],
+        next(node for node in testbed.nodes if node not in testbed.control_planes),
+    )
+    found = dict(
+        [*_daemons(testbed, first, worker), *_objects(testbed), *_anonymous(testbed, first), *_node(testbed, worker)]
+    )
+    hosts = "|".join(testbed.spec.hosts)
     varying = {
-        rf"{re.escape(str(bed.spec.subnet.network_address).removesuffix('0'))}\d+": "ADDRESS",
+        rf"{re.escape(str(testbed.spec.subnet.network_address).removesuffix('0'))}\d+": "ADDRESS",
         r"\b10\.2(44|50)\.0\.0/16": "PODS",
         rf"\b({hosts})\b": "HOST",
-        re.escape(bed.spec.name): "CLUSTER",
+        re.escape(testbed.spec.name): "CLUSTER",
     }
     for pattern, name in varying.items():
         found = {re.sub(pattern, name, key): re.sub(pattern, name, value) for key, value in found.items()}
@@ -82,34 +87,34 @@ def _expanded(span: str) -> list[str]:
     return [one for part in match[2].split(",") for one in _expanded(match[1] + part + match[3])] if match else [span]
 
 
-def _daemons(bed: Bed, first: str, worker: str) -> Iterator[tuple[str, str]]:
+def _daemons(testbed: Testbed, first: str, worker: str) -> Iterator[tuple[str, str]]:
     """Yield the effective flags and configurations, with all defaults."""
     flags = {
-        "kube-apiserver": bed.kubectl("get --raw /flagz"),
-        "kube-controller-manager": bed.kubectl(_STATUS.format(10257, "/flagz")),
-        "kube-scheduler": bed.kubectl(_STATUS.format(10259, "/flagz")),
-        "kubelet": bed.kubectl(f"get --raw /api/v1/nodes/{worker}/proxy/flagz"),
-        "etcd": bed.ssh(first, "tr '\\0' '\\n' </proc/$(pgrep -nx etcd)/cmdline | sed -n 's/^--//p'"),
+        "kube-apiserver": testbed.kubectl("get --raw /flagz"),
+        "kube-controller-manager": testbed.kubectl(_STATUS.format(10257, "/flagz")),
+        "kube-scheduler": testbed.kubectl(_STATUS.format(10259, "/flagz")),
+        "kubelet": testbed.kubectl(f"get --raw /api/v1/nodes/{worker}/proxy/flagz"),
+        "etcd": testbed.ssh(first, "tr '\\0' '\\n' </proc/$(pgrep -nx etcd)/cmdline | sed -n 's/^--//p'"),
     }
     for daemon, text in flags.items():
         pairs = re.findall(r"^([a-z0-9_-]+)(?:: ?|=| |$)(.*)", text, re.MULTILINE)
         assert len(pairs) > 10, text
         yield from ((f"{daemon} --{name}", value.strip()) for name, value in pairs)
     configurations = {
-        "kubelet": bed.kubectl(f"get --raw /api/v1/nodes/{worker}/proxy/configz"),
-        "kube-proxy": bed.ssh(worker, "curl --silent --fail http://127.0.0.1:10249/configz"),
-        "kube-scheduler": bed.kubectl(_STATUS.format(10259, "/configz")),
+        "kubelet": testbed.kubectl(f"get --raw /api/v1/nodes/{worker}/proxy/configz"),
+        "kube-proxy": testbed.ssh(worker, "curl --silent --fail http://127.0.0.1:10249/configz"),
+        "kube-scheduler": testbed.kubectl(_STATUS.format(10259, "/configz")),
     }
     for daemon, text in configurations.items():
         yield from flatten(daemon, *json.loads(text).values())
-    dump = bed.ssh(worker, "$(readlink /proc/$(pgrep -nx containerd)/exe) config dump")
+    dump = testbed.ssh(worker, "$(readlink /proc/$(pgrep -nx containerd)/exe) config dump")
     yield from flatten_containerd(tomllib.loads(dump))
 
 
-def _objects(bed: Bed) -> Iterator[tuple[str, str]]:
+def _objects(testbed: Testbed) -> Iterator[tuple[str, str]]:
     """Yield the names of the objects in kube-system and kube-public, and all of CoreDNS."""
     for namespace in ("kube-system", "kube-public"):
-        for item in json.loads(bed.kubectl(f"-n {namespace} get {_KINDS} -o json"))["items"]:
+        for item in json.loads(testbed.kubectl(f"-n {namespace} get {_KINDS} -o json"))["items"]:
             kind, name, owners = item["kind"], item["metadata"]["name"], item["metadata"].get("ownerReferences", ())
             if kind != "Pod" or any(owner["kind"] == "Node" for owner in owners):
                 yield f"{namespace} {kind}/{name}", "present"
@@ -118,20 +123,20 @@ def _objects(bed: Bed) -> Iterator[tuple[str, str]]:
             if (kind, name) in (("Service", "kube-dns"), ("Deployment", "coredns")):
                 yield from flatten(f"dns {kind}", {"labels": item["metadata"]["labels"], **item["spec"]}, ".")
     slices = "-n kube-system get endpointslices -l k8s-app=kube-dns -o jsonpath='{.items[0].ports[*].port}'"
-    yield "dns ports", " ".join(sorted(bed.kubectl(slices).split()))
+    yield "dns ports", " ".join(sorted(testbed.kubectl(slices).split()))
 
 
-def _anonymous(bed: Bed, host: str) -> Iterator[tuple[str, str]]:
-    server = f"https://{bed.spec.hosts[host].address}:6443"
+def _anonymous(testbed: Testbed, host: str) -> Iterator[tuple[str, str]]:
+    server = f"https://{testbed.spec.hosts[host].address}:6443"
     urls = " ".join(f"--output /dev/null {server}{path}" for path in ANONYMOUS_PATHS)
-    codes = bed.ssh(host, f"curl --silent --insecure --write-out '%{{http_code}} ' {urls}").split()
+    codes = testbed.ssh(host, f"curl --silent --insecure --write-out '%{{http_code}} ' {urls}").split()
     return zip((f"anonymous {path}" for path in ANONYMOUS_PATHS), codes, strict=True)
 
 
-def _node(bed: Bed, worker: str) -> Iterator[tuple[str, str]]:
+def _node(testbed: Testbed, worker: str) -> Iterator[tuple[str, str]]:
     """Yield the paths on a worker, its Node object's labels, and the limits and token of a pod."""
-    with_dns = bed.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath='{.items[0].spec.nodeName}'")
-    lines = f"{bed.ssh(worker, _WORKER)}\n{bed.ssh(with_dns, _POD)}".splitlines()
+    with_dns = testbed.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath='{.items[0].spec.nodeName}'")
+    lines = f"{testbed.ssh(worker, _WORKER)}\n{testbed.ssh(with_dns, _POD)}".splitlines()
     found = dict(line.split("=", 1) for line in lines)
     header, claims = (json.loads(base64.urlsafe_b64decode(f"{part}==")) for part in found.pop("token").split("."))
     yield from found.items()
@@ -139,5 +144,5 @@ def _node(bed: Bed, worker: str) -> Iterator[tuple[str, str]]:
     yield from flatten("token", token | {name: claims[name] for name in ("iss", "aud")})
     yield from (
         (f"node label {name}", value)
-        for name, value in json.loads(bed.kubectl(f"get node {worker} -o jsonpath='{{.metadata.labels}}'")).items()
+        for name, value in json.loads(testbed.kubectl(f"get node {worker} -o jsonpath='{{.metadata.labels}}'")).items()
     )

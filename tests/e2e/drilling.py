@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from tests.e2e.bed import Bed, Outcome
 from tests.e2e.conftest import wait_until
 from tests.e2e.damage import problems
+from tests.e2e.testbed import Outcome, Testbed
 
 REFUSED = 5
 FAILED = 7
@@ -23,27 +23,27 @@ waits 8 s, because of the low priorities: with the default ones, a 10 s interval
 MARK = "ls -d /var/lib/kbootstrap/drill 2>/dev/null || true"
 
 
-def drilled(bed: Bed, *names: str, options: tuple[str, ...] = ()) -> tuple[Outcome, list[dict[str, Any]]]:
+def drilled(testbed: Testbed, *names: str, options: tuple[str, ...] = ()) -> tuple[Outcome, list[dict[str, Any]]]:
     """Run drills and return the command's outcome and their results."""
-    outcome = bed.run("drill", "run", *names, "--json", *options, timeout=1200)
+    outcome = testbed.run("drill", "run", *names, "--json", *options, timeout=1200)
     last = outcome.out.strip().splitlines()[-1]
     results: list[dict[str, Any]] = json.loads(last)["results"]
     for result in results:
         found = "; ".join(f"{one['limit']['what']} {one['seconds']}" for one in result["measured"])
-        bed.note(f"{result['drill']}: {result['verdict']}; {found}; steady after {result['recovery']} s")
+        testbed.note(f"{result['drill']}: {result['verdict']}; {found}; steady after {result['recovery']} s")
     return outcome, results
 
 
-def require_passed(bed: Bed, *names: str, options: tuple[str, ...] = ()) -> None:
-    outcome, results = drilled(bed, *names, options=options)
+def require_passed(testbed: Testbed, *names: str, options: tuple[str, ...] = ()) -> None:
+    outcome, results = drilled(testbed, *names, options=options)
     assert [(result["drill"], result["verdict"], result["problems"]) for result in results] == [
         (name, "passed", []) for name in names
     ], outcome.text[-4000:]
-    assert all(output == "" for output in bed.on_all(MARK).values())
+    assert all(output == "" for output in testbed.on_all(MARK).values())
 
 
-def require_failed(bed: Bed, name: str, *, match: str, options: tuple[str, ...] = ()) -> dict[str, Any]:
-    outcome, [result] = drilled(bed, name, options=options)
+def require_failed(testbed: Testbed, name: str, *, match: str, options: tuple[str, ...] = ()) -> dict[str, Any]:
+    outcome, [result] = drilled(testbed, name, options=options)
     assert (outcome.code, result["verdict"]) == (FAILED, "failed"), outcome.text[-4000:]
     assert re.search(match, "\n".join(result["problems"])), result["problems"]
     return result
@@ -51,29 +51,29 @@ def require_failed(bed: Bed, name: str, *, match: str, options: tuple[str, ...] 
 
 @contextmanager
 def changed(
-    bed: Bed, hosts: Sequence[str], file: str, expression: str, reload: str, settled: Callable[[], object]
+    testbed: Testbed, hosts: Sequence[str], file: str, expression: str, reload: str, settled: Callable[[], object]
 ) -> Iterator[None]:
     """Temporarily edit a file on these hosts with a sed expression. `reload` runs after the edit and its reversal.
     `settled` waits for the reversal to take effect.
     """
-    bed.on_all(f"cp -p {file} {file}.kept && sed -i '{expression}' {file} && {reload}", hosts)
+    testbed.on_all(f"cp -p {file} {file}.kept && sed -i '{expression}' {file} && {reload}", hosts)
     try:
         yield
     finally:
-        bed.on_all(f"mv {file}.kept {file} && {reload}", hosts)
+        testbed.on_all(f"mv {file}.kept {file} && {reload}", hosts)
         settled()
 
 
-def wait_healthy_except_drift(bed: Bed) -> None:
+def wait_healthy_except_drift(testbed: Testbed) -> None:
     """Wait until `status` reports nothing but the files that a test has edited."""
 
     def only_drift() -> bool:
-        return all(problem["what"].startswith(DRIFT) for problem in problems(bed))
+        return all(problem["what"].startswith(DRIFT) for problem in problems(testbed))
 
     wait_until(only_drift, seconds=120, what="the cluster is healthy, except for drift")
 
 
-def leads(bed: Bed, host: str) -> bool:
+def leads(testbed: Testbed, host: str) -> bool:
     """Whether the host's etcd member is the leader."""
-    status = json.loads(bed.ssh(host, "etcdctl endpoint status --write-out=json"))[0]["Status"]
+    status = json.loads(testbed.ssh(host, "etcdctl endpoint status --write-out=json"))[0]["Status"]
     return bool(status["leader"] == status["header"]["member_id"])

@@ -8,8 +8,8 @@ import yaml
 
 from kbootstrap.lab.inventory import inventory
 from tests.e2e import damage
-from tests.e2e.bed import Bed
 from tests.e2e.kubeadm import Kubeadm
+from tests.e2e.testbed import Testbed
 
 IDENTITY = ("--identity", "backup.key")
 
@@ -21,75 +21,77 @@ CHECKSUM = (
 """Lists a host's files with their digests, without the data that its daemons write."""
 
 
-def checksums(bed: Bed) -> set[tuple[str, str]]:
-    return {(host, line) for host, text in bed.on_all(CHECKSUM).items() for line in text.splitlines()}
+def checksums(testbed: Testbed) -> set[tuple[str, str]]:
+    return {(host, line) for host, text in testbed.on_all(CHECKSUM).items() for line in text.splitlines()}
 
 
-def discover(bed: Bed) -> dict[str, Any]:
-    """Replace the bed's inventory with the discovered one, and return that."""
-    bed.inventory.unlink(missing_ok=True)
-    login = ("--identity-file", str(bed.lab.identity_file), "--known-hosts", str(bed.lab.known_hosts))
-    bed.run("inventory", "discover", str(bed.spec.hosts["cp1"].address), *login).expect(0, "next: kbootstrap status")
-    return yaml.safe_load(bed.inventory.read_text())
+def discover(testbed: Testbed) -> dict[str, Any]:
+    """Replace the testbed's inventory with the discovered one, and return that."""
+    testbed.inventory.unlink(missing_ok=True)
+    login = ("--identity-file", str(testbed.lab.identity_file), "--known-hosts", str(testbed.lab.known_hosts))
+    testbed.run("inventory", "discover", str(testbed.spec.hosts["cp1"].address), *login).expect(
+        0, "next: kbootstrap status"
+    )
+    return yaml.safe_load(testbed.inventory.read_text())
 
 
-def add_lab_settings(bed: Bed) -> None:
+def add_lab_settings(testbed: Testbed) -> None:
     """Add what only lab hosts need, and their power switches."""
-    lab = yaml.safe_load(inventory(bed.spec))
-    bed.change({key: lab[key] for key in ("artifacts", "containerd", "systemd", "power", "drills")})
+    lab = yaml.safe_load(inventory(testbed.spec))
+    testbed.change({key: lab[key] for key in ("artifacts", "containerd", "systemd", "power", "drills")})
 
 
-def weak_points(bed: Bed) -> list[str]:
-    found = json.loads(bed.run("status", "--json").expect().out)
+def weak_points(testbed: Testbed) -> list[str]:
+    found = json.loads(testbed.run("status", "--json").expect().out)
     return [f"{one['where']}: {one['what']}" for one in found["weak_points"]]
 
 
-def enable_backups(bed: Bed) -> None:
+def enable_backups(testbed: Testbed) -> None:
     key = pyrage.x25519.Identity.generate()
-    (bed.directory / "backup.key").write_text(f"{key}\n")
-    (bed.directory / "backup.key").chmod(0o600)
-    bed.change({"backup": {"recipients": [str(key.to_public())]}})
+    (testbed.directory / "backup.key").write_text(f"{key}\n")
+    (testbed.directory / "backup.key").chmod(0o600)
+    testbed.change({"backup": {"recipients": [str(key.to_public())]}})
 
 
-def install(cluster: Kubeadm) -> Bed:
+def install(cluster: Kubeadm) -> Testbed:
     """Boot the hosts, create the cluster with a Secret, and write its inventory."""
-    bed = cluster.bed
-    bed.boot()
+    testbed = cluster.testbed
+    testbed.boot()
     cluster.create()
-    bed.kubectl("create secret generic precious --from-literal=key=value")
-    discover(bed)
-    add_lab_settings(bed)
-    enable_backups(bed)
-    return bed
+    testbed.kubectl("create secret generic precious --from-literal=key=value")
+    discover(testbed)
+    add_lab_settings(testbed)
+    enable_backups(testbed)
+    return testbed
 
 
-def require_intact(bed: Bed) -> None:
+def require_intact(testbed: Testbed) -> None:
     """Assert that the cluster is healthy, and has the Secret of its installation."""
-    assert damage.lasting_problems(bed) == []
-    assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
+    assert damage.lasting_problems(testbed) == []
+    assert testbed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
 
 
-def lose_etcd(bed: Bed, hosts: list[str]) -> None:
+def lose_etcd(testbed: Testbed, hosts: list[str]) -> None:
     """Delete the members' data. Their supervisors start them again."""
-    bed.on_all("pkill -STOP -x etcd", hosts)
-    bed.on_all("rm -rf /var/lib/etcd*/*; pkill -KILL -x etcd", hosts)
+    testbed.on_all("pkill -STOP -x etcd", hosts)
+    testbed.on_all("rm -rf /var/lib/etcd*/*; pkill -KILL -x etcd", hosts)
 
 
-def back_up_and_restore_a_secret(bed: Bed) -> None:
+def back_up_and_restore_a_secret(testbed: Testbed) -> None:
     """Take a backup on cp1, rehearse it, and get a deleted Secret back from it."""
-    bed.run("backup", "run", "--limit", "cp1").expect()
-    bed.run("backup", "rehearse", *IDENTITY).expect(0, "proven", "Secret")
-    bed.kubectl("delete secret precious")
-    bed.run("restore", "-n", "default", "--object", "secret/precious", *IDENTITY, "--yes").expect()
-    assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
+    testbed.run("backup", "run", "--limit", "cp1").expect()
+    testbed.run("backup", "rehearse", *IDENTITY).expect(0, "proven", "Secret")
+    testbed.kubectl("delete secret precious")
+    testbed.run("restore", "-n", "default", "--object", "secret/precious", *IDENTITY, "--yes").expect()
+    assert testbed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
 
 
-def status_finds_dropped_pod_traffic(bed: Bed) -> None:
+def status_finds_dropped_pod_traffic(testbed: Testbed) -> None:
     """Drop what the worker's VXLAN device receives, while every pod stays ready."""
     rule = "INPUT -p udp --dport 8472 -j DROP"
-    bed.ssh("w1", f"iptables -I {rule}")
+    testbed.ssh("w1", f"iptables -I {rule}")
     try:
-        bed.run("status").expect(7, "cannot reach the CoreDNS pods", "pod network's agents")
+        testbed.run("status").expect(7, "cannot reach the CoreDNS pods", "pod network's agents")
     finally:
-        bed.ssh("w1", f"iptables -D {rule}")
-    bed.run("status").expect()
+        testbed.ssh("w1", f"iptables -D {rule}")
+    testbed.run("status").expect()

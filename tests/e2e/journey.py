@@ -11,7 +11,7 @@ import yaml
 
 from kbootstrap.lab.spec import LabSpec
 from tests.e2e import damage
-from tests.e2e.bed import DEFAULT_TIMEOUTS, Bed
+from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
 
 KEY = pyrage.x25519.Identity.generate()
 IDENTITY = "key.txt"
@@ -41,62 +41,62 @@ _FILES = {
 _ON_ANY_NODE = {"tolerations": [{"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}]}
 
 
-def install(bed: Bed, settings: Mapping[str, Any]) -> Bed:
+def install(testbed: Testbed, settings: Mapping[str, Any]) -> Testbed:
     """Boot the hosts, and create a cluster with a Secret and an application that outlives the workers."""
     for name, text in _FILES.items():
-        (bed.directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (bed.directory / name).touch(0o600)
-        (bed.directory / name).write_text(text)
-    bed.boot()
-    bed.write(settings)
-    bed.run("up").expect(0, "is ready")
-    damage.write_data(bed)
-    bed.kubectl(f"patch deployment web --patch='{json.dumps({'spec': {'template': {'spec': _ON_ANY_NODE}}})}'")
-    bed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
-    return as_written(bed)
+        (testbed.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (testbed.directory / name).touch(0o600)
+        (testbed.directory / name).write_text(text)
+    testbed.boot()
+    testbed.write(settings)
+    testbed.run("up").expect(0, "is ready")
+    damage.write_data(testbed)
+    testbed.kubectl(f"patch deployment web --patch='{json.dumps({'spec': {'template': {'spec': _ON_ANY_NODE}}})}'")
+    testbed.ssh("cp1", "kubectl rollout status deployment/web --timeout=120s", timeout=130)
+    return as_written(testbed)
 
 
-def as_written(bed: Bed) -> Bed:
-    """Return the bed with the hosts and settings that its inventory has now."""
-    settings = yaml.safe_load(bed.inventory.read_text())
-    hosts = {name: host for name, host in bed.lab.spec.hosts.items() if name in settings["hosts"]}
-    return replace(bed, spec=bed.spec.model_copy(update={"hosts": hosts}), settings=settings)
+def as_written(testbed: Testbed) -> Testbed:
+    """Return the testbed with the hosts and settings that its inventory has now."""
+    settings = yaml.safe_load(testbed.inventory.read_text())
+    hosts = {name: host for name, host in testbed.lab.spec.hosts.items() if name in settings["hosts"]}
+    return replace(testbed, spec=testbed.spec.model_copy(update={"hosts": hosts}), settings=settings)
 
 
-def require_checkpoint(bed: Bed) -> None:
+def require_checkpoint(testbed: Testbed) -> None:
     """Assert that the cluster is healthy, matches its inventory, and has the data of its installation."""
-    assert damage.lasting_problems(bed) == []
-    bed.require_converged()
-    damage.require_data(bed)
+    assert damage.lasting_problems(testbed) == []
+    testbed.require_converged()
+    damage.require_data(testbed)
 
 
 @dataclass(slots=True)
 class Journey:
     """Keeps one cluster running between parts. `failures` counts the failed tests of the session."""
 
-    new_bed: Callable[..., Bed]
+    new_testbed: Callable[..., Testbed]
     failures: Callable[[], int]
-    bed: Bed | None = field(default=None, init=False)
+    testbed: Testbed | None = field(default=None, init=False)
 
     @contextmanager
     def part(
         self,
         spec: LabSpec,
         settings: Mapping[str, Any],
-        install: Callable[..., Bed] = install,
-        require_checkpoint: Callable[[Bed], None] = require_checkpoint,
-    ) -> Iterator[Bed]:
+        install: Callable[..., Testbed] = install,
+        require_checkpoint: Callable[[Testbed], None] = require_checkpoint,
+    ) -> Iterator[Testbed]:
         """Yield the cluster of the previous part if it reached its checkpoint with these hosts, otherwise a new one."""
         failures, reached = self.failures(), False
         try:
-            if self.bed is None or self.bed.spec != spec:
+            if self.testbed is None or self.testbed.spec != spec:
                 self.end()
-                self.bed = self.new_bed(spec, FEATURES)
-                self.bed = install(self.bed, settings)
-            yield self.bed
-            if self.bed is not None and self.failures() == failures:
-                self.bed = as_written(self.bed)
-                require_checkpoint(self.bed)
+                self.testbed = self.new_testbed(spec, FEATURES)
+                self.testbed = install(self.testbed, settings)
+            yield self.testbed
+            if self.testbed is not None and self.failures() == failures:
+                self.testbed = as_written(self.testbed)
+                require_checkpoint(self.testbed)
                 reached = True
         finally:
             if not reached:
@@ -104,6 +104,6 @@ class Journey:
 
     def end(self) -> None:
         """Delete the cluster and its hosts."""
-        if self.bed is not None:
-            self.bed.lab.down()
-            self.bed = None
+        if self.testbed is not None:
+            self.testbed.lab.down()
+            self.testbed = None

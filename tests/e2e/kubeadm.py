@@ -32,7 +32,7 @@ from kbootstrap.lab.inventory import inventory
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.e2e import upstream
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import DEFAULT, lab_release
 
 OLDER = "1.29.4"
@@ -198,7 +198,7 @@ def conda_binaries(version: str) -> Path:
 class Kubeadm:
     """A kubeadm cluster with stacked etcd. The lab's host `bare1` is its load balancer."""
 
-    bed: Bed
+    testbed: Testbed
     version: str = DEFAULT
     etcd_version: str | None = None
     api: str = field(default="kubeadm.k8s.io/v1beta4", init=False)
@@ -207,34 +207,36 @@ class Kubeadm:
         """Install the hosts, and run `kubeadm init` and `kubeadm join`."""
         images = self.images()
         with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda host: self._install(host, images), self.bed.spec.hosts))
+            list(pool.map(lambda host: self._install(host, images), self.testbed.spec.hosts))
         self.prepare()
-        first, *others = self.bed.control_planes
+        first, *others = self.testbed.control_planes
         key = secrets.token_hex(32)
         init = {"kind": "InitConfiguration", "bootstrapTokens": [{"token": TOKEN}], "certificateKey": key}
         self._kubeadm(first, f"init {'--upload-certs' if others else ''}", init, *self._cluster_documents())
-        for host in self.bed.nodes[1:]:
+        for host in self.testbed.nodes[1:]:
             self._join(host, key)
-        self.bed.on_all("mkdir -p ~/.kube; cp /etc/kubernetes/admin.conf ~/.kube/config", self.bed.control_planes)
+        self.testbed.on_all(
+            "mkdir -p ~/.kube; cp /etc/kubernetes/admin.conf ~/.kube/config", self.testbed.control_planes
+        )
         self.install_network()
-        self.bed.ssh(first, "kubectl wait --for=condition=Ready nodes --all --timeout=180s", timeout=200)
+        self.testbed.ssh(first, "kubectl wait --for=condition=Ready nodes --all --timeout=180s", timeout=200)
         self.finish()
         # Both pods of CoreDNS are on the node that was Ready first. Without old pods, their anti-affinity spreads them.
-        self.bed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=0")
-        self.bed.ssh(first, "kubectl -n kube-system delete pods -l k8s-app=kube-dns --grace-period=1")
-        self.bed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=2")
-        self.bed.ssh(first, "kubectl -n kube-system rollout status deployment/coredns --timeout=180s", timeout=200)
+        self.testbed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=0")
+        self.testbed.ssh(first, "kubectl -n kube-system delete pods -l k8s-app=kube-dns --grace-period=1")
+        self.testbed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=2")
+        self.testbed.ssh(first, "kubectl -n kube-system rollout status deployment/coredns --timeout=180s", timeout=200)
 
     def join_again(self, host: str, via: str) -> None:
         """Reset a control-plane host, and add it with the commands of the manual."""
-        self.bed.ssh(
+        self.testbed.ssh(
             host, "kubeadm reset --force --skip-phases=remove-etcd-member; rm -rf /var/lib/etcd/*", timeout=300
         )
-        self._join(host, self.bed.ssh(via, "kubeadm init phase upload-certs --upload-certs").split()[-1])
+        self._join(host, self.testbed.ssh(via, "kubeadm init phase upload-certs --upload-certs").split()[-1])
 
     def _join(self, host: str, key: str) -> None:
         discovery = {"apiServerEndpoint": self.endpoint, "token": TOKEN, "unsafeSkipCAVerification": True}
-        role = {"controlPlane": {"certificateKey": key}} if host in self.bed.control_planes else {}
+        role = {"controlPlane": {"certificateKey": key}} if host in self.testbed.control_planes else {}
         self._kubeadm(host, "join", {"kind": "JoinConfiguration", "discovery": {"bootstrapToken": discovery}} | role)
 
     @property
@@ -243,10 +245,10 @@ class Kubeadm:
 
     @property
     def kubelets(self) -> list[str]:
-        return self.bed.nodes
+        return self.testbed.nodes
 
     def address(self, host: str) -> IPv4Address:
-        return self.bed.spec.hosts[host].address
+        return self.testbed.spec.hosts[host].address
 
     def prepare(self) -> None:
         """Set up what kubeadm expects to exist."""
@@ -254,7 +256,7 @@ class Kubeadm:
 
     def install_network(self) -> None:
         """Install the pod network."""
-        self.bed.ssh("cp1", "kubectl apply -f -", stdin=yaml.safe_dump_all(_flannel(self._reference("flannel"))))
+        self.testbed.ssh("cp1", "kubectl apply -f -", stdin=yaml.safe_dump_all(_flannel(self._reference("flannel"))))
 
     def finish(self) -> None:
         """Change what the installer changes after kubeadm."""
@@ -278,23 +280,23 @@ class Kubeadm:
     def balance(self, host: str, listen: str) -> None:
         """Run an nginx on a host in front of the apiservers."""
         self._install_packages(host, _NGINX)
-        servers = " ".join(f"server {self.address(name)}:6443;" for name in self.bed.control_planes)
+        servers = " ".join(f"server {self.address(name)}:6443;" for name in self.testbed.control_planes)
         config = _NGINX_CONFIG.format(servers=servers, listen=listen)
-        self.bed.ssh(host, "cat >/etc/nginx/nginx.conf; systemctl restart nginx", stdin=config)
+        self.testbed.ssh(host, "cat >/etc/nginx/nginx.conf; systemctl restart nginx", stdin=config)
 
     def write_encryption_key(self, path: str) -> None:
         """Write an EncryptionConfiguration with a new key on the control-plane hosts."""
         key = {"name": "key", "secret": base64.b64encode(secrets.token_bytes(32)).decode()}
         resources = [{"resources": ["secrets"], "providers": [{"aescbc": {"keys": [key]}}, {"identity": {}}]}]
         config = {"apiVersion": "apiserver.config.k8s.io/v1", "kind": "EncryptionConfiguration", "resources": resources}
-        for host in self.bed.control_planes:
-            self.bed.ssh(host, f"install -D --mode=600 /dev/stdin {path}", stdin=yaml.safe_dump(config))
+        for host in self.testbed.control_planes:
+            self.testbed.ssh(host, f"install -D --mode=600 /dev/stdin {path}", stdin=yaml.safe_dump(config))
 
     def send(self, host: str, file: Path, command: str) -> None:
         """Run a command on a host with a file as its standard input."""
         with file.open("rb") as content:
             subprocess.run(
-                ["ssh", "-F", self.bed.lab.ssh_config, host, command], stdin=content, check=True, timeout=300
+                ["ssh", "-F", self.testbed.lab.ssh_config, host, command], stdin=content, check=True, timeout=300
             )
 
     def copy(self, host: str, names: tuple[str, ...], directory: str) -> None:
@@ -304,7 +306,7 @@ class Kubeadm:
 
     @cached_property
     def lab(self) -> dict[str, Any]:
-        return yaml.safe_load(inventory(self.bed.spec))
+        return yaml.safe_load(inventory(self.testbed.spec))
 
     @cached_property
     def _release(self) -> Any:
@@ -345,22 +347,22 @@ class Kubeadm:
         }
 
     def _install_packages(self, host: str, names: tuple[str, ...]) -> None:
-        installed = InstalledPackages().value(self.bed.ssh(host, InstalledPackages().command).encode())
+        installed = InstalledPackages().value(self.testbed.ssh(host, InstalledPackages().command).encode())
         release = platform.freedesktop_os_release()["VERSION_CODENAME"]
         debs = fetch_packages(names, release=release, arch=upstream.ARCH, installed=installed, cache=default_cache())
         for number, deb in enumerate(debs.debs):
             self.send(host, deb.path, f"install -D /dev/stdin /tmp/debs/{number:03}.deb")
-        self.bed.ssh(host, "dpkg --force-unsafe-io --install /tmp/debs/* && rm -r /tmp/debs", timeout=300)
+        self.testbed.ssh(host, "dpkg --force-unsafe-io --install /tmp/debs/* && rm -r /tmp/debs", timeout=300)
 
     def _install(self, host: str, images: Mapping[str, Path]) -> None:
         if host not in self.kubelets:
             return
-        is_control_plane = host in self.bed.control_planes or host not in self.bed.nodes
+        is_control_plane = host in self.testbed.control_planes or host not in self.testbed.nodes
         self._install_packages(host, _PACKAGES)
         self.copy(host, (*_RUNTIME, "kubeadm", "kubelet", *(["kubectl"] if is_control_plane else [])), "/usr/bin")
         self.copy(host, _PLUGINS, "/opt/cni/bin")
         pause, coredns = (self._release.image_reference(name) for name in ("pause", "coredns"))
-        self.bed.ssh(host, _NODE.replace("PAUSE", pause).replace("ADDRESS", str(self.address(host))))
+        self.testbed.ssh(host, _NODE.replace("PAUSE", pause).replace("ADDRESS", str(self.address(host))))
         wanted = [file for name, file in images.items() if is_control_plane or name in ("kube-proxy", "flannel")]
         for file in (*wanted, self.binaries["pause"], self.binaries["coredns"]):
             self.send(
@@ -368,12 +370,12 @@ class Kubeadm:
                 file,
                 "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1 ctr -n k8s.io images import --local - >/dev/null",
             )
-        self.bed.ssh(host, f"ctr -n k8s.io images tag {coredns} {self._reference('coredns')}")
+        self.testbed.ssh(host, f"ctr -n k8s.io images tag {coredns} {self._reference('coredns')}")
 
     def _cluster_documents(self) -> list[dict[str, Any]]:
         cluster = {
             "kind": "ClusterConfiguration",
-            "clusterName": self.bed.spec.name,
+            "clusterName": self.testbed.spec.name,
             "kubernetesVersion": f"v{self.version}",
             "controlPlaneEndpoint": self.endpoint,
             "imageRepository": REPOSITORY,
@@ -390,7 +392,7 @@ class Kubeadm:
         script = (
             f"cat >/etc/kubernetes/kubeadm-config.yaml; kubeadm {command} --config=/etc/kubernetes/kubeadm-config.yaml"
         )
-        self.bed.ssh(host, script, stdin=text, timeout=400)
+        self.testbed.ssh(host, script, stdin=text, timeout=400)
 
 
 class Plain(Kubeadm):
@@ -414,13 +416,13 @@ class OwnNetwork(Plain):
         return super().settings() | {"networking": {}, "proxy": {"disabled": True}}
 
     def install_network(self) -> None:
-        subnets = dict(zip(self.bed.nodes, IPv4Network(PODS).subnets(new_prefix=24), strict=False))
+        subnets = dict(zip(self.testbed.nodes, IPv4Network(PODS).subnets(new_prefix=24), strict=False))
         for host, subnet in subnets.items():
             bridge = {"type": "bridge", "isDefaultGateway": True, "ipam": {"type": "host-local", "subnet": str(subnet)}}
             config = {"cniVersion": "1.0.0", "name": "own", "plugins": [bridge | {"hairpinMode": True}]}
             routes = (f"ip route add {one} via {self.address(name)}" for name, one in subnets.items() if name != host)
             script = "; ".join(("set -e", *routes, "install -D --mode=644 /dev/stdin /etc/cni/net.d/10-own.conflist"))
-            self.bed.ssh(host, script, stdin=json.dumps(config))
+            self.testbed.ssh(host, script, stdin=json.dumps(config))
         api = {"KUBERNETES_SERVICE_HOST": str(self.address("cp1")), "KUBERNETES_SERVICE_PORT": "6443"}
         container = {
             "name": "proxy",
@@ -434,8 +436,8 @@ class OwnNetwork(Plain):
         spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}}
         daemon_set = {"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": {"name": "service-proxy"}, "spec": spec}
         role = "--clusterrole=system:node-proxier --serviceaccount=kube-system:default"
-        self.bed.kubectl(f"create clusterrolebinding service-proxy {role}")
-        self.bed.ssh("cp1", "kubectl -n kube-system create -f -", stdin=json.dumps(daemon_set))
+        self.testbed.kubectl(f"create clusterrolebinding service-proxy {role}")
+        self.testbed.ssh("cp1", "kubectl -n kube-system create -f -", stdin=json.dumps(daemon_set))
 
 
 class ExternalEtcd(Plain):
@@ -445,24 +447,24 @@ class ExternalEtcd(Plain):
 
     @property
     def kubelets(self) -> list[str]:
-        return list(self.bed.spec.hosts)
+        return list(self.testbed.spec.hosts)
 
     @property
     def members(self) -> list[str]:
-        return [name for name in self.kubelets if name not in self.bed.nodes]
+        return [name for name in self.kubelets if name not in self.testbed.nodes]
 
     def prepare(self) -> None:
         first = self.members[0]
-        self.bed.ssh(first, f"kubeadm init phase certs etcd-ca --kubernetes-version=v{self.version}")
+        self.testbed.ssh(first, f"kubeadm init phase certs etcd-ca --kubernetes-version=v{self.version}")
         for host in self.members:
             self._copy_keys(first, host, "etcd/ca.*")
             self._start_member(host)
         self._copy_keys(first, "cp1", "etcd/ca.crt apiserver-etcd-client.*")
-        self.bed.on_all(f"rm {self.PKI}/etcd/ca.key", self.members[1:])
+        self.testbed.on_all(f"rm {self.PKI}/etcd/ca.key", self.members[1:])
 
     def _copy_keys(self, source: str, host: str, files: str) -> None:
-        archive = self.bed.ssh(source, f"cd {self.PKI}; tar -c {files} | base64")
-        self.bed.ssh(host, f"mkdir -p {self.PKI}; base64 -d | tar -xC {self.PKI}", stdin=archive)
+        archive = self.testbed.ssh(source, f"cd {self.PKI}; tar -c {files} | base64")
+        self.testbed.ssh(host, f"mkdir -p {self.PKI}; base64 -d | tar -xC {self.PKI}", stdin=archive)
 
     def _start_member(self, host: str) -> None:
         names = {name: f"infra{number}" for number, name in enumerate(self.members)}
@@ -485,7 +487,7 @@ class ExternalEtcd(Plain):
 printf '%s\\n' [Service] ExecStart= "ExecStart=/usr/bin/kubelet --config=$PWD/kubelet.conf" \\
   >20-etcd-service-manager.conf
 systemctl daemon-reload; systemctl restart kubelet"""
-        self.bed.ssh(host, script, stdin=yaml.safe_dump(kubelet))
+        self.testbed.ssh(host, script, stdin=yaml.safe_dump(kubelet))
 
     def settings(self) -> dict[str, Any]:
         external = {
@@ -514,14 +516,16 @@ class HighlyAvailable(Kubeadm):
 
     @property
     def endpoint(self) -> str:
-        return f"{self.bed.spec.vip}:8443"
+        return f"{self.testbed.spec.vip}:8443"
 
     def prepare(self) -> None:
-        hosts = self.bed.control_planes
+        hosts = self.testbed.control_planes
         servers = "".join(f"  server {name} {self.address(name)}:6443 check check-ssl verify none\n" for name in hosts)
         for host in hosts:
             self._install_packages(host, ("haproxy", "keepalived"))
-            self.bed.ssh(host, _BALANCER.format(servers=servers, vip=self.bed.spec.vip, priority=100 + (host == "cp1")))
+            self.testbed.ssh(
+                host, _BALANCER.format(servers=servers, vip=self.testbed.spec.vip, priority=100 + (host == "cp1"))
+            )
         self.write_encryption_key(f"{self.DIRECTORY}/enc.yaml")
 
     def settings(self) -> dict[str, Any]:
@@ -550,7 +554,7 @@ class Kubespray(Kubeadm):
     @property
     def members(self) -> dict[str, str]:
         """The names of the etcd members, by host."""
-        hosts = ["cp1", *(name for name in self.bed.spec.hosts if name.startswith("etcd"))]
+        hosts = ["cp1", *(name for name in self.testbed.spec.hosts if name.startswith("etcd"))]
         return {host: f"etcd{number}" for number, host in enumerate(hosts, 1)}
 
     def prepare(self) -> None:
@@ -567,8 +571,10 @@ class Kubespray(Kubeadm):
         for host in self.members:
             self.copy(host, ("etcd", "etcdctl", "etcdutl"), "/usr/local/bin")
             writes = "".join(f"printf %s {quote(pem.decode())} >{name}\n" for name, pem in files.items())
-            self.bed.ssh(host, f"set -e; umask 077; mkdir -p {self.SSL}; cd {self.SSL}\n{writes}{self._etcd(host)}")
-        self.bed.on_all("mkdir /etc/kubernetes/ssl; ln -s /etc/kubernetes/ssl /etc/kubernetes/pki", self.bed.nodes)
+            self.testbed.ssh(host, f"set -e; umask 077; mkdir -p {self.SSL}; cd {self.SSL}\n{writes}{self._etcd(host)}")
+        self.testbed.on_all(
+            "mkdir /etc/kubernetes/ssl; ln -s /etc/kubernetes/ssl /etc/kubernetes/pki", self.testbed.nodes
+        )
         self.write_encryption_key(self.ENCRYPTION)
         self.balance("w1", "127.0.0.1:6443")
 
@@ -618,17 +624,19 @@ class Kubespray(Kubeadm):
 
     def finish(self) -> None:
         local = "sed -i 's|server: .*|server: https://127.0.0.1:6443|' /etc/kubernetes/{admin,kubelet}.conf 2>/dev/null"
-        self.bed.on_all(f"{local}; touch /etc/kubernetes/kubelet.env; systemctl restart kubelet", self.bed.nodes)
-        service = json.loads(self.bed.kubectl("-n kube-system get service kube-dns -o json"))
+        self.testbed.on_all(
+            f"{local}; touch /etc/kubernetes/kubelet.env; systemctl restart kubelet", self.testbed.nodes
+        )
+        service = json.loads(self.testbed.kubectl("-n kube-system get service kube-dns -o json"))
         service["metadata"] = {"name": "coredns", "namespace": "kube-system", "labels": service["metadata"]["labels"]}
         service["spec"] |= {"clusterIP": "10.233.0.3", "clusterIPs": ["10.233.0.3"]}
         script = "kubectl -n kube-system delete service kube-dns; kubectl create -f -"
-        self.bed.ssh("cp1", script, stdin=json.dumps(service))
+        self.testbed.ssh("cp1", script, stdin=json.dumps(service))
         # With two nodes, the preferred anti-affinity does not keep both pods off the worker.
         apart = {"labelSelector": {"matchLabels": {"k8s-app": "kube-dns"}}, "topologyKey": "kubernetes.io/hostname"}
         affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}}
         patch = json.dumps({"spec": {"template": {"spec": {"affinity": affinity}}}})
-        self.bed.kubectl(f"-n kube-system patch deployment coredns --patch={quote(patch)}")
+        self.testbed.kubectl(f"-n kube-system patch deployment coredns --patch={quote(patch)}")
 
 
 def older_apiserver(cache: Path) -> None:

@@ -25,7 +25,7 @@ from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 CHECKOUT = Path(__file__).parents[2]
 NOBODY = 65534
@@ -88,8 +88,8 @@ def publish_for_macos(mirror: Path, release: ReleaseSet, content: Callable[[Arti
 
 
 @contextmanager
-def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
-    """Yield the bed as the stand-in operates it, with a copy of the inventory in the user's home directory."""
+def laptop(testbed: Testbed, *releases: ReleaseSet) -> Iterator[Testbed]:
+    """Yield the testbed as the stand-in operates it, with a copy of the inventory in the user's home directory."""
     with TemporaryDirectory(prefix="kbootstrap-laptop-") as name:
         top, cached = Path(name), default_cache().root / "sha256"
         top.chmod(0o755)
@@ -109,16 +109,16 @@ def laptop(bed: Bed, *releases: ReleaseSet) -> Iterator[Bed]:
         shutil.copy(cached.with_name("index.json"), own)
         for file in cached.iterdir():
             (own / "sha256" / file.name).symlink_to(top / "hosts" / file.name)
-        shutil.copytree(bed.lab.user_dir, top / "home" / bed.lab.user_dir.relative_to(Path.home()))
+        shutil.copytree(testbed.lab.user_dir, top / "home" / testbed.lab.user_dir.relative_to(Path.home()))
 
         (top / "main.py").write_text(_MAIN)
-        program, python = top / "kbootstrap", bed.program.with_name("python")
+        program, python = top / "kbootstrap", testbed.program.with_name("python")
         needed = sorted({CHECKOUT, python.parents[1], python.resolve().parents[1]})
         hidden = shlex.join(str(directory) for directory in needed if directory.is_relative_to(Path.home()))
         paths = {"top": top, "cached": cached, "checkout": CHECKOUT, "python": python, "root": Path.home()}
         program.write_text(_LAUNCH.format(**paths, needed=hidden, user=NOBODY))
         program.chmod(0o755)
-        users = replace(bed, directory=top / "home", program=program)
+        users = replace(testbed, directory=top / "home", program=program)
         users.write({})
         for path in (users.directory, *users.directory.rglob("*")):
             os.lchown(path, NOBODY, NOBODY)

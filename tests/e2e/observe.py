@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from shlex import quote
 
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 _RUNNING = """\
 systemctl list-units --type=service --state=running --plain --no-legend | awk '{print $1}' | grep -v '^user@' |
@@ -32,30 +32,30 @@ ps -eo comm=,args= | grep -oE '^(etcd|kube|flanneld|nginx|keepalived)[^ ]*|/opt/
 true"""
 
 
-def installed_state(bed: Bed) -> dict[str, str]:
+def installed_state(testbed: Testbed) -> dict[str, str]:
     """Return each host's cluster-related files, mounts, interfaces and processes."""
-    return bed.on_all(_INSTALLED_STATE)
+    return testbed.on_all(_INSTALLED_STATE)
 
 
-def running_units(bed: Bed) -> dict[str, set[str]]:
+def running_units(testbed: Testbed) -> dict[str, set[str]]:
     """Return the running services of each host, with their invocation IDs and start times."""
-    return {host: set(text.splitlines()) for host, text in bed.on_all(_RUNNING).items()}
+    return {host: set(text.splitlines()) for host, text in testbed.on_all(_RUNNING).items()}
 
 
-def pods(bed: Bed) -> set[str]:
+def pods(testbed: Testbed) -> set[str]:
     """Return every container in the cluster, with its pod and restart count."""
     columns = "custom-columns=:.metadata.name,:.status.containerStatuses[*].containerID"
-    return set(bed.kubectl(f"get pods --all-namespaces --no-headers --output={columns}").splitlines())
+    return set(testbed.kubectl(f"get pods --all-namespaces --no-headers --output={columns}").splitlines())
 
 
-def contents(bed: Bed, hosts: list[str]) -> dict[str, str]:
+def contents(testbed: Testbed, hosts: list[str]) -> dict[str, str]:
     """Return a snapshot for detecting changes on each host: digests of its files, units and packages."""
-    return bed.on_all(f"bash -c {quote(_CONTENT)} || true", hosts)
+    return testbed.on_all(f"bash -c {quote(_CONTENT)} || true", hosts)
 
 
-def vip_holders(bed: Bed, hosts: list[str] | None = None) -> list[str]:
+def vip_holders(testbed: Testbed, hosts: list[str] | None = None) -> list[str]:
     """The hosts that have the VIP on an interface."""
-    seen = bed.on_all(f"ip -4 -oneline address show to {bed.spec.vip}/32", hosts or bed.control_planes)
+    seen = testbed.on_all(f"ip -4 -oneline address show to {testbed.spec.vip}/32", hosts or testbed.control_planes)
     return [host for host, text in seen.items() if text]
 
 

@@ -6,7 +6,7 @@ import sysconfig
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.e2e.bed import PROGRAM, Bed
+from tests.e2e.testbed import PROGRAM, Testbed
 
 CHECKOUT = Path(__file__).parents[2]
 COMMAND = "/usr/local/bin/kbootstrap"
@@ -25,12 +25,12 @@ _LEFT_OUT = (
 """Large files that the host does not need."""
 
 
-def install_kbootstrap(bed: Bed, host: str, *more: Path) -> None:
-    """Copy kbootstrap and the files that the bed's inventory needs to a host, under the same paths.
+def install_kbootstrap(testbed: Testbed, host: str, *more: Path) -> None:
+    """Copy kbootstrap and the files that the testbed's inventory needs to a host, under the same paths.
 
     Existing files are not overwritten.
     """
-    lab = bed.lab.ssh_config.parent
+    lab = testbed.lab.ssh_config.parent
     wanted = [
         *_links(PROGRAM.with_name("python3")),
         _STDLIB,
@@ -38,16 +38,16 @@ def install_kbootstrap(bed: Bed, host: str, *more: Path) -> None:
         *_checkout(),
         *_libraries(),
         *(lab / name for name in ("id_ed25519", "known_hosts")),
-        bed.inventory,
+        testbed.inventory,
         *more,
     ]
     without = [f"--exclude={name}" for name in _LEFT_OUT]
     pack = ["tar", "--create", "--absolute-names", *without, *map(str, wanted)]
-    unpack = ["ssh", "-F", str(bed.lab.ssh_config), host, "tar --extract --absolute-names --skip-old-files"]
+    unpack = ["ssh", "-F", str(testbed.lab.ssh_config), host, "tar --extract --absolute-names --skip-old-files"]
     with subprocess.Popen(pack, stdout=subprocess.PIPE) as packed:
         subprocess.run(unpack, stdin=packed.stdout, check=True, timeout=300)
     assert packed.returncode == 0
-    bed.ssh(host, f"ln -sf {PROGRAM} {COMMAND} && {COMMAND} --help >/dev/null")
+    testbed.ssh(host, f"ln -sf {PROGRAM} {COMMAND} && {COMMAND} --help >/dev/null")
 
 
 def _checkout() -> list[Path]:

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import Testbed
 
 TOKEN = "t0ken-of-the-pager"
 """Part of the pager's URL, which is a secret."""
@@ -58,59 +58,59 @@ class Page:
     body: dict[str, Any]
 
 
-def url(bed: Bed, receiver: str) -> str:
-    return f"http://{bed.spec.hosts['w1'].address}:9999/{TOKEN}/{receiver}"
+def url(testbed: Testbed, receiver: str) -> str:
+    return f"http://{testbed.spec.hosts['w1'].address}:9999/{TOKEN}/{receiver}"
 
 
-def write_files(bed: Bed) -> None:
-    (bed.directory / "alertmanager.yml").write_text(ALERTMANAGER)
+def write_files(testbed: Testbed) -> None:
+    (testbed.directory / "alertmanager.yml").write_text(ALERTMANAGER)
     for receiver in RECEIVERS:
-        (bed.directory / f"{receiver}.url").touch(0o600)
-        (bed.directory / f"{receiver}.url").write_text(f"\ufeff{url(bed, receiver)}\r\n")
+        (testbed.directory / f"{receiver}.url").touch(0o600)
+        (testbed.directory / f"{receiver}.url").write_text(f"\ufeff{url(testbed, receiver)}\r\n")
 
 
-def start(bed: Bed) -> None:
+def start(testbed: Testbed) -> None:
     """Start the pager, on a host that `up` has given socat."""
-    bed.ssh("w1", "cat >/var/tmp/pager && chmod +x /var/tmp/pager", stdin=PAGER)
-    bed.ssh("w1", "cat >/etc/systemd/system/pager.service", stdin=PAGER_UNIT)
-    bed.ssh("w1", f"touch {PAGES}; systemctl enable --now --quiet pager")
+    testbed.ssh("w1", "cat >/var/tmp/pager && chmod +x /var/tmp/pager", stdin=PAGER)
+    testbed.ssh("w1", "cat >/etc/systemd/system/pager.service", stdin=PAGER_UNIT)
+    testbed.ssh("w1", f"touch {PAGES}; systemctl enable --now --quiet pager")
 
 
-def pages(bed: Bed) -> list[Page]:
-    rows = (line.split(" ", 2) for line in bed.ssh("w1", f"cat {PAGES}").splitlines())
+def pages(testbed: Testbed) -> list[Page]:
+    rows = (line.split(" ", 2) for line in testbed.ssh("w1", f"cat {PAGES}").splitlines())
     return [Page(float(at), path.rpartition("/")[2], json.loads(body)) for at, path, body in rows]
 
 
-def query(bed: Bed, expression: str) -> list[dict[str, Any]]:
+def query(testbed: Testbed, expression: str) -> list[dict[str, Any]]:
     """Query the metrics as an administrator."""
     path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(expression)}"
-    return json.loads(bed.kubectl(f"get --raw '{path}'"))["data"]["result"]
+    return json.loads(testbed.kubectl(f"get --raw '{path}'"))["data"]["result"]
 
 
-def alerts(bed: Bed, since: float, status: str = "firing") -> list[tuple[float, dict]]:
+def alerts(testbed: Testbed, since: float, status: str = "firing") -> list[tuple[float, dict]]:
     """The alerts in the pager's notifications after a time, each with the seconds since then."""
-    paged = (page for page in pages(bed) if page.receiver == "pager" and page.at > since)
+    paged = (page for page in pages(testbed) if page.receiver == "pager" and page.at > since)
     return [(page.at - since, one) for page in paged for one in page.body["alerts"] if one["status"] == status]
 
 
-def wait_for(bed: Bed, since: float, seconds: float, **labels: str) -> float:
+def wait_for(testbed: Testbed, since: float, seconds: float, **labels: str) -> float:
     """Return the seconds from `since` until the pager received an alert with these labels."""
 
     def times() -> list[float]:
-        return [at for at, one in alerts(bed, since) if labels.items() <= one["labels"].items()]
+        return [at for at, one in alerts(testbed, since) if labels.items() <= one["labels"].items()]
 
     wait_until(lambda: bool(times()), seconds=seconds + 30, what=f"the pager gets {labels}")
-    bed.note(f"{' '.join(labels.values())}: {min(times()):.0f} s from the fault to the webhook")
+    testbed.note(f"{' '.join(labels.values())}: {min(times()):.0f} s from the fault to the webhook")
     assert min(times()) <= seconds
     return min(times())
 
 
 @contextmanager
-def configured(bed: Bed, settings: dict) -> Iterator[None]:
+def configured(testbed: Testbed, settings: dict) -> Iterator[None]:
     """Add settings to the inventory, and restore it and the cluster afterwards."""
-    bed.write(settings)
+    testbed.write(settings)
     try:
         yield
     finally:
-        bed.write({})
-        bed.run("up").expect(0, "is ready")
+        testbed.write({})
+        testbed.run("up").expect(0, "is ready")

@@ -6,9 +6,9 @@ from typing import Any
 
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e import pager
-from tests.e2e.bed import DEFAULT_TIMEOUTS, Bed
 from tests.e2e.conftest import PREFIX
 from tests.e2e.test_policies import AGNHOST
+from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
 
 SUBNET = IPv4Network("198.18.69.0/24")
 TENANTS = {
@@ -30,25 +30,25 @@ def hosts() -> tuple[LabSpec, dict[str, Any]]:
     }
 
 
-def install(bed: Bed) -> None:
+def install(testbed: Testbed) -> None:
     """Install the platform on booted hosts."""
-    pager.write_files(bed)
-    bed.run("up", timeout=1200).expect(0, "is ready")
-    pager.start(bed)
-    bed.run("verify").expect(0, "tests passed")  # it also brings the applications' image
+    pager.write_files(testbed)
+    testbed.run("up", timeout=1200).expect(0, "is ready")
+    pager.start(testbed)
+    testbed.run("verify").expect(0, "tests passed")  # it also brings the applications' image
     for tenant in TENANTS:
-        config = bed.run("kubeconfig", f"--tenant={tenant}", "--output=-").expect().out
-        bed.ssh("cp1", f"umask 077; cat >/root/{tenant}.kubeconfig", stdin=config)
+        config = testbed.run("kubeconfig", f"--tenant={tenant}", "--output=-").expect().out
+        testbed.ssh("cp1", f"umask 077; cat >/root/{tenant}.kubeconfig", stdin=config)
         for command in (
             f"create deployment web --image={AGNHOST} --port=8080 -- /agnhost netexec",
             "expose deployment web --port=80 --target-port=8080",
             f"create ingress web --rule='{tenant}.example.com/*=web:80'",
             "rollout status deployment web --timeout=50s",
         ):
-            bed.ssh("cp1", f"kubectl --kubeconfig=/root/{tenant}.kubeconfig {command}")
+            testbed.ssh("cp1", f"kubectl --kubeconfig=/root/{tenant}.kubeconfig {command}")
 
 
-def as_member(bed: Bed, tenant: str, arguments: str, manifest: object = None) -> str:
+def as_member(testbed: Testbed, tenant: str, arguments: str, manifest: object = None) -> str:
     """Run kubectl as a member of a tenant and return all of its output."""
     command = f"kubectl --kubeconfig=/root/{tenant}.kubeconfig {arguments} 2>&1"
-    return bed.ssh("cp1", command, check=False, stdin=json.dumps(manifest))
+    return testbed.ssh("cp1", command, check=False, stdin=json.dumps(manifest))

@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.lab.spec import Options
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 RELEASES = ("f6580be", "eadd81e", "30a5bd41")
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
@@ -24,9 +24,9 @@ ROOT = Path(__file__).parents[2]
 INSTALL_SECONDS = 900
 
 
-def with_release(bed: Bed, commit: str) -> Bed:
-    """Return the bed with a release as its CLI. PYTHONPATH must not make that import this checkout."""
-    return replace(bed, program=_install(commit), environment={**bed.environment, "PYTHONPATH": ""})
+def with_release(testbed: Testbed, commit: str) -> Testbed:
+    """Return the testbed with a release as its CLI. PYTHONPATH must not make that import this checkout."""
+    return replace(testbed, program=_install(commit), environment={**testbed.environment, "PYTHONPATH": ""})
 
 
 def _install(commit: str) -> Path:

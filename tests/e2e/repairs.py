@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tests.e2e import damage
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.damage import Damage
+from tests.e2e.testbed import Testbed
 
 UP = "kbootstrap up"
 
@@ -20,18 +20,18 @@ class Case:
     command: str | None = None
     by_hand: Damage | None = None
 
-    def run(self, bed: Bed) -> None:
-        self.damage.do(bed)
+    def run(self, testbed: Testbed) -> None:
+        self.damage.do(testbed)
         try:
-            reported = require_reported(bed, *self.words)
+            reported = require_reported(testbed, *self.words)
         finally:
             if self.by_hand:
-                self.by_hand.do(bed)
+                self.by_hand.do(testbed)
         if self.command:
-            require_repaired(bed, self.command, None if self.by_hand else reported)
+            require_repaired(testbed, self.command, None if self.by_hand else reported)
         else:
-            require_reported(bed)
-            damage.require_data(bed)
+            require_reported(testbed)
+            damage.require_data(testbed)
 
 
 def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> Case:
@@ -41,12 +41,12 @@ def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> C
     return Case(block, words, by_hand=Damage(hosts, f"nft delete table {ip} block"))
 
 
-def require_reported(bed: Bed, *words: str) -> list[dict[str, str]]:
+def require_reported(testbed: Testbed, *words: str) -> list[dict[str, str]]:
     """Wait until the problems and their advice contain all `words`; without any, until there is no problem."""
     reports = []
 
     def is_reported() -> bool:
-        reports.append(damage.problems(bed))
+        reports.append(damage.problems(testbed))
         text = "\n".join("{where}: {what}; next: {next}".format(**one) for one in reports[-1])
         return all(one in text for one in words) if words else not text
 
@@ -57,7 +57,7 @@ def require_reported(bed: Bed, *words: str) -> list[dict[str, str]]:
     return reports[-1]
 
 
-def require_repaired(bed: Bed, command: str, reported: list[dict[str, str]] | None = None) -> None:
+def require_repaired(testbed: Testbed, command: str, reported: list[dict[str, str]] | None = None) -> None:
     """Assert that the advice is this command, and that it restores a healthy cluster with its data."""
-    assert damage.follow_advice(bed, reported) == [command]
-    damage.require_data(bed)
+    assert damage.follow_advice(testbed, reported) == [command]
+    damage.require_data(testbed)

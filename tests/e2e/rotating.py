@@ -18,8 +18,8 @@ from kbootstrap.pki.encryption import parse_encryption
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.probing.image import serve_image
-from tests.e2e.bed import Bed
 from tests.e2e.probe import InTurn, Probe, probing
+from tests.e2e.testbed import Testbed
 
 PKI = "/etc/kubernetes/pki"
 NAMESPACE = "/api/v1/namespaces/kube-system"
@@ -46,20 +46,20 @@ class ApplicationProbe(InTurn):
         return "" if response.status == 200 else f"status {response.status}: {body!r}"
 
 
-def address(bed: Bed, host: str) -> str:
-    return str(load_inventory(bed.inventory).host(host).address)
+def address(testbed: Testbed, host: str) -> str:
+    return str(load_inventory(testbed.inventory).host(host).address)
 
 
-def admin_credentials(bed: Bed, file: Path, name: str = "admin", host: str = "cp1") -> Path:
+def admin_credentials(testbed: Testbed, file: Path, name: str = "admin", host: str = "cp1") -> Path:
     """Save the client certificate and key of a host's kubeconfig."""
-    found = parse_credentials(bed.ssh(host, f"cat /etc/kubernetes/{name}.conf").encode())
+    found = parse_credentials(testbed.ssh(host, f"cat /etc/kubernetes/{name}.conf").encode())
     file.with_suffix(".new").write_bytes(found.certificate + found.key)
     return file.with_suffix(".new").replace(file)
 
 
-def deploy(bed: Bed) -> None:
+def deploy(testbed: Testbed) -> None:
     """Create a web server, a pod that passes requests to the API with its own token, and Secrets."""
-    cluster = load_inventory(bed.inventory)
+    cluster = load_inventory(testbed.inventory)
     with connect_reachable(cluster) as (connections, _), serve_image(cluster, connections, ignore) as image:
         for connection in connections.values():
             image.import_on(connection)
@@ -105,31 +105,31 @@ k create secret generic scraper --from-file={PKI}/etcd/healthcheck-client.crt
 k rollout status deployment --timeout=100s
 echo '{json.dumps(token)}' | k create -f -
 """
-    bed.ssh("cp1", "sh -eu", stdin=script, timeout=240)
+    testbed.ssh("cp1", "sh -eu", stdin=script, timeout=240)
 
 
 @contextmanager
-def without_failed_requests(bed: Bed) -> Iterator[None]:
+def without_failed_requests(testbed: Testbed) -> Iterator[None]:
     """Fail unless the API, the application and the pod's own requests all succeed throughout.
 
     The API's client takes each new certificate from admin.conf, but goes on trusting only the CA that it began with.
     """
-    file, stop = admin_credentials(bed, bed.directory / "current.pem"), threading.Event()
+    file, stop = admin_credentials(testbed, testbed.directory / "current.pem"), threading.Event()
 
     def follow() -> None:
         while not stop.wait(5):
-            admin_credentials(bed, file)
+            admin_credentials(testbed, file)
 
     timing = {"interval": 0.1, "timeout": 5.0}
     api = Probe(
-        str(bed.spec.vip), 6443, bed.ssh("cp1", f"cat {PKI}/ca.crt"), path=NAMESPACE, credentials=file, **timing
+        str(testbed.spec.vip), 6443, testbed.ssh("cp1", f"cat {PKI}/ca.crt"), path=NAMESPACE, credentials=file, **timing
     )
-    nodes = tuple(address(bed, node) for node in bed.nodes)
+    nodes = tuple(address(testbed, node) for node in testbed.nodes)
     application = ApplicationProbe("", NODE_PORT, "", hosts=nodes, path="/hostname", **timing)
     own = "/api/v1/namespaces/rotating/services/web"
     client = ApplicationProbe("", CLIENT_PORT, "", hosts=nodes, path=own, interval=0.5, timeout=5.0)
     pods = f"get pods {APPLICATION} --output=jsonpath={{..containerID}}"
-    containers, probes = bed.kubectl(pods), {"API": api, "application": application, "pod": client}
+    containers, probes = testbed.kubectl(pods), {"API": api, "application": application, "pod": client}
     follower = threading.Thread(target=follow)
     follower.start()
     try:
@@ -139,9 +139,9 @@ def without_failed_requests(bed: Bed) -> Iterator[None]:
         stop.set()
         follower.join()
     report = "\n".join(f"{name}: {probe.summary(probe.requests[0].began)}" for name, probe in probes.items())
-    bed.note(report)
+    testbed.note(report)
     assert not any(probe.failures() for probe in probes.values()), report
-    assert bed.kubectl(pods) == containers
+    assert testbed.kubectl(pods) == containers
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,19 +157,19 @@ class Stolen:
         return {name: request_status(*request) for name, request in self.requests.items()}
 
 
-def steal(bed: Bed) -> Stolen:
+def steal(testbed: Testbed) -> Stolen:
     def pair(stem: str) -> Path:
-        file = bed.directory / f"stolen-{stem}.pem"
-        file.write_text(bed.ssh("cp1", f"cat {PKI}/{stem}.crt {PKI}/{stem}.key"))
+        file = testbed.directory / f"stolen-{stem}.pem"
+        file.write_text(testbed.ssh("cp1", f"cat {PKI}/{stem}.crt {PKI}/{stem}.key"))
         return file
 
     def bearer(token: str) -> dict[str, str]:
         return {"Authorization": f"Bearer {token}"}
 
-    vip, cp1 = str(bed.spec.vip), address(bed, "cp1")
-    admin = admin_credentials(bed, bed.directory / "stolen-admin.pem")
-    kubelet = admin_credentials(bed, bed.directory / "stolen-kubelet.pem", "kubelet", "w1")
-    legacy = base64.b64decode(bed.kubectl(f"get secret legacy {APPLICATION} -o jsonpath={{.data.token}}")).decode()
+    vip, cp1 = str(testbed.spec.vip), address(testbed, "cp1")
+    admin = admin_credentials(testbed, testbed.directory / "stolen-admin.pem")
+    kubelet = admin_credentials(testbed, testbed.directory / "stolen-kubelet.pem", "kubelet", "w1")
+    legacy = base64.b64decode(testbed.kubectl(f"get secret legacy {APPLICATION} -o jsonpath={{.data.token}}")).decode()
     proxied = {"X-Remote-User": "thief", "X-Remote-Group": "system:masters"}
     requests = {
         "admin.conf": (vip, 6443, NAMESPACE, admin, {}),
@@ -177,26 +177,26 @@ def steal(bed: Bed) -> Stolen:
         "admin.conf at a kubelet": (cp1, 10250, "/pods", admin, {}),
         "etcd client": (cp1, 2379, "/version", pair("apiserver-etcd-client"), {}),
         "front proxy": (vip, 6443, NAMESPACE, pair("front-proxy-client"), proxied),
-        "token": (vip, 6443, "/api", None, bearer(bed.kubectl("create token default --duration=24h"))),
+        "token": (vip, 6443, "/api", None, bearer(testbed.kubectl("create token default --duration=24h"))),
         "token Secret": (vip, 6443, "/api", None, bearer(legacy)),
     }
-    config = parse_encryption(bed.ssh("cp1", "cat /etc/kubernetes/encryption.yaml").encode())
-    cas = tuple(bed.ssh("cp1", f"sed -n 2p {PKI}/{name}.crt") for name in ("ca", "front-proxy-ca"))
+    config = parse_encryption(testbed.ssh("cp1", "cat /etc/kubernetes/encryption.yaml").encode())
+    cas = tuple(testbed.ssh("cp1", f"sed -n 2p {PKI}/{name}.crt") for name in ("ca", "front-proxy-ca"))
     stolen = Stolen(requests, config.providers("secrets")[0].name, cas)
     assert set(stolen.responses().values()) == {200}, stolen.responses()
     return stolen
 
 
-def require_worthless(bed: Bed, stolen: Stolen) -> None:
+def require_worthless(testbed: Testbed, stolen: Stolen) -> None:
     """Fail unless all stolen credentials are refused, and etcd's databases have nothing for the stolen key."""
     responses = stolen.responses()
     assert all(status in REFUSED for status in responses.values()), responses
-    trusted = bed.kubectl("get configmap extension-apiserver-authentication --namespace=kube-system -o yaml")
+    trusted = testbed.kubectl("get configmap extension-apiserver-authentication --namespace=kube-system -o yaml")
     assert not [ca for ca in stolen.cas if ca in trusted]
     files = "/var/lib/etcd/member/snap/db /etc/kubernetes/encryption.yaml"
-    counts = bed.on_all(f"cat {files} | grep -ac {stolen.encryption_key} || true", bed.control_planes)
+    counts = testbed.on_all(f"cat {files} | grep -ac {stolen.encryption_key} || true", testbed.control_planes)
     assert set(counts.values()) == {"0"}, counts
-    assert bed.kubectl(f"get secret password {APPLICATION} -o go-template='{{{{base64decode .data.value}}}}'") == (
+    assert testbed.kubectl(f"get secret password {APPLICATION} -o go-template='{{{{base64decode .data.value}}}}'") == (
         "swordfish"
     )
 

@@ -13,9 +13,9 @@ import pytest
 
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.observe import showing
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.42.0/24")
 PASSWORD = "Unmistakable-" + "0x7f3a"
@@ -46,30 +46,30 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory, agent: Path) -> Bed:
+def testbed(testbeds: TestbedFactory, agent: Path) -> Testbed:
     spec = LabSpec(name=f"{PREFIX}access", subnet=SUBNET, hosts=HOSTS)
     own = {"sudo_password": {"env": "W1_SUDO"}, "identity_file": str(agent)}
     environment = {"W1_SUDO": PASSWORD, "SSH_AUTH_SOCK": str(agent.with_name("socket"))}
-    bed = beds(spec, {"hosts": {"w1": {"ssh": own}}}, **environment)
-    bed.ssh("w1", "mkdir -p .ssh; cat >>.ssh/authorized_keys", stdin=agent.read_text(), as_root=False)
-    bed.ssh("w1", "sudo --stdin --prompt= chpasswd", stdin=f"deploy\ndeploy:{PASSWORD}\n", as_root=False)
-    return bed
+    testbed = testbeds(spec, {"hosts": {"w1": {"ssh": own}}}, **environment)
+    testbed.ssh("w1", "mkdir -p .ssh; cat >>.ssh/authorized_keys", stdin=agent.read_text(), as_root=False)
+    testbed.ssh("w1", "sudo --stdin --prompt= chpasswd", stdin=f"deploy\ndeploy:{PASSWORD}\n", as_root=False)
+    return testbed
 
 
-def test_a_password_in_a_process_list_would_be_seen(bed: Bed) -> None:
-    with watching(bed.spec.name, PASSWORD) as seen:
-        bed.ssh("w1", f"sleep 1; : {PASSWORD}", as_root=False)
+def test_a_password_in_a_process_list_would_be_seen(testbed: Testbed) -> None:
+    with watching(testbed.spec.name, PASSWORD) as seen:
+        testbed.ssh("w1", f"sleep 1; : {PASSWORD}", as_root=False)
     assert seen
 
 
-def test_up_with_sudo_a_custom_port_an_agent_and_two_jump_hosts(bed: Bed, agent: Path) -> None:
-    with watching(bed.spec.name, PASSWORD) as seen:
-        outcome = bed.run("up", "--verbose").expect(0, "is ready")
+def test_up_with_sudo_a_custom_port_an_agent_and_two_jump_hosts(testbed: Testbed, agent: Path) -> None:
+    with watching(testbed.spec.name, PASSWORD) as seen:
+        outcome = testbed.run("up", "--verbose").expect(0, "is ready")
     assert not seen
-    bed.require_converged()
+    testbed.require_converged()
     assert PASSWORD not in outcome.text
-    assert PASSWORD not in "".join(path.read_text() for path in bed.directory.glob("state/**/*.jsonl"))
-    logs = bed.ssh("w1", f"sudo --stdin --prompt= bash -c '{LOGS}'", stdin=f"{PASSWORD}\n", as_root=False)
+    assert PASSWORD not in "".join(path.read_text() for path in testbed.directory.glob("state/**/*.jsonl"))
+    logs = testbed.ssh("w1", f"sudo --stdin --prompt= bash -c '{LOGS}'", stdin=f"{PASSWORD}\n", as_root=False)
     assert PASSWORD not in logs
     listed = subprocess.run(["ssh-keygen", "-l", "-f", agent], capture_output=True, text=True, check=True).stdout
     fingerprint = listed.split()[1]

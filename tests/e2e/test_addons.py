@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import Testbed
 
 SHOP = """\
 apiVersion: example.com/v1
@@ -33,7 +33,7 @@ OURS = "get namespaces,crd,secrets,deployments,apiservices --all-namespaces --ou
 
 
 @pytest.fixture
-def shop(addons_journey: Bed) -> str:
+def shop(addons_journey: Testbed) -> str:
     """The path of a kustomization, relative to the inventory."""
     directory = addons_journey.directory / "shop"
     directory.mkdir()
@@ -42,30 +42,30 @@ def shop(addons_journey: Bed) -> str:
     return "shop"
 
 
-def test_addons_and_manifests_are_installed_and_removed(addons_journey: Bed, shop: str) -> None:
-    bed = addons_journey
-    before = bed.kubectl(OURS)
+def test_addons_and_manifests_are_installed_and_removed(addons_journey: Testbed, shop: str) -> None:
+    testbed = addons_journey
+    before = testbed.kubectl(OURS)
     try:
-        bed.write({"addons": {"metrics-server": {}, "traefik": {}}, "manifests": {"widgets": shop}})
-        assert "hunter2" not in bed.run("plan").expect(2, "create Widget shop/one").text
-        bed.run("up").expect()
-        assert bed.kubectl("--namespace=shop get widget one --output=name") == "widget.example.com/one"
-        figures = bed.kubectl("top nodes --no-headers").splitlines()
-        assert sorted(line.split()[0] for line in figures) == sorted(bed.nodes)
-        bed.run("status").expect(
+        testbed.write({"addons": {"metrics-server": {}, "traefik": {}}, "manifests": {"widgets": shop}})
+        assert "hunter2" not in testbed.run("plan").expect(2, "create Widget shop/one").text
+        testbed.run("up").expect()
+        assert testbed.kubectl("--namespace=shop get widget one --output=name") == "widget.example.com/one"
+        figures = testbed.kubectl("top nodes --no-headers").splitlines()
+        assert sorted(line.split()[0] for line in figures) == sorted(testbed.nodes)
+        testbed.run("status").expect(
             0,
             "metrics-server: 2 of 2 pods are ready",
             "traefik: 2 of 2 pods are ready",
             "local-path: 1 of 1 pods are ready",
         )
-        bed.run("verify").expect(0, "tests passed")
-        wait_until(lambda: not bed.kubectl("get persistentvolumes"), seconds=60, what="volumes are deleted")
-        assert set(bed.on_all("ls /opt/local-path-provisioner", bed.nodes).values()) == {""}
-        bed.require_converged()
+        testbed.run("verify").expect(0, "tests passed")
+        wait_until(lambda: not testbed.kubectl("get persistentvolumes"), seconds=60, what="volumes are deleted")
+        assert set(testbed.on_all("ls /opt/local-path-provisioner", testbed.nodes).values()) == {""}
+        testbed.require_converged()
     finally:
-        bed.write({})
-        planned = bed.plan()
-        bed.run("up", "--allow-data-loss").expect()
+        testbed.write({})
+        planned = testbed.plan()
+        testbed.run("up", "--allow-data-loss").expect()
     assert "delete Namespace shop with everything in it" in planned["cp1"][-1]
-    assert bed.kubectl(OURS) == before
-    bed.require_converged()
+    assert testbed.kubectl(OURS) == before
+    testbed.require_converged()

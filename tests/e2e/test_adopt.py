@@ -16,12 +16,12 @@ import yaml
 
 from tests.e2e import foreign
 from tests.e2e.applications import deploy, everywhere
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import REFUSED
 from tests.e2e.foreign import IDENTITY
 from tests.e2e.kubeadm import MANIFESTS
 from tests.e2e.probe import Probe, Request, probing
+from tests.e2e.testbed import CHANGES, Testbed
 from tests.e2e.versions import NEWER
 
 DNS_PROBE = "while sleep 0.2; do timeout 2 bash -c '</dev/tcp/10.96.0.10/53' && echo ok || echo failed; done"
@@ -37,7 +37,7 @@ kubectl -n kube-system patch deployment coredns -p '{"spec": {"revisionHistoryLi
 
 
 @pytest.fixture(scope="module")
-def bed(kubeadm_journey: Bed) -> Bed:
+def testbed(kubeadm_journey: Testbed) -> Testbed:
     kubeadm_journey.ssh("w1", TUNE_CONTAINERD)
     kubeadm_journey.ssh("cp1", TUNE_DNS)
     deploy(kubeadm_journey)
@@ -45,19 +45,19 @@ def bed(kubeadm_journey: Bed) -> Bed:
 
 
 @pytest.fixture(scope="module", autouse=True)
-def backup(bed: Bed) -> str:
+def backup(testbed: Testbed) -> str:
     """The ID of the rehearsed backup that `adopt` requires."""
-    taken = json.loads(bed.run("backup", "run", "--limit", "cp1", "--json").expect().out)["cp1"]
-    bed.run("backup", "rehearse", taken, *IDENTITY).expect()
+    taken = json.loads(testbed.run("backup", "run", "--limit", "cp1", "--json").expect().out)["cp1"]
+    testbed.run("backup", "rehearse", taken, *IDENTITY).expect()
     return str(taken)
 
 
-def test_the_plan_carries_over_or_lists_tuned_settings(bed: Bed) -> None:
-    before = foreign.checksums(bed)
-    plan = json.loads(bed.run("adopt", "--plan", "--json").expect(CHANGES).out)
-    assert foreign.checksums(bed) ^ before == set()
+def test_the_plan_carries_over_or_lists_tuned_settings(testbed: Testbed) -> None:
+    before = foreign.checksums(testbed)
+    plan = json.loads(testbed.run("adopt", "--plan", "--json").expect(CHANGES).out)
+    assert foreign.checksums(testbed) ^ before == set()
     inventory, listed = yaml.safe_load(plan["inventory"]), "\n".join(plan["summary"])
-    bed.note(listed)
+    testbed.note(listed)
     assert inventory["dns"]["plugins"] == {"bufsize": ["1200"]}
     assert inventory["hosts"]["w1"]["containerd"]["registries"] == {"images.test": {"mirrors": ["https://mirror.test"]}}
     assert "- Deployment revisionHistoryLimit: 7" in listed
@@ -85,96 +85,105 @@ class Writer(Probe):
         self.requests.append(Request(began, time.monotonic(), error))
 
 
-def old_kubeconfig(bed: Bed) -> tuple[str, Path]:
+def old_kubeconfig(testbed: Testbed) -> tuple[str, Path]:
     """Return the CA and the credentials of the kubeconfig that kubeadm issued."""
-    config = yaml.safe_load(bed.ssh("cp1", "cat /root/.kube/config"))
-    user, file = config["users"][0]["user"], bed.directory / "old.pem"
+    config = yaml.safe_load(testbed.ssh("cp1", "cat /root/.kube/config"))
+    user, file = config["users"][0]["user"], testbed.directory / "old.pem"
     file.write_bytes(b"".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
     return base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"]).decode(), file
 
 
 @contextmanager
-def unnoticed(bed: Bed, what: str) -> Iterator[None]:
+def unnoticed(testbed: Testbed, what: str) -> Iterator[None]:
     """Require that no request to the application or to DNS fails, no container restarts and no write is lost."""
     containers = "get pods -l app=web -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
-    ca, credentials = old_kubeconfig(bed)
-    endpoint = yaml.safe_load(bed.inventory.read_text())["cluster"]["endpoint"]
+    ca, credentials = old_kubeconfig(testbed)
+    endpoint = yaml.safe_load(testbed.inventory.read_text())["cluster"]["endpoint"]
     writer = Writer(endpoint["address"], endpoint["port"], ca, interval=0.5, credentials=credentials)
-    before, began = bed.kubectl(containers), time.monotonic()
-    bed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
+    before, began = testbed.kubectl(containers), time.monotonic()
+    testbed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
     try:
-        with probing(everywhere(bed)) as application, probing(writer):
+        with probing(everywhere(testbed)) as application, probing(writer):
             yield
     finally:
-        lookups = bed.ssh("w1", "systemctl stop dns-probe; cat /run/dns").split()
-    bed.note(
+        lookups = testbed.ssh("w1", "systemctl stop dns-probe; cat /run/dns").split()
+    testbed.note(
         f"{what}: {time.monotonic() - began:.0f} s\napplication: {application.summary(began)}\n"
         f"API: {writer.summary(began)}\nDNS: {lookups.count('failed')} of {len(lookups)} connections failed"
     )
-    assert (application.failures(), set(lookups), bed.kubectl(containers)) == ([], {"ok"}, before)
-    assert writer.written - set(bed.kubectl("get configmaps -o jsonpath='{.items[*].metadata.name}'").split()) == set()
+    assert (application.failures(), set(lookups), testbed.kubectl(containers)) == ([], {"ok"}, before)
+    assert (
+        writer.written - set(testbed.kubectl("get configmaps -o jsonpath='{.items[*].metadata.name}'").split()) == set()
+    )
     assert not writer.requests[-1].error, "kubeadm's kubeconfig no longer works"
 
 
-def test_adopt_is_killed_and_undone(bed: Bed) -> None:
+def test_adopt_is_killed_and_undone(testbed: Testbed) -> None:
     files = (
         f"cat {MANIFESTS}/* /etc/kubernetes/*.conf /var/lib/kubelet/config.yaml"
         " $(find /etc/containerd -name '*.toml' | sort) | md5sum"
     )
-    before = bed.on_all(files, bed.nodes)
-    with unnoticed(bed, "two hosts there and back"):
-        bed.kill_after(("adopt", "--limit", "w1", "--limit", "cp2"), "stop the static pods etcd")
-        wait_until(lambda: bed.run("adopt", "--undo", "--plan").code == CHANGES, seconds=60, what="the lock is free")
-        bed.run("adopt", "--limit", "cp2").expect(0, "kubeadm still has cp1, cp3, w2")
-        assert bed.ssh("cp2", "systemctl is-active etcd kube-apiserver").split() == ["active"] * 2
-        assert "adoption: it has begun on cp2, w1, and is not finished" in foreign.weak_points(bed)
-        bed.run("adopt", "--undo").expect()
-    assert bed.on_all(files, bed.nodes) == before
-    assert set(bed.on_all("readlink /proc/$(systemctl show -P MainPID kubelet)/exe", bed.nodes).values()) == {
+    before = testbed.on_all(files, testbed.nodes)
+    with unnoticed(testbed, "two hosts there and back"):
+        testbed.kill_after(("adopt", "--limit", "w1", "--limit", "cp2"), "stop the static pods etcd")
+        wait_until(
+            lambda: testbed.run("adopt", "--undo", "--plan").code == CHANGES, seconds=60, what="the lock is free"
+        )
+        testbed.run("adopt", "--limit", "cp2").expect(0, "kubeadm still has cp1, cp3, w2")
+        assert testbed.ssh("cp2", "systemctl is-active etcd kube-apiserver").split() == ["active"] * 2
+        assert "adoption: it has begun on cp2, w1, and is not finished" in foreign.weak_points(testbed)
+        testbed.run("adopt", "--undo").expect()
+    assert testbed.on_all(files, testbed.nodes) == before
+    assert set(testbed.on_all("readlink /proc/$(systemctl show -P MainPID kubelet)/exe", testbed.nodes).values()) == {
         "/usr/bin/kubelet"
     }
-    wait_until(lambda: bed.run("status").code == 0, seconds=60, what="status is healthy")
+    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="status is healthy")
 
 
-def test_adopt_fails_no_request_of_an_application(bed: Bed) -> None:
-    token = bed.kubectl("create token default")
-    with unnoticed(bed, "adopt"):
-        bed.run("adopt", "--yes", timeout=1500).expect(0, "kbootstrap manages")
+def test_adopt_fails_no_request_of_an_application(testbed: Testbed) -> None:
+    token = testbed.kubectl("create token default")
+    with unnoticed(testbed, "adopt"):
+        testbed.run("adopt", "--yes", timeout=1500).expect(0, "kbootstrap manages")
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
-    assert bed.ssh("cp1", "kubectl create -f - -o jsonpath={.status.authenticated}", stdin=json.dumps(review)) == "true"
-    assert "ServiceAccount" in bed.kubectl("get clusterrolebinding flannel -o jsonpath={.subjects}")
-    settings = yaml.safe_load(bed.inventory.read_text())["kube_apiserver"]
+    assert (
+        testbed.ssh("cp1", "kubectl create -f - -o jsonpath={.status.authenticated}", stdin=json.dumps(review))
+        == "true"
+    )
+    assert "ServiceAccount" in testbed.kubectl("get clusterrolebinding flannel -o jsonpath={.subjects}")
+    settings = yaml.safe_load(testbed.inventory.read_text())["kube_apiserver"]
     assert (settings["extra_sans"], settings["extra_args"]["event-ttl"]) == (["api.example.com"], "2h")
-    assert bed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
-    assert "max_container_log_line_size = 32768" in bed.ssh("w1", "/proc/$(pgrep -nx containerd)/exe config dump")
-    assert "bufsize 1200" in bed.kubectl("-n kube-system get configmap coredns -o yaml")
-    assert "gitVersion" in bed.ssh("cp1", "curl --silent --insecure https://localhost:6443/version")
-    bed.require_converged()
-    bed.run("adopt", "--undo").expect(REFUSED, "cannot be undone")
-    bed.run("adopt").expect(0, "Nothing to adopt")
+    assert testbed.kubectl("get secret precious -o jsonpath={.data.key}") == "dmFsdWU="
+    assert "max_container_log_line_size = 32768" in testbed.ssh("w1", "/proc/$(pgrep -nx containerd)/exe config dump")
+    assert "bufsize 1200" in testbed.kubectl("-n kube-system get configmap coredns -o yaml")
+    assert "gitVersion" in testbed.ssh("cp1", "curl --silent --insecure https://localhost:6443/version")
+    testbed.require_converged()
+    testbed.run("adopt", "--undo").expect(REFUSED, "cannot be undone")
+    testbed.run("adopt").expect(0, "Nothing to adopt")
 
 
-def test_the_backup_from_before_the_adoption_is_restored(bed: Bed, backup: str) -> None:
-    bed.note(bed.run("restore", backup, *IDENTITY, "--yes", "--no-verify", timeout=900).expect(0, "restored in").timing)
+def test_the_backup_from_before_the_adoption_is_restored(testbed: Testbed, backup: str) -> None:
+    testbed.note(
+        testbed.run("restore", backup, *IDENTITY, "--yes", "--no-verify", timeout=900).expect(0, "restored in").timing
+    )
     left = "-n kube-system get daemonsets,pods -l k8s-app=kube-proxy -o name"
-    wait_until(lambda: not bed.kubectl(left), seconds=60, what="kubeadm's kube-proxy is gone")
-    foreign.require_intact(bed)
-    bed.require_converged()
+    wait_until(lambda: not testbed.kubectl(left), seconds=60, what="kubeadm's kube-proxy is gone")
+    foreign.require_intact(testbed)
+    testbed.require_converged()
 
 
-def test_adopted_it_is_verified_and_upgraded(bed: Bed) -> None:
-    bed.run("verify").expect()
-    bed.run("upgrade", "--to", NEWER, "--no-probes", timeout=1500).expect(0, f"runs Kubernetes {NEWER}")
-    bed.require_converged()
+def test_adopted_it_is_verified_and_upgraded(testbed: Testbed) -> None:
+    testbed.run("verify").expect()
+    testbed.run("upgrade", "--to", NEWER, "--no-probes", timeout=1500).expect(0, f"runs Kubernetes {NEWER}")
+    testbed.require_converged()
 
 
-def test_a_removed_host_has_kubeadms_files_again(bed: Bed) -> None:
-    inventory = bed.inventory.read_text()
-    bed.run("node", "remove", "w2", "--yes", "--no-verify").expect()
-    assert "/usr/bin/kubelet --bootstrap-kubeconfig" in bed.ssh("w2", "systemctl show -P ExecStart kubelet")
-    bed.ssh("w2", "/opt/cni/bin/bridge && systemctl start containerd && crictl info")
-    removed = bed.inventory.read_text()
-    bed.inventory.write_text(inventory)
-    refusal = bed.run("up", "--revert")
-    bed.inventory.write_text(removed)
+def test_a_removed_host_has_kubeadms_files_again(testbed: Testbed) -> None:
+    inventory = testbed.inventory.read_text()
+    testbed.run("node", "remove", "w2", "--yes", "--no-verify").expect()
+    assert "/usr/bin/kubelet --bootstrap-kubeconfig" in testbed.ssh("w2", "systemctl show -P ExecStart kubelet")
+    testbed.ssh("w2", "/opt/cni/bin/bridge && systemctl start containerd && crictl info")
+    removed = testbed.inventory.read_text()
+    testbed.inventory.write_text(inventory)
+    refusal = testbed.run("up", "--revert")
+    testbed.inventory.write_text(removed)
     refusal.expect(REFUSED, "10-kubeadm.conf replaces the command")

@@ -12,10 +12,10 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.damage import follow_advice
 from tests.e2e.object_store import SECRET_KEY, ObjectStore, bucket_target
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.75.0/24")
 DIRECTORY = "/var/lib/kbootstrap/backups"
@@ -41,25 +41,25 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObjectStore]:
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory, store: ObjectStore, key: Any) -> Bed:
-    bed = beds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=1, workers=0, bare=1))
+def testbed(testbeds: TestbedFactory, store: ObjectStore, key: Any) -> Testbed:
+    testbed = testbeds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=1, workers=0, bare=1))
     store.start()
-    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", bed.directory / "vault-key"], check=True)
-    bed.ssh("bare1", "cat >>~/.ssh/authorized_keys", stdin=(bed.directory / "vault-key.pub").read_text())
-    bed.ssh("bare1", "mkdir -p /srv/backups")
-    bed.ssh("cp1", "mkdir -p /mnt/backup")
-    bed.write({"backup": backup_section(bed, store, key)})
-    bed.run("up").expect(0, "is ready")
-    return bed
+    subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", testbed.directory / "vault-key"], check=True)
+    testbed.ssh("bare1", "cat >>~/.ssh/authorized_keys", stdin=(testbed.directory / "vault-key.pub").read_text())
+    testbed.ssh("bare1", "mkdir -p /srv/backups")
+    testbed.ssh("cp1", "mkdir -p /mnt/backup")
+    testbed.write({"backup": backup_section(testbed, store, key)})
+    testbed.run("up").expect(0, "is ready")
+    return testbed
 
 
-def backup_section(bed: Bed, store: ObjectStore, key: Any) -> dict[str, Any]:
-    vault = bed.spec.hosts["bare1"].address
+def backup_section(testbed: Testbed, store: ObjectStore, key: Any) -> dict[str, Any]:
+    vault = testbed.spec.hosts["bare1"].address
     return {
         "recipients": [str(key.to_public())],
         "keep": KEEP,
         "targets": {
-            "offsite": bucket_target(store, "backups", bed.directory),
+            "offsite": bucket_target(store, "backups", testbed.directory),
             "vault": {
                 "type": "sftp",
                 "path": "/srv/backups",
@@ -71,79 +71,84 @@ def backup_section(bed: Bed, store: ObjectStore, key: Any) -> dict[str, Any]:
     }
 
 
-def listed(bed: Bed) -> dict[str, Any]:
+def listed(testbed: Testbed) -> dict[str, Any]:
     """The output of `backup list`."""
-    found: dict[str, Any] = json.loads(bed.run("backup", "list", "--json").expect().out)
+    found: dict[str, Any] = json.loads(testbed.run("backup", "list", "--json").expect().out)
     return found
 
 
-def places(bed: Bed) -> dict[str, list[str]]:
+def places(testbed: Testbed) -> dict[str, list[str]]:
     """The locations of the valid copies of each backup."""
-    return {kept["id"]: sorted(kept["good"]) for kept in listed(bed)["backups"]}
+    return {kept["id"]: sorted(kept["good"]) for kept in listed(testbed)["backups"]}
 
 
-def made(bed: Bed) -> str:
+def made(testbed: Testbed) -> str:
     """Create a backup and return its ID."""
-    found: str = json.loads(bed.run("backup", "run", "--json").expect().out)["cp1"]
+    found: str = json.loads(testbed.run("backup", "run", "--json").expect().out)["cp1"]
     return found
 
 
-def require_nothing_half_made(bed: Bed, store: ObjectStore) -> None:
+def require_nothing_half_made(testbed: Testbed, store: ObjectStore) -> None:
     """Assert that no temporary file is left, and that every backup with an ID.json is intact everywhere."""
-    assert bed.ssh("cp1", f"find {DIRECTORY} /mnt/backup -name '.new*'") == ""
-    assert bed.ssh("bare1", "find /srv -name '.new*'") == ""
+    assert testbed.ssh("cp1", f"find {DIRECTORY} /mnt/backup -name '.new*'") == ""
+    assert testbed.ssh("bare1", "find /srv -name '.new*'") == ""
     assert not list(store.directory.rglob(".new*"))
-    bed.run("backup", "verify", "--all").expect()
+    testbed.run("backup", "verify", "--all").expect()
 
 
-def test_a_backup_is_everywhere_and_opens_with_the_key(bed: Bed, store: ObjectStore, key: Any, tmp_path: Path) -> None:
-    backup = made(bed)
-    assert places(bed)[backup] == PLACES
-    encrypted = store.directory / "backups/prod" / bed.spec.name / f"{backup}.tar.age"
+def test_a_backup_is_everywhere_and_opens_with_the_key(
+    testbed: Testbed, store: ObjectStore, key: Any, tmp_path: Path
+) -> None:
+    backup = made(testbed)
+    assert places(testbed)[backup] == PLACES
+    encrypted = store.directory / "backups/prod" / testbed.spec.name / f"{backup}.tar.age"
     (tmp_path / "backup.tar").write_bytes(pyrage.decrypt(encrypted.read_bytes(), [key]))
     names = subprocess.run(["tar", "-tf", tmp_path / "backup.tar"], capture_output=True, text=True, check=True).stdout
     assert names.split() == ["manifest.json", "etcd.db", "keys.tar", "inventory.yml"]
-    bed.run("backup", "verify").expect(0, "offsite", "vault", "disk")
-    require_nothing_half_made(bed, store)
+    testbed.run("backup", "verify").expect(0, "offsite", "vault", "disk")
+    require_nothing_half_made(testbed, store)
 
 
-def test_no_secret_is_exposed(bed: Bed) -> None:
-    assert bed.ssh("cp1", f"stat -c '%a %U' {RCLONE}") == "600 root"
-    bed.ssh("cp1", f"sed -i s/{SECRET_KEY}/other/ {RCLONE}")
-    plan = bed.run("plan").expect(2, RCLONE, "secret, not shown")
+def test_no_secret_is_exposed(testbed: Testbed) -> None:
+    assert testbed.ssh("cp1", f"stat -c '%a %U' {RCLONE}") == "600 root"
+    testbed.ssh("cp1", f"sed -i s/{SECRET_KEY}/other/ {RCLONE}")
+    plan = testbed.run("plan").expect(2, RCLONE, "secret, not shown")
     assert SECRET_KEY not in plan.text
-    bed.run("up").expect()
-    assert bed.plan() == {}
-    assert bed.ssh("cp1", f"journalctl --no-pager | grep -c {SECRET_KEY} || true") == "0"
+    testbed.run("up").expect()
+    assert testbed.plan() == {}
+    assert testbed.ssh("cp1", f"journalctl --no-pager | grep -c {SECRET_KEY} || true") == "0"
 
 
-def test_pruning_keeps_the_latest_backups_and_the_rehearsed_one(bed: Bed) -> None:
-    rehearsed = made(bed)
+def test_pruning_keeps_the_latest_backups_and_the_rehearsed_one(testbed: Testbed) -> None:
+    rehearsed = made(testbed)
     record = json.dumps({"id": rehearsed, "at": "2026-01-01T00:00:00Z", "by": "a test", "ok": True})
-    bed.ssh("cp1", f"{PROGRAM} note {rehearsed} rehearsed", stdin=record)
-    newer = [made(bed) for _ in range(3)]
-    assert places(bed) == dict.fromkeys([rehearsed, *newer[1:]], PLACES)
+    testbed.ssh("cp1", f"{PROGRAM} note {rehearsed} rehearsed", stdin=record)
+    newer = [made(testbed) for _ in range(3)]
+    assert places(testbed) == dict.fromkeys([rehearsed, *newer[1:]], PLACES)
 
 
-def test_generations(bed: Bed) -> None:
+def test_generations(testbed: Testbed) -> None:
     """Retention of 60 daily backups, simulated by backdated copies of a valid one."""
-    backup = made(bed)
+    backup = made(testbed)
     now = datetime.now(UTC)
     days = [now - timedelta(days=number) for number in range(1, 61)]
-    bed.ssh(
-        "cp1", "set -e\n" + "\n".join(_as_if_made(backup, f"{bed.spec.name}-{day:{STAMP}}-cp1", day) for day in days)
+    testbed.ssh(
+        "cp1",
+        "set -e\n" + "\n".join(_as_if_made(backup, f"{testbed.spec.name}-{day:{STAMP}}-cp1", day) for day in days),
     )
     keep = {"last": 2, "daily": 7, "weekly": 4, "monthly": 2}
-    bed.ssh("cp1", f"sed -i -E 's/^readonly KEEP=.*/readonly KEEP=({_words(keep)})/' {PROGRAM}")
-    bed.run("backup", "prune", "--plan").expect(0, "would be deleted")
-    assert len(places(bed)) >= 60
-    bed.run("backup", "prune").expect()
-    left = sorted((now - _time(name)).days for name in places(bed) if name.endswith("cp1") and _time(name) < now)
+    testbed.ssh("cp1", f"sed -i -E 's/^readonly KEEP=.*/readonly KEEP=({_words(keep)})/' {PROGRAM}")
+    testbed.run("backup", "prune", "--plan").expect(0, "would be deleted")
+    assert len(places(testbed)) >= 60
+    testbed.run("backup", "prune").expect()
+    left = sorted((now - _time(name)).days for name in places(testbed) if name.endswith("cp1") and _time(name) < now)
     assert set(range(1, 6)) <= set(left), left
     assert 7 <= len(left) <= 7 + 4 + 2 + 3, left
     assert max(left) >= 15, left
-    bed.ssh("cp1", f"cd {DIRECTORY} && for old in $(grep -l '\"revision\":1,' *.json); do rm -f ${{old%.json}}.*; done")
-    bed.run("up").expect()
+    testbed.ssh(
+        "cp1", f"cd {DIRECTORY} && for old in $(grep -l '\"revision\":1,' *.json); do rm -f ${{old%.json}}.*; done"
+    )
+    testbed.run("up").expect()
 
 
 def _as_if_made(backup: str, other: str, when: datetime) -> str:
@@ -160,57 +165,57 @@ def _time(backup: str) -> datetime:
     return datetime.strptime(backup.split("-")[-2], STAMP).replace(tzinfo=UTC)
 
 
-def test_the_store_is_down(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
+def test_the_store_is_down(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
     store.stop()
     try:
-        bed.run("backup", "run").expect(1, "offsite: cannot be written", "connection refused")
-        bed.run("status").expect(CHECK_FAILED, "its last backup", "offsite: cannot be written")
+        testbed.run("backup", "run").expect(1, "offsite: cannot be written", "connection refused")
+        testbed.run("status").expect(CHECK_FAILED, "its last backup", "offsite: cannot be written")
     finally:
         store.start()
-    assert places(bed)[before] == PLACES
-    require_nothing_half_made(bed, store)
-    assert {command.partition(" --limit ")[0] for command in follow_advice(bed)} == {"kbootstrap backup run"}
-    bed.run("status").expect(0, "last good")
+    assert places(testbed)[before] == PLACES
+    require_nothing_half_made(testbed, store)
+    assert {command.partition(" --limit ")[0] for command in follow_advice(testbed)} == {"kbootstrap backup run"}
+    testbed.run("status").expect(0, "last good")
 
 
-def test_wrong_credentials(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
-    bed.ssh("cp1", f"sed -i s/{SECRET_KEY}/wrong/ {RCLONE}")
-    outcome = bed.run("backup", "run").expect(1, "offsite: cannot be written", "credentials are refused")
+def test_wrong_credentials(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
+    testbed.ssh("cp1", f"sed -i s/{SECRET_KEY}/wrong/ {RCLONE}")
+    outcome = testbed.run("backup", "run").expect(1, "offsite: cannot be written", "credentials are refused")
     assert SECRET_KEY not in outcome.text
-    bed.run("up").expect()
-    assert places(bed)[before] == PLACES
-    require_nothing_half_made(bed, store)
+    testbed.run("up").expect()
+    assert places(testbed)[before] == PLACES
+    require_nothing_half_made(testbed, store)
 
 
-def test_the_bucket_is_gone(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
+def test_the_bucket_is_gone(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
     bucket = store.directory / "backups"
     bucket.rename(store.directory / "elsewhere")
     try:
-        bed.run("backup", "run").expect(1, "offsite: cannot be written", "its bucket is gone")
+        testbed.run("backup", "run").expect(1, "offsite: cannot be written", "its bucket is gone")
         assert not bucket.exists()
     finally:
         (store.directory / "elsewhere").rename(bucket)
-    assert places(bed)[before] == PLACES
-    require_nothing_half_made(bed, store)
+    assert places(testbed)[before] == PLACES
+    require_nothing_half_made(testbed, store)
 
 
-def test_not_enough_free_space(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
-    small_disk(bed, "64m")
-    bed.run("backup", "run").expect(1, "MiB free, and a backup needs", "nothing was written")
-    assert bed.ssh("cp1", f"ls {DIRECTORY}") == "last.json"
-    other_disk(bed)
-    assert places(bed)[before] == PLACES
+def test_not_enough_free_space(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
+    small_disk(testbed, "64m")
+    testbed.run("backup", "run").expect(1, "MiB free, and a backup needs", "nothing was written")
+    assert testbed.ssh("cp1", f"ls {DIRECTORY}") == "last.json"
+    other_disk(testbed)
+    assert places(testbed)[before] == PLACES
 
 
-def test_the_disk_fills_while_the_snapshot_is_taken(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
-    small_disk(bed, "140m")
+def test_the_disk_fills_while_the_snapshot_is_taken(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
+    small_disk(testbed, "140m")
     # Another process fills the disk after the free-space check.
-    bed.ssh(
+    testbed.ssh(
         "cp1",
         f"mv {ETCDCTL} {ETCDCTL}.real; cat >{ETCDCTL}; chmod 755 {ETCDCTL}",
         stdin=f'#!/bin/sh\ncase "$*" in *"snapshot save"*) '
@@ -218,103 +223,105 @@ def test_the_disk_fills_while_the_snapshot_is_taken(bed: Bed, store: ObjectStore
         f'exec {ETCDCTL}.real "$@"\n',
     )
     try:
-        bed.run("backup", "run").expect(1, "the snapshot could not be taken", "no space left on device")
-        assert "no space left" in bed.ssh("cp1", f"jq -r .error {DIRECTORY}/last.json")
-        assert bed.ssh("cp1", f"ls {DIRECTORY}") == "last.json\nothers"
+        testbed.run("backup", "run").expect(1, "the snapshot could not be taken", "no space left on device")
+        assert "no space left" in testbed.ssh("cp1", f"jq -r .error {DIRECTORY}/last.json")
+        assert testbed.ssh("cp1", f"ls {DIRECTORY}") == "last.json\nothers"
     finally:
-        bed.ssh("cp1", f"mv {ETCDCTL}.real {ETCDCTL}")
-        other_disk(bed)
-    assert places(bed)[before] == PLACES
-    require_nothing_half_made(bed, store)
+        testbed.ssh("cp1", f"mv {ETCDCTL}.real {ETCDCTL}")
+        other_disk(testbed)
+    assert places(testbed)[before] == PLACES
+    require_nothing_half_made(testbed, store)
 
 
-def small_disk(bed: Bed, size: str) -> None:
-    bed.ssh("cp1", f"mount -t tmpfs -o size={size},mode=0700 tmpfs {DIRECTORY}")
+def small_disk(testbed: Testbed, size: str) -> None:
+    testbed.ssh("cp1", f"mount -t tmpfs -o size={size},mode=0700 tmpfs {DIRECTORY}")
 
 
-def other_disk(bed: Bed) -> None:
-    bed.ssh("cp1", f"umount {DIRECTORY}")
+def other_disk(testbed: Testbed) -> None:
+    testbed.ssh("cp1", f"umount {DIRECTORY}")
 
 
-def test_the_member_is_down(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
-    bed.ssh("cp1", "systemctl stop etcd")
+def test_the_member_is_down(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
+    testbed.ssh("cp1", "systemctl stop etcd")
     try:
-        bed.run("backup", "run").expect(1, "the etcd member of cp1 does not respond")
+        testbed.run("backup", "run").expect(1, "the etcd member of cp1 does not respond")
     finally:
-        bed.ssh("cp1", "systemctl start etcd")
-    assert places(bed)[before] == PLACES
-    require_nothing_half_made(bed, store)
+        testbed.ssh("cp1", "systemctl start etcd")
+    assert places(testbed)[before] == PLACES
+    require_nothing_half_made(testbed, store)
 
 
-def test_the_clock_is_set_back(bed: Bed) -> None:
+def test_the_clock_is_set_back(testbed: Testbed) -> None:
     """Simulated by a backup dated in the future, because lab hosts share this machine's clock."""
-    backup = made(bed)
+    backup = made(testbed)
     tomorrow = datetime.now(UTC) + timedelta(days=1)
-    future = f"{bed.spec.name}-{tomorrow:{STAMP}}-cp1"
-    bed.ssh("cp1", _as_if_made(backup, future, tomorrow))
-    before = places(bed)
-    bed.run("backup", "run").expect(1, "the clock was set back", f"{future} is newer", "nothing was pruned")
-    assert set(before) < set(places(bed))
-    bed.ssh("cp1", f"rm {DIRECTORY}/{future}.*")
-    made(bed)
+    future = f"{testbed.spec.name}-{tomorrow:{STAMP}}-cp1"
+    testbed.ssh("cp1", _as_if_made(backup, future, tomorrow))
+    before = places(testbed)
+    testbed.run("backup", "run").expect(1, "the clock was set back", f"{future} is newer", "nothing was pruned")
+    assert set(before) < set(places(testbed))
+    testbed.ssh("cp1", f"rm {DIRECTORY}/{future}.*")
+    made(testbed)
 
 
-def test_a_killed_run_leaves_nothing_and_is_reported(bed: Bed, store: ObjectStore) -> None:
-    before = made(bed)
-    bed.run("backup", "schedule", "*-*-* 03:00:00").expect(0, "03:00:00")
-    bed.ssh("cp1", "systemctl start --no-block etcd-backup.service")
-    wait_until(lambda: bed.ssh("cp1", f"ls {DIRECTORY}/.running || true") != "", seconds=60, what="a run")
-    bed.ssh("cp1", "systemctl kill --signal=KILL etcd-backup.service")
-    wait_until(lambda: bed.ssh("cp1", f"jq .ok {DIRECTORY}/last.json") == "false", seconds=60, what="a note of it")
-    bed.run("status").expect(CHECK_FAILED, "it was killed")
-    assert places(bed)[before] == PLACES
-    made(bed)
-    require_nothing_half_made(bed, store)
+def test_a_killed_run_leaves_nothing_and_is_reported(testbed: Testbed, store: ObjectStore) -> None:
+    before = made(testbed)
+    testbed.run("backup", "schedule", "*-*-* 03:00:00").expect(0, "03:00:00")
+    testbed.ssh("cp1", "systemctl start --no-block etcd-backup.service")
+    wait_until(lambda: testbed.ssh("cp1", f"ls {DIRECTORY}/.running || true") != "", seconds=60, what="a run")
+    testbed.ssh("cp1", "systemctl kill --signal=KILL etcd-backup.service")
+    wait_until(lambda: testbed.ssh("cp1", f"jq .ok {DIRECTORY}/last.json") == "false", seconds=60, what="a note of it")
+    testbed.run("status").expect(CHECK_FAILED, "it was killed")
+    assert places(testbed)[before] == PLACES
+    made(testbed)
+    require_nothing_half_made(testbed, store)
 
 
-def test_a_damaged_copy_is_found(bed: Bed, store: ObjectStore) -> None:
-    backup = made(bed)
-    copy = store.directory / "backups/prod" / bed.spec.name / f"{backup}.tar.age"
+def test_a_damaged_copy_is_found(testbed: Testbed, store: ObjectStore) -> None:
+    backup = made(testbed)
+    copy = store.directory / "backups/prod" / testbed.spec.name / f"{backup}.tar.age"
     content = bytearray(copy.read_bytes())
     content[len(content) // 2] ^= 1
     copy.write_bytes(content)
-    assert places(bed)[backup] == PLACES, "the size does not reveal the damage"
-    bed.run("backup", "verify").expect(CHECK_FAILED, "offsite", "the digest of its file is")
-    assert places(bed)[backup] == [place for place in PLACES if place != "offsite"]
-    bed.run("status").expect(CHECK_FAILED, "is damaged")
-    assert follow_advice(bed) == [f"kbootstrap backup run --limit {backup.rpartition('-')[2]}"]
-    newer = [made(bed), made(bed)]
-    assert places(bed) == {**dict.fromkeys(newer, PLACES), **_rehearsed(bed)}
+    assert places(testbed)[backup] == PLACES, "the size does not reveal the damage"
+    testbed.run("backup", "verify").expect(CHECK_FAILED, "offsite", "the digest of its file is")
+    assert places(testbed)[backup] == [place for place in PLACES if place != "offsite"]
+    testbed.run("status").expect(CHECK_FAILED, "is damaged")
+    assert follow_advice(testbed) == [f"kbootstrap backup run --limit {backup.rpartition('-')[2]}"]
+    newer = [made(testbed), made(testbed)]
+    assert places(testbed) == {**dict.fromkeys(newer, PLACES), **_rehearsed(testbed)}
 
 
-def _rehearsed(bed: Bed) -> dict[str, list[str]]:
-    return {kept["id"]: sorted(kept["good"]) for kept in listed(bed)["backups"] if kept["rehearsed"]}
+def _rehearsed(testbed: Testbed) -> dict[str, list[str]]:
+    return {kept["id"]: sorted(kept["good"]) for kept in listed(testbed)["backups"] if kept["rehearsed"]}
 
 
-def test_the_timer_fires_and_can_be_removed(bed: Bed) -> None:
-    before = set(places(bed))
-    bed.run("backup", "schedule", "*:*:0/20").expect(0, "*:*:0/20")
-    wait_until(lambda: len(set(places(bed)) - before) >= 1, seconds=120, what="a backup by the timer")
-    assert bed.ssh("cp1", "systemctl show --value -p Result etcd-backup.service") == "success"
-    bed.run("backup", "schedule", "--off").expect(0, "on demand only", "no timer")
+def test_the_timer_fires_and_can_be_removed(testbed: Testbed) -> None:
+    before = set(places(testbed))
+    testbed.run("backup", "schedule", "*:*:0/20").expect(0, "*:*:0/20")
+    wait_until(lambda: len(set(places(testbed)) - before) >= 1, seconds=120, what="a backup by the timer")
+    assert testbed.ssh("cp1", "systemctl show --value -p Result etcd-backup.service") == "success"
+    testbed.run("backup", "schedule", "--off").expect(0, "on demand only", "no timer")
     ended = "while systemctl is-active etcd-backup.service | grep -q activating; do sleep 0.5; done"
-    bed.on_all(ended, bed.control_planes)  # a backup in progress continues
-    assert bed.ssh("cp1", "systemctl list-timers --all --no-legend etcd-backup.timer") == ""
-    bed.run("backup", "schedule", "every full moon").expect(3, "not a calendar event")
-    assert bed.plan() == {}
+    testbed.on_all(ended, testbed.control_planes)  # a backup in progress continues
+    assert testbed.ssh("cp1", "systemctl list-timers --all --no-legend etcd-backup.timer") == ""
+    testbed.run("backup", "schedule", "every full moon").expect(3, "not a calendar event")
+    assert testbed.plan() == {}
 
 
-def test_a_reset_keeps_local_backups_and_a_bare_host_is_restored_by_sftp(bed: Bed, key: Any, tmp_path: Path) -> None:
-    bed.kubectl("create configmap before --from-literal=a=b")
-    backup = made(bed)
-    bed.run("reset", "--yes", "--keep-data").expect()
-    kept = bed.ssh("cp1", "find /var/backups/kbootstrap -type f").splitlines()
+def test_a_reset_keeps_local_backups_and_a_bare_host_is_restored_by_sftp(
+    testbed: Testbed, key: Any, tmp_path: Path
+) -> None:
+    testbed.kubectl("create configmap before --from-literal=a=b")
+    backup = made(testbed)
+    testbed.run("reset", "--yes", "--keep-data").expect()
+    kept = testbed.ssh("cp1", "find /var/backups/kbootstrap -type f").splitlines()
     assert any(path.endswith(f"/backups/{backup}.tar.age") for path in kept), kept
-    assert bed.ssh("cp1", "ls -d /etc/kubernetes/pki /var/lib/kbootstrap 2>/dev/null || true") == ""
+    assert testbed.ssh("cp1", "ls -d /etc/kubernetes/pki /var/lib/kbootstrap 2>/dev/null || true") == ""
     identity = tmp_path / "key.txt"
     identity.write_text(f"{key}\n")
-    outcome = bed.run("restore", "--from", "vault", "--identity", str(identity), "--yes", timeout=900)
+    outcome = testbed.run("restore", "--from", "vault", "--identity", str(identity), "--yes", timeout=900)
     outcome.expect(0, f"{backup} from vault", "restored in")
-    bed.note(outcome.timing)
-    assert bed.kubectl("get configmap before --output=jsonpath='{.data.a}'") == "b"
+    testbed.note(outcome.timing)
+    assert testbed.kubectl("get configmap before --output=jsonpath='{.data.a}'") == "b"

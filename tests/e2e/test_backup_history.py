@@ -49,10 +49,10 @@ class History:
     @contextmanager
     def writing(self):
         """Create a Secret every few seconds, and append the time to a file in the volume."""
-        bed, done, node = self.continuous.bed, threading.Event(), self.shop.pod("spec.nodeName")
+        testbed, done, node = self.continuous.testbed, threading.Event(), self.shop.pod("spec.nodeName")
         volume = self.shop.kubectl("get pvc data --output=jsonpath={.spec.volumeName}")
-        path = bed.kubectl(f"get pv {volume} --output=jsonpath={{.spec..path}}")
-        bed.ssh(node, f"systemd-run sh -c 'while sleep 2; do date +%s >>{path}/.clock; done'")
+        path = testbed.kubectl(f"get pv {volume} --output=jsonpath={{.spec..path}}")
+        testbed.ssh(node, f"systemd-run sh -c 'while sleep 2; do date +%s >>{path}/.clock; done'")
 
         def write():
             for name in map("s{}".format, count()):
@@ -77,7 +77,7 @@ class History:
         since = time.time()
         wait_until(lambda: self.list_windows()[-1][1] > since + 5, seconds=240, what=f"a moment after {event}")
         self.events[event] = self.windows[-1][1]
-        self.continuous.bed.note(f"{time.strftime('%T')} {event}: offered after {time.time() - since:.0f} s")
+        self.continuous.testbed.note(f"{time.strftime('%T')} {event}: offered after {time.time() - since:.0f} s")
 
     def list_windows(self):
         self.listing = self.continuous.listing()
@@ -116,43 +116,43 @@ def seconds(text):
 
 
 def fill_etcd(history):
-    bed = history.continuous.bed
-    bed.ssh(
+    testbed = history.continuous.testbed
+    testbed.ssh(
         "cp1", "for n in $(seq 100); do head -c 1000000 /dev/zero | etcdctl put /filler || break; done", timeout=300
     )
-    assert "NOSPACE" in bed.ssh("cp1", "etcdctl alarm list")
-    bed.run("backup", "run", "--limit", "cp1").expect()
-    bed.run("etcd", "defrag", "--compact", "--yes").expect()
+    assert "NOSPACE" in testbed.ssh("cp1", "etcdctl alarm list")
+    testbed.run("backup", "run", "--limit", "cp1").expect()
+    testbed.run("etcd", "defrag", "--compact", "--yes").expect()
 
 
 def rotate_all(history):
-    history.continuous.bed.run("rotate", "all", "--yes", timeout=1800).expect()
+    history.continuous.testbed.run("rotate", "all", "--yes", timeout=1800).expect()
 
 
 def upgrade(history):
-    history.continuous.bed.run("upgrade", "--to", NEWER, "--no-probes", "--no-verify", timeout=1200).expect()
+    history.continuous.testbed.run("upgrade", "--to", NEWER, "--no-probes", "--no-verify", timeout=1200).expect()
 
 
 def replace_recipient(history):
-    bed, key = history.continuous.bed, pyrage.x25519.Identity.generate()
-    (bed.directory / "new-key.txt").write_text(f"{key}\n")
+    testbed, key = history.continuous.testbed, pyrage.x25519.Identity.generate()
+    (testbed.directory / "new-key.txt").write_text(f"{key}\n")
     history.keys[str(key.to_public())] = "new-key.txt"
-    bed.change({"backup": {"recipients": [str(key.to_public())]}})
-    bed.run("up").expect()
+    testbed.change({"backup": {"recipients": [str(key.to_public())]}})
+    testbed.run("up").expect()
 
 
 def recover(history):
-    bed = history.continuous.bed
-    bed.on_all("systemctl stop etcd && rm -r /var/lib/etcd/member", ("cp2", "cp3"))
-    wait_for_no_quorum(bed, "cp1")
-    bed.run("recover", "--yes", "--no-verify").expect()
+    testbed = history.continuous.testbed
+    testbed.on_all("systemctl stop etcd && rm -r /var/lib/etcd/member", ("cp2", "cp3"))
+    wait_for_no_quorum(testbed, "cp1")
+    testbed.run("recover", "--yes", "--no-verify").expect()
 
 
 def lose_target(history):
     history.continuous.store.stop()
     try:
         time.sleep(60)
-        history.continuous.bed.run("status").expect(7, "etcd's changes were last saved to offsite")
+        history.continuous.testbed.run("status").expect(7, "etcd's changes were last saved to offsite")
     finally:
         history.continuous.store.start()
 
@@ -160,24 +160,24 @@ def lose_target(history):
 @pytest.fixture(scope="module")
 def history(continuous):
     """The history, after which all hosts are off."""
-    bed = continuous.bed
-    bed.change({"etcd": {"quota_bytes": QUOTA}, "backup": {"schedule": f"*:0/{PERIOD_MINUTES}", "keep": KEEP}})
-    bed.run("up").expect()
-    bed.kubectl("create namespace ledger")
+    testbed = continuous.testbed
+    testbed.change({"etcd": {"quota_bytes": QUOTA}, "backup": {"schedule": f"*:0/{PERIOD_MINUTES}", "keep": KEEP}})
+    testbed.run("up").expect()
+    testbed.kubectl("create namespace ledger")
     first = pyrage.x25519.Identity.from_str(continuous.identity.read_text().strip())
-    found = History(continuous, Shop(bed, "ledger"), keys={str(first.to_public()): str(continuous.identity)})
+    found = History(continuous, Shop(testbed, "ledger"), keys={str(first.to_public()): str(continuous.identity)})
     found.shop.create()
     with found.writing():
         found.settle("the start")
         for event in (fill_etcd, rotate_all, upgrade, replace_recipient, recover, lose_target):
             event(found)
             found.settle(event.__name__)
-    bed.run("backup", "prune").expect()
-    bed.note(bed.run("backup", "list").expect(0, "need the private key of").out)
-    bed.on_all("systemctl stop etcd-backup.timer", bed.control_planes)
+    testbed.run("backup", "prune").expect()
+    testbed.note(testbed.run("backup", "list").expect(0, "need the private key of").out)
+    testbed.on_all("systemctl stop etcd-backup.timer", testbed.control_planes)
     found.list_windows()
-    for host in bed.spec.hosts:
-        bed.lab.power_off(host)
+    for host in testbed.spec.hosts:
+        testbed.lab.power_off(host)
     return found
 
 
@@ -188,25 +188,25 @@ def test_pruning_has_kept_every_period_and_changes_are_stored_about_once(history
         assert any(since <= moment <= until for since, until in history.windows), event
     ranges = [range(one.after, one.last) for file in directory.rglob("*.age") if (one := parse_segment(file.name))]
     copies = sum(map(len, ranges)) / len(set().union(*ranges))
-    history.continuous.bed.note(f"each change is at the target {copies:.2f} times")
+    history.continuous.testbed.note(f"each change is at the target {copies:.2f} times")
     assert copies < 2
 
 
 def test_offered_moments_equal_the_ledger(history):
     for moment in history.draw():
-        looked = history.continuous.bed.run("backup", "kubectl", *history.options(moment), "--", *SECRETS).expect()
+        looked = history.continuous.testbed.run("backup", "kubectl", *history.options(moment), "--", *SECRETS).expect()
         assert "may not restore" not in looked.text
         history.require_ledger(moment, looked, looked.out)
 
 
 @pytest.mark.parametrize("number", [1, MOMENTS // 2, MOMENTS - 1])
 def test_a_moment_is_restored_onto_bare_hosts_with_its_volume(history, number):
-    bed, moment = history.continuous.bed, history.draw()[number]
-    bed.lab.down()
-    Lab.up(bed.spec)
-    restored = bed.run("restore", *history.options(moment), "--yes", "--no-verify").expect()
-    history.require_ledger(moment, restored, bed.kubectl(" ".join(SECRETS)))
+    testbed, moment = history.continuous.testbed, history.draw()[number]
+    testbed.lab.down()
+    Lab.up(testbed.spec)
+    restored = testbed.run("restore", *history.options(moment), "--yes", "--no-verify").expect()
+    history.require_ledger(moment, restored, testbed.kubectl(" ".join(SECRETS)))
     history.shop.require_restored()
     offset = int(history.shop.shell("tail -n 1 /data/.clock")) - moment
-    bed.note(f"restored in {restored.seconds:.0f} s, with the volume of {offset:+.0f} s")
+    testbed.note(f"restored in {restored.seconds:.0f} s, with the volume of {offset:+.0f} s")
     assert abs(offset) < 3 * 60 * PERIOD_MINUTES, "a run may fail while the API or the target is down"

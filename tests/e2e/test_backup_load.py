@@ -28,9 +28,9 @@ from kbootstrap.probes.recording import Observation
 from kbootstrap.workflows.backups.operations import take_backups as make_backup
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.75.0/24")
 OBJECTS = 20_000
@@ -57,43 +57,43 @@ MEMORY = Path("/dev/shm")
 class Loaded:
     """A cluster filled with data."""
 
-    bed: Bed
+    testbed: Testbed
     identity: Path
 
 
 @pytest.fixture(scope="module")
-def loaded(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loaded]:
+def loaded(testbeds: TestbedFactory, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loaded]:
     directory = tmp_path_factory.mktemp("load")
     key = pyrage.x25519.Identity.generate()
     identity = directory / "key.txt"
     identity.write_text(f"{key}\n")
-    bed = beds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=3, workers=0))
+    testbed = testbeds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=3, workers=0))
     with TemporaryDirectory(prefix=PREFIX, dir=MEMORY) as memory:
         store = ObjectStore(Path(memory), str(SUBNET[1]))
-        target = bucket_target(store, "backups", bed.directory)
-        bed.write({"backup": {"recipients": [str(key.to_public())], "targets": {"offsite": target}}})
+        target = bucket_target(store, "backups", testbed.directory)
+        testbed.write({"backup": {"recipients": [str(key.to_public())], "targets": {"offsite": target}}})
         store.start()
         try:
-            bed.run("up").expect(0, "is ready")
-            bed.note(f"{OBJECTS} objects written in {fill(bed):.0f} s")
-            yield Loaded(bed, identity)
+            testbed.run("up").expect(0, "is ready")
+            testbed.note(f"{OBJECTS} objects written in {fill(testbed):.0f} s")
+            yield Loaded(testbed, identity)
         finally:
             store.stop()
 
 
-def fill(bed: Bed) -> float:
+def fill(testbed: Testbed) -> float:
     """Fill etcd with ConfigMaps and return the seconds that took."""
     began = time.monotonic()
-    path = bed.directory / "admin.kubeconfig"
-    bed.run("kubeconfig", "--output", str(path)).expect()
+    path = testbed.directory / "admin.kubeconfig"
+    testbed.run("kubeconfig", "--output", str(path)).expect()
     config = yaml.safe_load(path.read_text())
     cluster, user = config["clusters"][0]["cluster"], config["users"][0]["user"]
     for name in ("client-certificate-data", "client-key-data"):
-        (bed.directory / name).write_bytes(base64.b64decode(user[name]))
+        (testbed.directory / name).write_bytes(base64.b64decode(user[name]))
     tls = ssl.create_default_context(cadata=base64.b64decode(cluster["certificate-authority-data"]).decode())
-    tls.load_cert_chain(bed.directory / "client-certificate-data", bed.directory / "client-key-data")
+    tls.load_cert_chain(testbed.directory / "client-certificate-data", testbed.directory / "client-key-data")
     server = urlsplit(cluster["server"]).netloc
-    bed.kubectl("create namespace load")
+    testbed.kubectl("create namespace load")
 
     def write(first: int) -> None:
         line = http.client.HTTPSConnection(server, timeout=30, context=tls)
@@ -118,14 +118,14 @@ def _written(line: http.client.HTTPSConnection, body: str) -> bool:
     return answer.status in (http.HTTPStatus.CREATED, http.HTTPStatus.CONFLICT)
 
 
-def database_bytes(bed: Bed) -> int:
-    status = json.loads(bed.ssh(bed.control_planes[0], "etcdctl endpoint status --write-out=json"))
+def database_bytes(testbed: Testbed) -> int:
+    status = json.loads(testbed.ssh(testbed.control_planes[0], "etcdctl endpoint status --write-out=json"))
     return int(status[0]["Status"]["dbSize"])
 
 
-def watched(bed: Bed, quiet: float, work: Callable[[Sink], object]) -> Observation:
+def watched(testbed: Testbed, quiet: float, work: Callable[[Sink], object]) -> Observation:
     """Observe clients for `quiet` seconds, during `work`, and briefly afterwards."""
-    cluster = load(bed.inventory)
+    cluster = load(testbed.inventory)
     with (
         connect_hosts(cluster) as connections,
         probe_cluster(cluster, connections, ignore, ProbeSettings(rate=RATE)) as recording,
@@ -165,29 +165,29 @@ def table(found: dict[str, tuple[float, float]]) -> str:
 
 @pytest.mark.parametrize("place", ["leader", "follower"])
 def test_a_backup_does_not_stall_writes(loaded: Loaded, place: str) -> None:
-    bed = loaded.bed
-    assert database_bytes(bed) >= LEAST_BYTES
-    cluster = load(bed.inventory)
+    testbed = loaded.testbed
+    assert database_bytes(testbed) >= LEAST_BYTES
+    cluster = load(testbed.inventory)
     began = time.monotonic()
     leader = next(iter(make_backup(cluster, (), ignore)))
     takes = time.monotonic() - began
-    host = leader if place == "leader" else next(name for name in bed.control_planes if name != leader)
+    host = leader if place == "leader" else next(name for name in testbed.control_planes if name != leader)
     stalls: dict[str, list[float]] = {}
     for _ in range(BACKUPS):
-        found = by_phase(watched(bed, takes, lambda emit: make_backup(cluster, (host,), emit)))
-        bed.note(f"a backup of {database_bytes(bed) / 1e6:.0f} MB by the {place}\n{table(found)}")
+        found = by_phase(watched(testbed, takes, lambda emit: make_backup(cluster, (host,), emit)))
+        testbed.note(f"a backup of {database_bytes(testbed) / 1e6:.0f} MB by the {place}\n{table(found)}")
         for phase, (_, stall) in found.items():
             stalls.setdefault(phase, []).append(stall)
     for figure, statistic in (("usually", median), ("at worst", max)):
         summary = ", ".join(f"{phase} {statistic(each) * 1000:.0f} ms" for phase, each in stalls.items())
-        bed.note(f"by the {place}, {figure}: {summary}")
+        testbed.note(f"by the {place}, {figure}: {summary}")
         assert statistic(stalls[WHOLE]) - statistic(stalls[QUIET]) < STALL_SECONDS, stalls
 
 
 def test_a_restore_is_quick(loaded: Loaded) -> None:
-    bed = loaded.bed
-    outcome = bed.run("restore", "latest", "--identity", str(loaded.identity), "--yes")
-    bed.note(outcome.timing)
+    testbed = loaded.testbed
+    outcome = testbed.run("restore", "latest", "--identity", str(loaded.identity), "--yes")
+    testbed.note(outcome.timing)
     outcome.expect(0, "restored in")
-    count = len(bed.kubectl("--namespace=load get configmaps --output=name").splitlines())
+    count = len(testbed.kubectl("--namespace=load get configmaps --output=name").splitlines())
     assert count == OBJECTS + 1  # plus the CA's ConfigMap, which every namespace has

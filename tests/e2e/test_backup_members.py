@@ -14,10 +14,10 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 from tests.e2e.test_backup import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, PROGRAM, STAMP
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.75.0/24")
 STAGGER = 30
@@ -46,53 +46,53 @@ def section(identity: Path) -> dict[str, Any]:
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory, store: ObjectStore, section: dict[str, Any]) -> Bed:
-    bed = beds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=3, workers=0))
-    section["targets"] = {"offsite": bucket_target(store, "backups", bed.directory)}
-    bed.write({"backup": section})
+def testbed(testbeds: TestbedFactory, store: ObjectStore, section: dict[str, Any]) -> Testbed:
+    testbed = testbeds(standard(name=f"{PREFIX}bak", subnet=SUBNET, control_planes=3, workers=0))
+    section["targets"] = {"offsite": bucket_target(store, "backups", testbed.directory)}
+    testbed.write({"backup": section})
     store.start()
-    bed.run("up").expect(0, "is ready")
-    return bed
+    testbed.run("up").expect(0, "is ready")
+    return testbed
 
 
-def made(bed: Bed, *hosts: str) -> dict[str, str]:
+def made(testbed: Testbed, *hosts: str) -> dict[str, str]:
     """Create backups on these hosts, or by default on the leader, and return their IDs by host."""
     limit = [word for host in hosts for word in ("--limit", host)]
-    found: dict[str, str] = json.loads(bed.run("backup", "run", "--json", *limit).expect().out)
+    found: dict[str, str] = json.loads(testbed.run("backup", "run", "--json", *limit).expect().out)
     return found
 
 
-def manifest(bed: Bed, host: str, backup: str) -> dict[str, Any]:
-    found: dict[str, Any] = json.loads(bed.ssh(host, f"cat {DIRECTORY}/{backup}.json"))
+def manifest(testbed: Testbed, host: str, backup: str) -> dict[str, Any]:
+    found: dict[str, Any] = json.loads(testbed.ssh(host, f"cat {DIRECTORY}/{backup}.json"))
     return found
 
 
-def hashed(bed: Bed, host: str, backup: str) -> dict[str, int]:
+def hashed(testbed: Testbed, host: str, backup: str) -> dict[str, int]:
     """The member hashes recorded in a backup."""
-    found: dict[str, int] = manifest(bed, host, backup)["hashkv"]["members"]
+    found: dict[str, int] = manifest(testbed, host, backup)["hashkv"]["members"]
     return found
 
 
-def copies(bed: Bed) -> dict[str, list[str]]:
+def copies(testbed: Testbed) -> dict[str, list[str]]:
     """The locations of the valid copies of each backup."""
-    listed = json.loads(bed.run("backup", "list", "--json").expect().out)
+    listed = json.loads(testbed.run("backup", "list", "--json").expect().out)
     return {kept["id"]: sorted(kept["good"]) for kept in listed["backups"]}
 
 
-def the_leader(bed: Bed) -> str:
-    (host,) = made(bed)
+def the_leader(testbed: Testbed) -> str:
+    (host,) = made(testbed)
     return host
 
 
 @contextmanager
-def wrapped(bed: Bed, host: str, script: str) -> Iterator[None]:
+def wrapped(testbed: Testbed, host: str, script: str) -> Iterator[None]:
     """Wrap etcdctl on a host with `script`, in which `$real` is the original binary."""
     text = f'#!/bin/bash\nreal={ETCDCTL}.real\n{script}\nexec $real "$@"\n'
-    bed.ssh(host, f"mv {ETCDCTL} {ETCDCTL}.real; cat >{ETCDCTL}; chmod 755 {ETCDCTL}", stdin=text)
+    testbed.ssh(host, f"mv {ETCDCTL} {ETCDCTL}.real; cat >{ETCDCTL}; chmod 755 {ETCDCTL}", stdin=text)
     try:
         yield
     finally:
-        bed.ssh(host, f"mv {ETCDCTL}.real {ETCDCTL}")
+        testbed.ssh(host, f"mv {ETCDCTL}.real {ETCDCTL}")
 
 
 def wrong_hash(endpoint: str) -> str:
@@ -103,105 +103,105 @@ def wrong_hash(endpoint: str) -> str:
     )
 
 
-def test_the_members_are_compared(bed: Bed) -> None:
-    ((host, backup),) = made(bed).items()
-    members = hashed(bed, host, backup)
-    assert set(members) == set(bed.control_planes)
+def test_the_members_are_compared(testbed: Testbed) -> None:
+    ((host, backup),) = made(testbed).items()
+    members = hashed(testbed, host, backup)
+    assert set(members) == set(testbed.control_planes)
     assert len(set(members.values())) == 1
 
 
-def test_a_diverged_peer_is_reported(bed: Bed) -> None:
-    host, other = bed.control_planes[:2]
-    with wrapped(bed, host, wrong_hash(str(bed.spec.hosts[other].address))):
-        output = bed.ssh(host, f"{PROGRAM} run 2>&1")
+def test_a_diverged_peer_is_reported(testbed: Testbed) -> None:
+    host, other = testbed.control_planes[:2]
+    with wrapped(testbed, host, wrong_hash(str(testbed.spec.hosts[other].address))):
+        output = testbed.ssh(host, f"{PROGRAM} run 2>&1")
     assert "the etcd members have different data" in output
     assert f"the keys of {other} at revision" in output
 
 
-def test_a_member_that_differs_from_the_majority_takes_no_backup(bed: Bed) -> None:
-    host = bed.control_planes[0]
-    before = copies(bed)
-    with wrapped(bed, host, wrong_hash(str(bed.spec.hosts[host].address))):
-        bed.run("backup", "run", "--limit", host).expect(1, "differs from the other members: it may be corrupt")
-    assert copies(bed) == before
-    assert bed.ssh(host, f"find {DIRECTORY} -name '.new*'") == ""
+def test_a_member_that_differs_from_the_majority_takes_no_backup(testbed: Testbed) -> None:
+    host = testbed.control_planes[0]
+    before = copies(testbed)
+    with wrapped(testbed, host, wrong_hash(str(testbed.spec.hosts[host].address))):
+        testbed.run("backup", "run", "--limit", host).expect(1, "differs from the other members: it may be corrupt")
+    assert copies(testbed) == before
+    assert testbed.ssh(host, f"find {DIRECTORY} -name '.new*'") == ""
 
 
-def test_members_that_are_down_are_left_out(bed: Bed) -> None:
+def test_members_that_are_down_are_left_out(testbed: Testbed) -> None:
     """A backup succeeds without a quorum, when this host's data is most valuable."""
-    host, *others = bed.control_planes
+    host, *others = testbed.control_planes
     for number, other in enumerate(others, 1):
-        bed.ssh(other, "systemctl stop etcd")
+        testbed.ssh(other, "systemctl stop etcd")
         try:
-            (backup,) = made(bed, host).values()
-            assert set(hashed(bed, host, backup)) == {host, *others[number:]}
-            assert "offsite" in copies(bed)[backup]
+            (backup,) = made(testbed, host).values()
+            assert set(hashed(testbed, host, backup)) == {host, *others[number:]}
+            assert "offsite" in copies(testbed)[backup]
         finally:
             if other == others[-1]:
-                bed.on_all("systemctl start etcd", others)
-    bed.on_all("etcdctl endpoint health", bed.control_planes)
+                testbed.on_all("systemctl start etcd", others)
+    testbed.on_all("etcdctl endpoint health", testbed.control_planes)
 
 
-def test_two_hosts_at_once(bed: Bed) -> None:
-    hosts = bed.control_planes[:2]
+def test_two_hosts_at_once(testbed: Testbed) -> None:
+    hosts = testbed.control_planes[:2]
     with ThreadPoolExecutor(2) as pool:
-        outcomes = list(pool.map(lambda host: made(bed, host), hosts))
-    there = copies(bed)
+        outcomes = list(pool.map(lambda host: made(testbed, host), hosts))
+    there = copies(testbed)
     for outcome in outcomes:
         ((host, backup),) = outcome.items()
         assert there[backup] == sorted([host, "offsite"])
 
 
-def test_two_runs_on_one_host(bed: Bed) -> None:
-    host = bed.control_planes[0]
-    with wrapped(bed, host, 'case "$*" in *"snapshot save"*) sleep 8;; esac'):
-        with bed.start("backup", "run", "--limit", host) as first:
-            wait_until(lambda: bed.ssh(host, f"ls {DIRECTORY}/.running || true") != "", seconds=30, what="a run")
-            bed.run("backup", "run", "--limit", host).expect(0, "wait")
+def test_two_runs_on_one_host(testbed: Testbed) -> None:
+    host = testbed.control_planes[0]
+    with wrapped(testbed, host, 'case "$*" in *"snapshot save"*) sleep 8;; esac'):
+        with testbed.start("backup", "run", "--limit", host) as first:
+            wait_until(lambda: testbed.ssh(host, f"ls {DIRECTORY}/.running || true") != "", seconds=30, what="a run")
+            testbed.run("backup", "run", "--limit", host).expect(0, "wait")
             out, err = first.communicate(timeout=60)
         assert first.returncode == 0, out + err
 
 
-def test_an_unreachable_store_does_not_prevent_local_backups(bed: Bed, store: ObjectStore) -> None:
-    before = copies(bed)
+def test_an_unreachable_store_does_not_prevent_local_backups(testbed: Testbed, store: ObjectStore) -> None:
+    before = copies(testbed)
     store.stop()
     try:
-        outcome = bed.run("backup", "run", *(word for host in bed.control_planes for word in ("--limit", host)))
+        outcome = testbed.run("backup", "run", *(word for host in testbed.control_planes for word in ("--limit", host)))
         outcome.expect(1, "offsite: cannot be written")
-        for host in bed.control_planes:
-            last = json.loads(bed.ssh(host, f"cat {DIRECTORY}/last.json"))
+        for host in testbed.control_planes:
+            last = json.loads(testbed.ssh(host, f"cat {DIRECTORY}/last.json"))
             assert not last["ok"]
-            assert bed.ssh(host, f"ls {DIRECTORY}/{last['id']}.json {DIRECTORY}/{last['id']}.tar.age")
+            assert testbed.ssh(host, f"ls {DIRECTORY}/{last['id']}.json {DIRECTORY}/{last['id']}.tar.age")
     finally:
         store.start()
-    good = copies(bed)
+    good = copies(testbed)
     assert any("offsite" in good.get(backup, ()) for backup in before)
-    made(bed)
+    made(testbed)
 
 
-def test_only_the_leaders_host_uploads(bed: Bed, section: dict[str, Any]) -> None:
+def test_only_the_leaders_host_uploads(testbed: Testbed, section: dict[str, Any]) -> None:
     section["upload"] = "one"
-    bed.write({"backup": section})
-    bed.run("up").expect()
-    leader = the_leader(bed)
-    backups = made(bed, *bed.control_planes)
-    there = copies(bed)
+    testbed.write({"backup": section})
+    testbed.run("up").expect()
+    leader = the_leader(testbed)
+    backups = made(testbed, *testbed.control_planes)
+    there = copies(testbed)
     assert {host: "offsite" in there[backup] for host, backup in backups.items()} == {
-        host: host == leader for host in bed.control_planes
+        host: host == leader for host in testbed.control_planes
     }
 
 
-def test_hosts_take_turns(bed: Bed) -> None:
+def test_hosts_take_turns(testbed: Testbed) -> None:
     """With a one-time schedule, the hosts back up one after another."""
-    made(bed)
-    before = set(copies(bed))
+    made(testbed)
+    before = set(copies(testbed))
     soon = datetime.now(UTC) + timedelta(seconds=25)
-    bed.run("backup", "schedule", f"{soon:%Y-%m-%d %H:%M:%S} UTC").expect()
-    hosts = bed.control_planes
-    wait_until(lambda: len(set(copies(bed)) - before) >= len(hosts), seconds=200, what="a backup of each host")
-    times = {backup.rpartition("-")[2]: _time(backup) for backup in set(copies(bed)) - before}
+    testbed.run("backup", "schedule", f"{soon:%Y-%m-%d %H:%M:%S} UTC").expect()
+    hosts = testbed.control_planes
+    wait_until(lambda: len(set(copies(testbed)) - before) >= len(hosts), seconds=200, what="a backup of each host")
+    times = {backup.rpartition("-")[2]: _time(backup) for backup in set(copies(testbed)) - before}
     late = [(times[host] - soon).total_seconds() for host in hosts]
-    bed.note(f"timers fired at {late} s")
+    testbed.note(f"timers fired at {late} s")
     for number, seconds in enumerate(late):
         assert number * STAGGER - 1 <= seconds <= number * STAGGER + 20, late
 
@@ -210,22 +210,23 @@ def _time(backup: str) -> datetime:
     return datetime.strptime(backup.split("-")[-2], STAMP).replace(tzinfo=UTC)
 
 
-def test_status_reports_an_overdue_backup(bed: Bed) -> None:
-    bed.run("backup", "schedule", "*:*:0/10").expect()
-    wait_until(lambda: "last good" in bed.run("status").text, seconds=60, what="a backup")
-    bed.run("status").expect(0, "last good")
-    bed.on_all("systemctl stop etcd-backup.timer", bed.control_planes)
+def test_status_reports_an_overdue_backup(testbed: Testbed) -> None:
+    testbed.run("backup", "schedule", "*:*:0/10").expect()
+    wait_until(lambda: "last good" in testbed.run("status").text, seconds=60, what="a backup")
+    testbed.run("status").expect(0, "last good")
+    testbed.on_all("systemctl stop etcd-backup.timer", testbed.control_planes)
     wait_until(
         lambda: (
             not any(
-                bed.on_all("systemctl is-active etcd-backup.service || true", bed.control_planes)[host] == "activating"
-                for host in bed.control_planes
+                testbed.on_all("systemctl is-active etcd-backup.service || true", testbed.control_planes)[host]
+                == "activating"
+                for host in testbed.control_planes
             )
         ),
         seconds=100,
         what="the end of runs",
     )
     time.sleep(16)
-    bed.run("status").expect(CHECK_FAILED, "overdue: the last valid one is", "one is due every 0:00:10")
-    bed.run("backup", "schedule", "--off").expect()
-    bed.run("status").expect(0, "last good")
+    testbed.run("status").expect(CHECK_FAILED, "overdue: the last valid one is", "one is due every 0:00:10")
+    testbed.run("backup", "schedule", "--off").expect()
+    testbed.run("status").expect(0, "last good")

@@ -12,17 +12,17 @@ LONG_AGO = json.dumps({"status": {"lastScheduleTime": "2020-01-01T00:00:00Z"}})
 
 
 def test_a_moment_after_nospace_is_restored_with_its_cronjobs_suspended(continuous):
-    bed = continuous.bed
-    bed.ssh("cp1", NOSPACE)
+    testbed = continuous.testbed
+    testbed.ssh("cp1", NOSPACE)
     try:
-        bed.run("backup", "run").expect()
+        testbed.run("backup", "run").expect()
     finally:
-        assert "NOSPACE" in bed.ssh("cp1", "etcdctl alarm disarm")
-    bed.kubectl("create secret generic bad-day --from-literal=value=kept")
-    bed.kubectl("create cronjob billing --schedule=@yearly --image=none")
-    due = bed.kubectl(f"patch cronjob billing --subresource=status --patch='{LONG_AGO}' --output=json")
+        assert "NOSPACE" in testbed.ssh("cp1", "etcdctl alarm disarm")
+    testbed.kubectl("create secret generic bad-day --from-literal=value=kept")
+    testbed.kubectl("create cronjob billing --schedule=@yearly --image=none")
+    due = testbed.kubectl(f"patch cronjob billing --subresource=status --patch='{LONG_AGO}' --output=json")
     revision = int(json.loads(due)["metadata"]["resourceVersion"])
-    bed.kubectl("delete secret/bad-day cronjob/billing")
+    testbed.kubectl("delete secret/bad-day cronjob/billing")
     wait_until(lambda: continuous.has(revision), seconds=90, what="the changes are at the target")
 
     moment = ("--to", f"rev:{revision}")
@@ -30,10 +30,10 @@ def test_a_moment_after_nospace_is_restored_with_its_cronjobs_suspended(continuo
     continuous.run("restore", *moment, "--dry-run").expect(2, "CronJob default/billing was due", " replay ")
     restored = continuous.run("restore", *moment, "--suspend-cronjobs", "--yes").expect(0, "kube-system/coredns")
     assert " replay " not in restored.text
-    assert "billing" not in bed.kubectl("get jobs --output=name")
-    assert bed.kubectl("get cronjob billing --output=jsonpath={.spec.suspend}") == "true"
-    version = bed.kubectl("get secret bad-day --output=jsonpath={.metadata.resourceVersion}")
+    assert "billing" not in testbed.kubectl("get jobs --output=name")
+    assert testbed.kubectl("get cronjob billing --output=jsonpath={.spec.suspend}") == "true"
+    version = testbed.kubectl("get secret bad-day --output=jsonpath={.metadata.resourceVersion}")
     continuous.run("restore", "--to", version, "--dry-run").expect(3, "replayed object")
-    bed.kubectl("delete secret/bad-day cronjob/billing")
+    testbed.kubectl("delete secret/bad-day cronjob/billing")
     revision = continuous.revision()
     wait_until(lambda: continuous.has(revision), seconds=120, what="the restored cluster is backed up")

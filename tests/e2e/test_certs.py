@@ -13,9 +13,9 @@ from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
-from tests.e2e.bed import Bed
 from tests.e2e.observe import running_units
 from tests.e2e.probe import Probe, probing
+from tests.e2e.testbed import Testbed
 
 API_PORT = 6443
 BROKEN = 7
@@ -28,80 +28,80 @@ USERS = "etcd kube-apiserver kube-controller-manager kube-scheduler kubelet kube
 """The services that have a certificate, or a kubeconfig with one."""
 
 
-def certificates(bed: Bed, code: int = 0) -> list[dict[str, Any]]:
-    found: list[dict[str, Any]] = json.loads(bed.run("certs", "check", "--json").expect(code).out)["listed"]
+def certificates(testbed: Testbed, code: int = 0) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = json.loads(testbed.run("certs", "check", "--json").expect(code).out)["listed"]
     return found
 
 
 @pytest.fixture(scope="module")
-def bed(keys_journey: Bed) -> Bed:
+def testbed(keys_journey: Testbed) -> Testbed:
     return keys_journey
 
 
-def test_all_certificates_are_listed_and_valid(bed: Bed) -> None:
-    found = certificates(bed)
-    assert {one["host"] for one in found} == set(bed.spec.hosts)
+def test_all_certificates_are_listed_and_valid(testbed: Testbed) -> None:
+    found = certificates(testbed)
+    assert {one["host"] for one in found} == set(testbed.spec.hosts)
     assert min(one["days_left"] for one in found) > 360
-    bed.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
+    testbed.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
 
 
 @pytest.mark.variant("renewal")
-def test_all_certificates_are_renewed_without_a_failed_request(bed: Bed) -> None:
-    units, serials = running_units(bed), _serials(bed)
-    with probing(_reader(bed)) as probe:
-        renewed = bed.run("certs", "renew", "--all").expect()
-    bed.note(f"{renewed.timing}\n{probe.summary(probe.requests[0].began)}")
+def test_all_certificates_are_renewed_without_a_failed_request(testbed: Testbed) -> None:
+    units, serials = running_units(testbed), _serials(testbed)
+    with probing(_reader(testbed)) as probe:
+        renewed = testbed.run("certs", "renew", "--all").expect()
+    testbed.note(f"{renewed.timing}\n{probe.summary(probe.requests[0].began)}")
     assert probe.failures() == [], probe.summary(probe.requests[0].began)
-    assert not _serials(bed) & serials
-    after = running_units(bed)
+    assert not _serials(testbed) & serials
+    after = running_units(testbed)
     restarted = {line.split("Id=")[1].split(".")[0] for host in units for line in units[host] ^ after[host]}
     assert restarted == set(USERS.split())
-    bed.require_converged()
+    testbed.require_converged()
 
 
 @pytest.mark.variant("renewal")
-def test_a_cluster_recovers_from_expired_certificates(bed: Bed) -> None:
+def test_a_cluster_recovers_from_expired_certificates(testbed: Testbed) -> None:
     """The etcd members reject each other, so none can be healthy until all have new certificates."""
-    bed.on_all(f"systemctl stop {TIMER}")
-    for host, script in _expiring(bed).items():
-        bed.ssh(host, "sh -eu", stdin=script)
-    bed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
-    assert "is healthy" not in bed.ssh("cp1", "etcdctl --command-timeout=5s endpoint health 2>&1", check=False)
-    faulty = [one for one in certificates(bed, BROKEN) if one["faults"]]
+    testbed.on_all(f"systemctl stop {TIMER}")
+    for host, script in _expiring(testbed).items():
+        testbed.ssh(host, "sh -eu", stdin=script)
+    testbed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
+    assert "is healthy" not in testbed.ssh("cp1", "etcdctl --command-timeout=5s endpoint health 2>&1", check=False)
+    faulty = [one for one in certificates(testbed, BROKEN) if one["faults"]]
     assert {why for one in faulty for why in one["faults"]} == {"it has expired"}
-    bed.run("status").expect(BROKEN, "has expired", "`kbootstrap certs renew`")
-    renewed = bed.run("certs", "renew").expect()
-    bed.note(renewed.timing)
-    certificates(bed)
-    bed.require_converged()
+    testbed.run("status").expect(BROKEN, "has expired", "`kbootstrap certs renew`")
+    renewed = testbed.run("certs", "renew").expect()
+    testbed.note(renewed.timing)
+    certificates(testbed)
+    testbed.require_converged()
 
 
-def _reader(bed: Bed) -> Probe:
+def _reader(testbed: Testbed) -> Probe:
     """A probe that reads an object as an administrator. A stopping apiserver still serves that, but fails /readyz."""
-    kubeconfig, credentials = (bed.directory / name for name in ("reader.conf", "reader.pem"))
-    bed.run("kubeconfig", "--output", str(kubeconfig)).expect()
+    kubeconfig, credentials = (testbed.directory / name for name in ("reader.conf", "reader.pem"))
+    testbed.run("kubeconfig", "--output", str(kubeconfig)).expect()
     has = parse_credentials(kubeconfig.read_bytes())
     credentials.write_bytes(has.certificate + has.key)
     path = "/api/v1/namespaces/kube-system"
-    return Probe(str(bed.spec.vip), API_PORT, has.ca.decode(), path=path, credentials=credentials)
+    return Probe(str(testbed.spec.vip), API_PORT, has.ca.decode(), path=path, credentials=credentials)
 
 
-def _serials(bed: Bed) -> set[str]:
+def _serials(testbed: Testbed) -> set[str]:
     """The serial numbers of all certificate files, except those of the CAs."""
     own = "find /etc/kubernetes/pki /var/lib/kubelet/pki -name '*.crt' ! -name '*ca.crt'"
-    output = bed.on_all(f"for f in $({own}); do openssl x509 -noout -serial -in $f; done")
+    output = testbed.on_all(f"for f in $({own}); do openssl x509 -noout -serial -in $f; done")
     return {line for text in output.values() for line in text.splitlines()}
 
 
-def _expiring(bed: Bed) -> dict[str, str]:
+def _expiring(testbed: Testbed) -> dict[str, str]:
     """By host: a shell script that replaces each CA-issued certificate with an expired one."""
-    pairs = [[bed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in CAS]
+    pairs = [[testbed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in CAS]
     signers = {parse_certificate(certificate).subject: CA(certificate, key) for certificate, key in pairs}
-    scripts = dict.fromkeys(bed.spec.hosts, "")
-    for one in certificates(bed):
+    scripts = dict.fromkeys(testbed.spec.hosts, "")
+    for one in certificates(testbed):
         host, path = one["host"], one["path"]
         if path.removesuffix(".crt") not in CAS:
-            for file, content in _expired(signers, path, bed.ssh(host, f"cat {path}").encode()):
+            for file, content in _expired(signers, path, testbed.ssh(host, f"cat {path}").encode()):
                 scripts[host] += f"echo {base64.b64encode(content).decode()} | base64 -d >{file}\n"
     return scripts
 

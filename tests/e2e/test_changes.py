@@ -13,8 +13,8 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
-from tests.e2e.bed import Bed, Outcome
 from tests.e2e.observe import running_units
+from tests.e2e.testbed import Outcome, Testbed
 
 PODS = """\
 apiVersion: v1
@@ -56,14 +56,14 @@ ACCOUNT = "api/v1/namespaces/default/serviceaccounts/default"
 
 
 @pytest.fixture
-def old(shared: Bed, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+def old(shared: Testbed, monkeypatch: pytest.MonkeyPatch) -> Cluster:
     """The shared cluster before the change. Its inventory reads passwords from environment variables."""
     for name, value in shared.environment.items():
         monkeypatch.setenv(name, value)
     return load(shared.inventory)
 
 
-def test_immutable_settings_are_refused_before_anything_changes(shared: Bed) -> None:
+def test_immutable_settings_are_refused_before_anything_changes(shared: Testbed) -> None:
     before = running_units(shared)
     shared.write({"network": {"pods": "10.200.0.0/16", "services": "10.97.0.0/16", "cni": "none"}})
     for command in ("plan", "up"):
@@ -74,7 +74,7 @@ def test_immutable_settings_are_refused_before_anything_changes(shared: Bed) -> 
     shared.require_converged()
 
 
-def test_vip_domain_service_cidr_and_flag_change_without_downtime(shared: Bed, old: Cluster) -> None:
+def test_vip_domain_service_cidr_and_flag_change_without_downtime(shared: Testbed, old: Cluster) -> None:
     """Change all at once, then remove the former CIDR when no Service has an address in it."""
     vip, was, now = old.settings.endpoint.vip, old.settings.network.services, "10.97.0.0/16"
     assert vip is not None
@@ -161,7 +161,7 @@ def require_one_after_another(done: Outcome, hosts: list[str]) -> None:
     ]
 
 
-def test_endpoint_mode_and_flannel_backend_change_without_downtime(shared: Bed, old: Cluster) -> None:
+def test_endpoint_mode_and_flannel_backend_change_without_downtime(shared: Testbed, old: Cluster) -> None:
     """From the VIP to a proxy on every node, to an external load balancer (simulated by a host), and back."""
     vip, *former = map(str, old.api_vips)
     modes: tuple[dict[str, Any], ...] = (

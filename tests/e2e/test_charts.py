@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.bed import UP_SECONDS, Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import UP_SECONDS, Testbed
 from tests.e2e.versions import lab_release
 
 PAUSE = lab_release().image_reference("pause")
@@ -38,7 +38,7 @@ ALL = "get configmaps,secrets,deployments --all-namespaces --output=name"
 
 
 @pytest.fixture
-def chart(addons_journey: Bed) -> Path:
+def chart(addons_journey: Testbed) -> Path:
     directory = addons_journey.directory / "store"
     (directory / "templates").mkdir(parents=True)
     for name, text in FILES.items():
@@ -46,41 +46,41 @@ def chart(addons_journey: Bed) -> Path:
     return directory
 
 
-def test_a_killed_and_a_failed_release_are_repaired_and_uninstalled(addons_journey: Bed, chart: Path) -> None:
-    bed = addons_journey
+def test_a_killed_and_a_failed_release_are_repaired_and_uninstalled(addons_journey: Testbed, chart: Path) -> None:
+    testbed = addons_journey
 
     def want(**values: object) -> None:
-        bed.write({"charts": {"store": {"chart": chart.name, "namespace": "kube-public", "values": values}}})
+        testbed.write({"charts": {"store": {"chart": chart.name, "namespace": "kube-public", "values": values}}})
 
     def status() -> str:
-        return bed.kubectl(
+        return testbed.kubectl(
             "-n kube-public get secrets --selector=owner=helm,status!=superseded --no-headers --label-columns=status"
         )
 
-    before = bed.kubectl(ALL)
+    before = testbed.kubectl(ALL)
     try:
         want(nodes={"none": "such"})
-        with bed.start("up") as process:
+        with testbed.start("up") as process:
             wait_until(lambda: "pending-install" in status(), seconds=UP_SECONDS, what="Helm waits for a pod")
-            bed.ssh("cp1", "pkill -KILL -x helm")
+            testbed.ssh("cp1", "pkill -KILL -x helm")
             out, err = process.communicate(timeout=60)
         assert process.returncode == 1, out + err
         assert "pending-install" in status()
 
-        bed.run("status").expect(7, "its last upgrade is pending-install", "`kbootstrap up` retries it")
+        testbed.run("status").expect(7, "its last upgrade is pending-install", "`kbootstrap up` retries it")
 
         want(data={"colour": "blue"})
-        assert "hunter2" not in bed.run("plan", "--diff").expect(2, "shop 1.2.3").text
-        bed.run("up").expect()
-        assert bed.kubectl("-n kube-public get configmap shop --output=jsonpath={.data.colour}") == "blue"
-        bed.run("status").expect(0, "store: deployed")
-        bed.require_converged()
+        assert "hunter2" not in testbed.run("plan", "--diff").expect(2, "shop 1.2.3").text
+        testbed.run("up").expect()
+        assert testbed.kubectl("-n kube-public get configmap shop --output=jsonpath={.data.colour}") == "blue"
+        testbed.run("status").expect(0, "store: deployed")
+        testbed.require_converged()
 
         want(data={"not a key": "x"})
-        bed.run("up").expect(1, "UPGRADE FAILED")
+        testbed.run("up").expect(1, "UPGRADE FAILED")
         assert "failed" in status()
     finally:
-        bed.write({})
-        bed.run("up").expect()
-    assert bed.kubectl(ALL) == before
-    bed.require_converged()
+        testbed.write({})
+        testbed.run("up").expect()
+    assert testbed.kubectl(ALL) == before
+    testbed.require_converged()

@@ -5,9 +5,9 @@ from ipaddress import IPv4Network
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.test_charts import FILES, PAUSE
+from tests.e2e.testbed import Testbed
 
 CONTROLLER = (
     """\
@@ -50,8 +50,8 @@ spec:
 """A stand-in that does what Hetzner's does to servers with public addresses: it reports them only as external."""
 
 
-def initialize(bed: Bed, node: str) -> list[list[str]]:
-    addresses = f'[{{"type": "ExternalIP", "address": "{bed.spec.hosts[node].address}"}}]'
+def initialize(testbed: Testbed, node: str) -> list[list[str]]:
+    addresses = f'[{{"type": "ExternalIP", "address": "{testbed.spec.hosts[node].address}"}}]'
     patch = f'{{"status": {{"addresses": {addresses}}}}}'
     return [
         ["patch", "node", node, "--subresource=status", "--type=merge", f"--patch={patch}"],
@@ -60,20 +60,20 @@ def initialize(bed: Bed, node: str) -> list[list[str]]:
     ]
 
 
-def test_a_new_cluster_gets_its_cloud_controller_from_the_inventory(beds: BedFactory) -> None:
+def test_a_new_cluster_gets_its_cloud_controller_from_the_inventory(testbeds: TestbedFactory) -> None:
     spec = standard(name=f"{PREFIX}cloud", subnet=IPv4Network("198.18.172.0/24"), control_planes=1, workers=1)
-    bed = beds(spec, {"kubelet": {"extra_args": {"cloud-provider": "external"}}})
+    testbed = testbeds(spec, {"kubelet": {"extra_args": {"cloud-provider": "external"}}})
     controller = {"Chart.yaml": FILES["Chart.yaml"], "templates/all.yaml": CONTROLLER}
     for chart, files in (("application", FILES), ("cloud", controller)):
-        (bed.directory / chart / "templates").mkdir(parents=True)
+        (testbed.directory / chart / "templates").mkdir(parents=True)
         for name, text in files.items():
-            (bed.directory / chart / name).write_text(text)
-    values = {"commands": [command for node in bed.nodes for command in initialize(bed, node)]}
+            (testbed.directory / chart / name).write_text(text)
+    values = {"commands": [command for node in testbed.nodes for command in initialize(testbed, node)]}
     cloud = {"chart": "cloud", "namespace": "kube-system", "values": values}
-    bed.write({"charts": {"application": {"chart": "application"}, "cloud": cloud}})
-    bed.run("up").expect(0, "is ready")
-    assert bed.kubectl("get nodes -o jsonpath={..providerID}") == "test://cp1 test://w1"
-    bed.run("verify").expect(0, "tests passed")
-    bed.require_converged()
-    bed.kubectl(f"taint node w1 {UNINITIALIZED}=true:NoSchedule")
-    bed.run("status").expect(7, "no cloud controller has initialized the node")
+    testbed.write({"charts": {"application": {"chart": "application"}, "cloud": cloud}})
+    testbed.run("up").expect(0, "is ready")
+    assert testbed.kubectl("get nodes -o jsonpath={..providerID}") == "test://cp1 test://w1"
+    testbed.run("verify").expect(0, "tests passed")
+    testbed.require_converged()
+    testbed.kubectl(f"taint node w1 {UNINITIALIZED}=true:NoSchedule")
+    testbed.run("status").expect(7, "no cloud controller has initialized the node")

@@ -32,17 +32,17 @@ def wait_for_upload(continuous):
 
 
 def mark(continuous, name):
-    continuous.bed.kubectl(f"create configmap {name}")
+    continuous.testbed.kubectl(f"create configmap {name}")
     time.sleep(2)
 
 
 def marks(continuous, prefix):
-    return {name[-1] for name in continuous.bed.kubectl("get configmaps --output=name").split() if prefix in name}
+    return {name[-1] for name in continuous.testbed.kubectl("get configmaps --output=name").split() if prefix in name}
 
 
 @pytest.mark.variant("fault")
 def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_an_absent_target(continuous):
-    bed, seen = continuous.bed, []
+    testbed, seen = continuous.testbed, []
 
     def watch(seconds):
         """Note etcd's revision, with the times between which it was read."""
@@ -52,28 +52,28 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
             seen.append((before, continuous.revision(), time.time()))
             time.sleep(0.5)
 
-    bed.ssh("cp1", f"systemd-run --unit=writer --collect bash -c {shlex.quote(WRITER.replace('$', '$$'))}")
+    testbed.ssh("cp1", f"systemd-run --unit=writer --collect bash -c {shlex.quote(WRITER.replace('$', '$$'))}")
     watch(5)
     continuous.store.stop()
     try:
-        members = json.loads(bed.ssh("cp1", "etcdctl endpoint status --cluster --write-out=json"))
+        members = json.loads(testbed.ssh("cp1", "etcdctl endpoint status --cluster --write-out=json"))
         follower = next(m["Status"] for m in members if m["Status"]["leader"] != m["Status"]["header"]["member_id"])
         endpoints = ",".join(member["Endpoint"] for member in members)
-        bed.ssh("cp1", f"ETCDCTL_ENDPOINTS={endpoints} etcdctl move-leader {follower['header']['member_id']:x}")
+        testbed.ssh("cp1", f"ETCDCTL_ENDPOINTS={endpoints} etcdctl move-leader {follower['header']['member_id']:x}")
         watch(65)
-        bed.run("status").expect(7, "etcd's changes were last saved to offsite", "cannot be written to the target")
+        testbed.run("status").expect(7, "etcd's changes were last saved to offsite", "cannot be written to the target")
     finally:
         continuous.store.start()
-    with bed.without_power("cp3"):
+    with testbed.without_power("cp3"):
         time.sleep(3)
         watch(20)
         wait_for_upload(continuous)
-    bed.ssh("cp1", "systemctl stop writer")
+    testbed.ssh("cp1", "systemctl stop writer")
 
     def live(*arguments):
-        return bed.ssh("cp1", shlex.join(("etcdctl", *arguments, "--write-out=json")))
+        return testbed.ssh("cp1", shlex.join(("etcdctl", *arguments, "--write-out=json")))
 
-    cluster, chance = load_inventory(bed.inventory), random.Random(39)
+    cluster, chance = load_inventory(testbed.inventory), random.Random(39)
     with target_sources(cluster) as targets:
         for moment in (chance.uniform(seen[0][2] + 1, seen[-1][0]) for _ in range(MOMENTS)):
             to = datetime.fromtimestamp(moment, UTC).isoformat()
@@ -83,35 +83,37 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
                 highest = min(revision for before, revision, _ in seen if before >= moment)
                 assert lowest <= backup.revision <= highest
                 require_same_keys(partial(etcd.member.run_etcdctl, etcd.scratch), live, backup.revision)
-    bed.run("up").expect()  # repeats a snapshot that failed while the target was away
+    testbed.run("up").expect()  # repeats a snapshot that failed while the target was away
 
 
 @pytest.mark.variant("fault")
 def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
-    bed = continuous.bed
-    bed.on_all("systemctl stop etcd-backup-changes", bed.control_planes)
+    testbed = continuous.testbed
+    testbed.on_all("systemctl stop etcd-backup-changes", testbed.control_planes)
     time.sleep(3)
     in_gap = datetime.now(UTC).isoformat()
     time.sleep(3)
-    bed.ssh("cp1", f"etcdctl compact {continuous.revision()}")
-    bed.run("status").expect(7, "etcd-backup-changes")
-    bed.run("up").expect()
+    testbed.ssh("cp1", f"etcdctl compact {continuous.revision()}")
+    testbed.run("status").expect(7, "etcd-backup-changes")
+    testbed.run("up").expect()
     wait_until(lambda: continuous.listing()["recorders"]["cp1"]["waiting"] is None, seconds=60, what="a snapshot")
     wait_for_upload(continuous)
-    bed.note(bed.run("status").expect(0, "any moment from", "etcd was compacted", "closed by a snapshot").out)
-    bed.note(bed.run("backup", "list").expect(0, "can be restored from", "changes saved to offsite").out)
-    bed.note(continuous.run("restore", "--to", in_gap, "--yes").expect(9, "are missing", "the last good moment").text)
+    testbed.note(testbed.run("status").expect(0, "any moment from", "etcd was compacted", "closed by a snapshot").out)
+    testbed.note(testbed.run("backup", "list").expect(0, "can be restored from", "changes saved to offsite").out)
+    testbed.note(
+        continuous.run("restore", "--to", in_gap, "--yes").expect(9, "are missing", "the last good moment").text
+    )
     mark(continuous, f"rehearsed-{time.time_ns()}")
     rehearse = ("backup", "rehearse", "--to", f"rev:{continuous.revision()}")  # the other hosts' snapshots may follow
     wait_for_upload(continuous)
     for place in ((), ("--from", "offsite"), ("--on", "w1")):
-        bed.note(continuous.run(*rehearse, *place).expect(0, "later change", "equal to the cluster").out)
-    bed.run("backup", "verify", "--all").expect(0, "changes")
+        testbed.note(continuous.run(*rehearse, *place).expect(0, "later change", "equal to the cluster").out)
+    testbed.run("backup", "verify", "--all").expect(0, "changes")
 
 
 @pytest.mark.variant("fault")
 def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
-    bed, prefix = continuous.bed, f"mark-{time.time_ns()}-"
+    testbed, prefix = continuous.testbed, f"mark-{time.time_ns()}-"
     mark(continuous, f"{prefix}a")
     first = time.time()
     time.sleep(10)  # a relative time is counted from when the command has started
@@ -120,13 +122,13 @@ def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     mark(continuous, f"{prefix}c")
     wait_for_upload(continuous)
     shown = continuous.run("restore", "--to", f"{second:%H:%M:%S}", "--dry-run")
-    bed.note(shown.expect(2, f"The cluster as of {second.isoformat(timespec='seconds')}").out[:900])
+    testbed.note(shown.expect(2, f"The cluster as of {second.isoformat(timespec='seconds')}").out[:900])
 
     # Repeated later, the same words would mean a moment after `b`; an unfinished restore keeps its own.
     ago = f"{time.time() - first:.0f}s ago"
     command = ("restore", "--to", ago, "--yes", "--no-verify", "--identity", str(continuous.identity))
-    bed.kill_after(command, '"phase": "in-step"')
-    bed.note(bed.run(*command).expect(0, "Resuming").timing)
+    testbed.kill_after(command, '"phase": "in-step"')
+    testbed.note(testbed.run(*command).expect(0, "Resuming").timing)
     assert marks(continuous, prefix) == {"a"}
     revision = continuous.revision()
 
@@ -137,21 +139,23 @@ def test_the_cluster_goes_back_to_a_moment_and_forward_again(continuous):
     assert marks(continuous, prefix) == {"a", "b"}
     assert continuous.revision() > revision
     wait_for_upload(continuous)
-    bed.run("status").expect(0, "etcd was restored")
-    bed.require_converged()
+    testbed.run("status").expect(0, "etcd was restored")
+    testbed.require_converged()
 
 
 @pytest.mark.variant("fault")
 def test_continuous_backups_can_be_turned_off_and_on(continuous):
-    bed = continuous.bed
-    bed.change({"backup": {"continuous": False}})
+    testbed = continuous.testbed
+    testbed.change({"backup": {"continuous": False}})
     try:
-        bed.run("up").expect()
-        assert bed.ssh("cp2", "systemctl is-active etcd-backup-changes; pgrep etcd-backup", check=False) == "inactive"
-        bed.require_converged()
-        bed.run("backup", "list").expect(0, "can be restored from")
+        testbed.run("up").expect()
+        assert (
+            testbed.ssh("cp2", "systemctl is-active etcd-backup-changes; pgrep etcd-backup", check=False) == "inactive"
+        )
+        testbed.require_converged()
+        testbed.run("backup", "list").expect(0, "can be restored from")
     finally:
-        bed.change({"backup": {"continuous": True}})
-        bed.run("up").expect()
+        testbed.change({"backup": {"continuous": True}})
+        testbed.run("up").expect()
     wait_until(lambda: continuous.listing()["recorders"]["cp1"]["waiting"] is None, seconds=60, what="a snapshot")
     wait_for_upload(continuous)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.e2e.bed import Bed, Outcome
 from tests.e2e.continuous import Continuous
+from tests.e2e.testbed import Outcome, Testbed
 
 MANUAL = Path(__file__).parents[2] / "docs/how-to/disaster-recovery.md"
 COPY = "/var/lib/kbootstrap/inventory.yml"
@@ -19,25 +19,25 @@ MANIFEST = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: recovered, namespa
 
 
 @pytest.fixture(scope="module")
-def lost(continuous: Continuous) -> Iterator[Bed]:
+def lost(continuous: Continuous) -> Iterator[Testbed]:
     """The first control machine, whose inventory has a manifest."""
-    bed = continuous.bed
-    original = bed.inventory.read_text()
-    (bed.directory / "shop.yaml").write_text(MANIFEST)
-    bed.change({"manifests": {"shop": "shop.yaml"}})
-    bed.run("up").expect()
-    yield bed
-    bed.inventory.write_text(original)
-    bed.run("up").expect()
+    testbed = continuous.testbed
+    original = testbed.inventory.read_text()
+    (testbed.directory / "shop.yaml").write_text(MANIFEST)
+    testbed.change({"manifests": {"shop": "shop.yaml"}})
+    testbed.run("up").expect()
+    yield testbed
+    testbed.inventory.write_text(original)
+    testbed.run("up").expect()
 
 
-def from_host(lost: Bed, new: Bed, host: str, *more: str) -> Outcome:
+def from_host(lost: Testbed, new: Testbed, host: str, *more: str) -> Outcome:
     ssh = yaml.safe_load(lost.inventory.read_text())["ssh"]
     login = ("--user", ssh["user"], "--identity-file", ssh["identity_file"], "--known-hosts", ssh["known_hosts"])
     return new.run("inventory", "recover", str(lost.spec.hosts[host].address), *login, *more)
 
 
-def test_a_comment_is_stored_without_a_change(lost: Bed, tmp_path: Path) -> None:
+def test_a_comment_is_stored_without_a_change(lost: Testbed, tmp_path: Path) -> None:
     saved = str(tmp_path / "plan.json")
     lost.run("plan", "--out", saved).expect()
     lost.inventory.write_text(f"# edited at {time.time()}\n{lost.inventory.read_text()}")
@@ -49,7 +49,7 @@ def test_a_comment_is_stored_without_a_change(lost: Bed, tmp_path: Path) -> None
     assert copies == {name: expected if name in lost.control_planes else "" for name in lost.spec.hosts}
 
 
-def test_the_plan_is_empty_after_recovery_from_a_host(lost: Bed, tmp_path: Path) -> None:
+def test_the_plan_is_empty_after_recovery_from_a_host(lost: Testbed, tmp_path: Path) -> None:
     new = replace(lost, directory=tmp_path)
     from_host(lost, new, "w1").expect(1, f"{lost.spec.hosts['cp2'].address} (cp2)")
     lost.note(from_host(lost, new, "cp2", "--jump", str(lost.spec.hosts["w1"].address)).expect().text)
@@ -67,12 +67,12 @@ def test_the_plan_is_empty_after_recovery_from_a_host(lost: Bed, tmp_path: Path)
     assert new.plan() == {}
 
 
-def test_backups_and_key_exports_have_the_inventory(continuous: Continuous, lost: Bed, tmp_path: Path) -> None:
+def test_backups_and_key_exports_have_the_inventory(continuous: Continuous, lost: Testbed, tmp_path: Path) -> None:
     lost.run("backup", "run").expect()
     lost.run("backup", "export-keys", "--output", str(tmp_path / "stick")).expect()
     [export] = (tmp_path / "stick").glob("*.tar.age")
     for source in (continuous.directory.parent, export):
-        new = replace(continuous, bed=replace(lost, directory=tmp_path))
+        new = replace(continuous, testbed=replace(lost, directory=tmp_path))
         lost.note(new.run("inventory", "recover", str(source)).expect().text)
-        assert new.bed.inventory.read_text() == lost.inventory.read_text()
-        new.bed.inventory.unlink()
+        assert new.testbed.inventory.read_text() == lost.inventory.read_text()
+        new.testbed.inventory.unlink()

@@ -11,8 +11,8 @@ import pytest
 import yaml
 
 from tests.e2e import damage
-from tests.e2e.bed import Bed
 from tests.e2e.test_walk import REFUSED, SEED, STEPS, change, leave_out, reorder
+from tests.e2e.testbed import Testbed
 
 SEEDS = SEED.split(",")
 SPREAD_SECONDS = 8
@@ -27,20 +27,20 @@ def change_roles(inventory: dict, choose: random.Random) -> str:
     return change(inventory, f"hosts.{host}.roles", choose.choice(others))
 
 
-def edit_and_revert(bed: Bed, choose: random.Random) -> str:
+def edit_and_revert(testbed: Testbed, choose: random.Random) -> str:
     """Apply an edit, which may be refused, and revert it."""
-    before = bed.inventory.read_text()
+    before = testbed.inventory.read_text()
     wanted = yaml.safe_load(before)
     what = choose.choice((change_roles, change_roles, change_roles, leave_out, reorder))(wanted, choose)
-    bed.inventory.write_text(yaml.safe_dump(wanted, sort_keys=False))
-    outcome = bed.run("up")
+    testbed.inventory.write_text(yaml.safe_dump(wanted, sort_keys=False))
+    outcome = testbed.run("up")
     applied = (0, damage.UNHEALTHY) if "without" in what else (0,)  # a node that is left out is a problem
     assert outcome.code in (*applied, *REFUSED), f"{what}\n{outcome.text}"
     if outcome.code == 0:
-        assert damage.problems(bed) == [], what
-    bed.inventory.write_text(before)
+        assert damage.problems(testbed) == [], what
+    testbed.inventory.write_text(before)
     if outcome.code in applied:
-        bed.run("up").expect()
+        testbed.run("up").expect()
     return f"{what}: exit {outcome.code}"
 
 
@@ -56,23 +56,23 @@ KINDS = {
 
 
 @pytest.fixture(scope="module")
-def bed(repairs_journey: Bed) -> Bed:
+def testbed(repairs_journey: Testbed) -> Testbed:
     return repairs_journey
 
 
 @pytest.mark.parametrize("number", range(1, STEPS + 1))
 @pytest.mark.parametrize("seed", SEEDS)
-def test_status_is_accurate_and_its_advice_works(bed: Bed, seed: str, number: int) -> None:
+def test_status_is_accurate_and_its_advice_works(testbed: Testbed, seed: str, number: int) -> None:
     choose = random.Random(f"{seed}/{number}")
     [kind] = choose.choices(list(KINDS), list(KINDS.values()))
-    step = kind(bed, choose)
-    bed.note(str(step))
+    step = kind(testbed, choose)
+    testbed.note(str(step))
     if isinstance(step, damage.Damage):
-        step.do(bed)
+        step.do(testbed)
         time.sleep(SPREAD_SECONDS)
-    followed = damage.follow_advice(bed)
-    bed.note(f"advice followed: {followed or 'none, it is healthy'}")
-    damage.require_data(bed)
-    bed.run("verify").expect()
-    if bed.plan():  # drift that breaks nothing
-        bed.run("up").expect()
+    followed = damage.follow_advice(testbed)
+    testbed.note(f"advice followed: {followed or 'none, it is healthy'}")
+    damage.require_data(testbed)
+    testbed.run("verify").expect()
+    if testbed.plan():  # drift that breaks nothing
+        testbed.run("up").expect()

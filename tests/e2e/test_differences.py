@@ -6,19 +6,19 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.layouts.comparison import differences
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.differences import PAGE, compare, listed, observe
 from tests.e2e.kubeadm import Unconfigured
 
 
-def test_the_page_lists_every_difference(beds: BedFactory, request: pytest.FixtureRequest) -> None:
+def test_the_page_lists_every_difference(testbeds: TestbedFactory, request: pytest.FixtureRequest) -> None:
     spec = standard(name=f"{PREFIX}theirs", subnet=IPv4Network("198.18.171.0/24"), control_planes=1, workers=1)
-    bed = beds(spec)
-    Unconfigured(bed).create()
-    theirs = observe(bed)
-    bed.lab.down()
+    testbed = testbeds(spec)
+    Unconfigured(testbed).create()
+    theirs = observe(testbed)
+    testbed.lab.down()
     found = differences(observe(request.getfixturevalue("addons_journey")), theirs)
-    bed.note(f"{len(found)} of {len(theirs)} values differ from kubeadm's")
+    testbed.note(f"{len(found)} of {len(theirs)} values differ from kubeadm's")
     unlisted, gone = compare(found, listed(PAGE.read_text()))
     assert not unlisted, "\n".join(unlisted)
     assert not gone

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from kbootstrap.facts.system.boot import REBOOT_MARKER
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 PODS = """\
 apiVersion: v1
@@ -53,7 +53,7 @@ STATE = (
 
 
 @pytest.fixture
-def webhook(shared: Bed) -> Iterator[Bed]:
+def webhook(shared: Testbed) -> Iterator[Testbed]:
     """The shared cluster with a webhook whose only pod is on w1, and keeps data there."""
     image = shared.kubectl("-n kube-system get deployment coredns --output=jsonpath='{..image}'")
     shared.ssh("cp1", "kubectl apply --filename=-", stdin=PODS.replace("IMAGE", image))
@@ -66,7 +66,7 @@ def webhook(shared: Bed) -> Iterator[Bed]:
         shared.ssh("cp1", "kubectl delete --ignore-not-found --timeout=50s namespace/drains")
 
 
-def test_a_reboot_names_what_it_would_harm_and_touches_nothing(webhook: Bed) -> None:
+def test_a_reboot_names_what_it_would_harm_and_touches_nothing(webhook: Testbed) -> None:
     before = webhook.ssh("cp1", STATE)
     refused = webhook.run("reboot", "--limit", "w1")
     refused.expect(5, "nothing was changed", "emptyDir (cache)", "--delete-emptydir-data")

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.e2e.bed import Bed
 from tests.e2e.observe import running_units
+from tests.e2e.testbed import Testbed
 
 FORGET_SYSCTLS = "sed -i '/nonlocal_bind/d' /etc/sysctl.d/90-kbootstrap.conf; sysctl -qw net.ipv4.ip_nonlocal_bind=0"
 SWAP_BINARY = "cd /opt/kbootstrap/kube-proxy/current && cp kube-proxy other && echo >>other && mv other kube-proxy"
@@ -76,7 +76,7 @@ ROUNDS = {
 
 
 @pytest.mark.parametrize("drifts", ROUNDS.values(), ids=ROUNDS.keys())
-def test_drift_is_named_and_repaired_and_nothing_else_restarts(shared: Bed, drifts: dict[str, Drift]) -> None:
+def test_drift_is_named_and_repaired_and_nothing_else_restarts(shared: Testbed, drifts: dict[str, Drift]) -> None:
     before = running_units(shared)
     try:
         for host, drift in drifts.items():

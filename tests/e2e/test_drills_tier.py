@@ -9,8 +9,7 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
-from tests.e2e.bed import DEFAULT_TIMEOUTS, Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.drilling import (
     REFUSED,
     SLOW_ADVERTS,
@@ -21,6 +20,7 @@ from tests.e2e.drilling import (
     wait_healthy_except_drift,
 )
 from tests.e2e.observe import vip_holders
+from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
 
 BALANCERS = ["lb1", "lb2"]
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
@@ -40,32 +40,32 @@ OF_THE_HOLDER = [
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     lab = standard(
         name=f"{PREFIX}tier", subnet=IPv4Network("198.18.56.0/24"), control_planes=3, workers=1, load_balancers=2
     )
-    bed = beds(lab, {"applications": in_inventory(), **DEFAULT_TIMEOUTS})
-    renew(bed.directory, external_ca())
-    bed.run("up").expect(0, "is ready")
-    deploy(bed)
-    return bed
+    testbed = testbeds(lab, {"applications": in_inventory(), **DEFAULT_TIMEOUTS})
+    renew(testbed.directory, external_ca())
+    testbed.run("up").expect(0, "is ready")
+    deploy(testbed)
+    return testbed
 
 
-def holder(bed: Bed) -> str:
+def holder(testbed: Testbed) -> str:
     """The load balancer that has the VIP."""
-    [found] = vip_holders(bed, BALANCERS)
+    [found] = vip_holders(testbed, BALANCERS)
     return found
 
 
-def other(bed: Bed) -> str:
-    return next(name for name in BALANCERS if name != holder(bed))
+def other(testbed: Testbed) -> str:
+    return next(name for name in BALANCERS if name != holder(testbed))
 
 
 @pytest.mark.variant("holder", draw=2)
 @pytest.mark.parametrize("name", OF_THE_HOLDER)
-def test_the_vip_holder_can_fail(bed: Bed, name: str) -> None:
-    before = holder(bed)
-    outcome, [result] = drilled(bed, name)
+def test_the_vip_holder_can_fail(testbed: Testbed, name: str) -> None:
+    before = holder(testbed)
+    outcome, [result] = drilled(testbed, name)
     assert (result["verdict"], result["problems"]) == ("passed", []), outcome.text[-4000:]
     assert result["hosts"] == [before]
     sent = {probe["name"]: probe["requests"] for probe in result["probes"]}
@@ -73,7 +73,7 @@ def test_the_vip_holder_can_fail(bed: Bed, name: str) -> None:
     moved = [moment["host"] for moment in result["moments"] if moment["kind"] == "vip moved"]
     assert moved[0] in BALANCERS
     assert moved[0] != before
-    assert holder(bed) in BALANCERS
+    assert holder(testbed) in BALANCERS
 
 
 @pytest.mark.variant("backend")
@@ -81,85 +81,85 @@ def test_the_vip_holder_can_fail(bed: Bed, name: str) -> None:
     "name",
     ["apiserver-stop", "apiserver-kill", "etcd-leader-kill", "control-plane-partition", "control-plane-power-off"],
 )
-def test_a_backend_can_fail(bed: Bed, name: str) -> None:
-    require_passed(bed, name)
+def test_a_backend_can_fail(testbed: Testbed, name: str) -> None:
+    require_passed(testbed, name)
 
 
-def test_drills_that_need_lvs_are_refused_with_a_reason(bed: Bed) -> None:
-    listed = json.loads(bed.run("drill", "list", "--json").expect(0).out)
+def test_drills_that_need_lvs_are_refused_with_a_reason(testbed: Testbed) -> None:
+    listed = json.loads(testbed.run("drill", "list", "--json").expect(0).out)
     impossible = {drill["name"]: drill["impossible"] for drill in listed if drill["impossible"]}
     assert impossible["real-server-kill"] == "no load balancer forwards to the API by LVS"
     assert not set(OF_THE_HOLDER) & set(impossible)
-    outcome, [result] = drilled(bed, "real-server-kill")
+    outcome, [result] = drilled(testbed, "real-server-kill")
     assert (outcome.code, result["verdict"]) == (REFUSED, "refused")
 
 
 @pytest.mark.variant("obstacle")
-def test_a_drill_is_refused_if_no_standby_would_take_the_vip(bed: Bed) -> None:
+def test_a_drill_is_refused_if_no_standby_would_take_the_vip(testbed: Testbed) -> None:
     """The standby runs and `status` is healthy, but its health check would prevent it from taking the VIP."""
-    name = other(bed)
-    bed.ssh(name, f"cp -p {ALIVE} {ALIVE}.kept && sed -i '2i exit 1' {ALIVE}")
+    name = other(testbed)
+    testbed.ssh(name, f"cp -p {ALIVE} {ALIVE}.kept && sed -i '2i exit 1' {ALIVE}")
     try:
-        outcome, [result] = drilled(bed, "vip-holder-power-off")
+        outcome, [result] = drilled(testbed, "vip-holder-power-off")
         assert (outcome.code, result["verdict"]) == (REFUSED, "refused")
         assert "no other host would take the VIP" in result["problems"][0]
         assert [moment for moment in result["moments"] if moment["kind"] == "fault"] == []
     finally:
-        bed.ssh(name, f"mv {ALIVE}.kept {ALIVE}")
+        testbed.ssh(name, f"mv {ALIVE}.kept {ALIVE}")
 
 
 @pytest.mark.variant("obstacle")
-def test_a_drill_is_refused_if_a_load_balancer_is_unhealthy(bed: Bed) -> None:
-    name = other(bed)
-    bed.ssh(name, f"systemctl stop {UNIT}")
+def test_a_drill_is_refused_if_a_load_balancer_is_unhealthy(testbed: Testbed) -> None:
+    name = other(testbed)
+    testbed.ssh(name, f"systemctl stop {UNIT}")
     try:
-        _, [result] = drilled(bed, "vip-handover")
+        _, [result] = drilled(testbed, "vip-handover")
         assert (result["verdict"], result["problems"][0]) == ("refused", "the cluster is degraded")
     finally:
-        bed.ssh(name, f"systemctl start {UNIT}")
-        wait_until(lambda: bed.run("status").code == 0, seconds=60, what="the cluster is healthy")
+        testbed.ssh(name, f"systemctl start {UNIT}")
+        wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="the cluster is healthy")
 
 
 @pytest.mark.variant("obstacle")
-def test_keepalived_announces_itself_every_ten_seconds(bed: Bed) -> None:
-    with keepalived(bed, SLOW_ADVERTS):
+def test_keepalived_announces_itself_every_ten_seconds(testbed: Testbed) -> None:
+    with keepalived(testbed, SLOW_ADVERTS):
         for name, match in (
             ("vip-handover", r"new connections: .* s, and 0.5 s are allowed"),
             ("keepalived-stop", r"requests: .* s, and 1 s are allowed"),
             ("vip-holder-power-off", r"(reads|writes): .* s, and 2 s are allowed"),
         ):
             # After such a long outage all clients reconnect at once; the next drill would find the cluster degraded.
-            wait_healthy_except_drift(bed)
-            require_failed(bed, name, match=match)
+            wait_healthy_except_drift(testbed)
+            require_failed(testbed, name, match=match)
 
 
 @pytest.mark.variant("obstacle")
-def test_keepalived_does_not_check_the_proxy(bed: Bed) -> None:
-    with keepalived(bed, "/proxy_alive$/d;/proxy_useful$/d"):
-        require_failed(bed, "nginx-stop", match=r"requests: .* s, and 2 s are allowed")
-        require_failed(bed, "edge-stop", match=r"applications by name: .* s, and 2 s are allowed")
-        require_failed(bed, "partition-inbound", match=r"(reads|writes): .*, and 3 s are allowed")
+def test_keepalived_does_not_check_the_proxy(testbed: Testbed) -> None:
+    with keepalived(testbed, "/proxy_alive$/d;/proxy_useful$/d"):
+        require_failed(testbed, "nginx-stop", match=r"requests: .* s, and 2 s are allowed")
+        require_failed(testbed, "edge-stop", match=r"applications by name: .* s, and 2 s are allowed")
+        require_failed(testbed, "partition-inbound", match=r"(reads|writes): .*, and 3 s are allowed")
 
 
 @pytest.mark.variant("obstacle")
-def test_the_preferred_host_regains_the_vip_before_a_drill_ends(bed: Bed) -> None:
+def test_the_preferred_host_regains_the_vip_before_a_drill_ends(testbed: Testbed) -> None:
     """Must run last: the inventory change is not reverted."""
-    bed.write({"load_balancer": {"preferred": "lb1"}})
-    bed.run("up").expect(0)
-    wait_until(lambda: holder(bed) == "lb1", seconds=60, what="lb1 has the VIP")
+    testbed.write({"load_balancer": {"preferred": "lb1"}})
+    testbed.run("up").expect(0)
+    wait_until(lambda: holder(testbed) == "lb1", seconds=60, what="lb1 has the VIP")
     for name in ("keepalived-stop", "vip-holder-power-off"):
-        _, [result] = drilled(bed, name)
+        _, [result] = drilled(testbed, name)
         assert (result["verdict"], result["problems"], result["hosts"]) == ("passed", [], ["lb1"])
-        assert holder(bed) == "lb1"
+        assert holder(testbed) == "lb1"
 
 
 @contextmanager
-def keepalived(bed: Bed, expression: str) -> Iterator[None]:
+def keepalived(testbed: Testbed, expression: str) -> Iterator[None]:
     """Temporarily edit the keepalived configuration on both load balancers."""
 
     def settled() -> None:
-        wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+        wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
 
-    with changed(bed, BALANCERS, KEEPALIVED, expression, f"systemctl reload {UNIT}", settled):
-        wait_until(lambda: len(vip_holders(bed, BALANCERS)) == 1, seconds=60, what="one of them has the VIP")
+    with changed(testbed, BALANCERS, KEEPALIVED, expression, f"systemctl reload {UNIT}", settled):
+        wait_until(lambda: len(vip_holders(testbed, BALANCERS)) == 1, seconds=60, what="one of them has the VIP")
         yield

@@ -38,22 +38,24 @@ def wait_for_upload(continuous: Continuous) -> None:
 
 @pytest.mark.variant("loss")
 def test_the_drill_passes(continuous: Continuous) -> None:
-    bed = continuous.bed
+    testbed = continuous.testbed
     wait_until_saved(continuous)
-    outcome, [result] = drilled(bed, TOTAL_LOSS.name, options=("--identity", str(continuous.identity)))
+    outcome, [result] = drilled(testbed, TOTAL_LOSS.name, options=("--identity", str(continuous.identity)))
     assert (result["verdict"], result["problems"]) == ("passed", []), outcome.text[-4000:]
     [lost] = result["measured"]
-    bed.note(lost["detail"])
+    testbed.note(lost["detail"])
     assert lost["seconds"] > 0
-    assert all(output == "" for output in bed.on_all(MARK).values())
+    assert all(output == "" for output in testbed.on_all(MARK).values())
 
 
 @pytest.mark.variant("loss")
 def test_the_drill_fails_and_loses_nothing_if_the_target_goes_away(continuous: Continuous) -> None:
-    bed = continuous.bed
+    testbed = continuous.testbed
     wait_until_saved(continuous)
     try:
-        with bed.start("drill", "run", TOTAL_LOSS.name, "--identity", str(continuous.identity), "--json") as process:
+        with testbed.start(
+            "drill", "run", TOTAL_LOSS.name, "--identity", str(continuous.identity), "--json"
+        ) as process:
             assert process.stdout
             for line in process.stdout:
                 if "armed: " in line:
@@ -62,7 +64,7 @@ def test_the_drill_fails_and_loses_nothing_if_the_target_goes_away(continuous: C
         continuous.store.stop()
         continuous.store.start()
     [result] = json.loads(line)["results"]
-    bed.note("\n".join(result["problems"]))
+    testbed.note("\n".join(result["problems"]))
     assert (process.returncode, result["verdict"], result["excused"]) == (FAILED, "failed", 0), result["problems"]
     assert "no backup was restored" in result["problems"][0]
     assert not [problem for problem in result["problems"] if "acknowledged writes" in problem]
@@ -73,8 +75,8 @@ def test_the_drill_fails_and_loses_nothing_if_the_target_goes_away(continuous: C
 @pytest.mark.variant("loss")
 @pytest.mark.parametrize("phase", PHASES)
 def test_all_hosts_are_destroyed(continuous: Continuous, phase: int) -> None:
-    bed = continuous.bed
-    cluster = load_inventory(bed.inventory)
+    testbed = continuous.testbed
+    cluster = load_inventory(testbed.inventory)
     with connect_hosts(cluster, cluster.control_planes[:1]) as connections:
         writer = Writer.create(cluster, connections)
     with writer.writing():
@@ -83,17 +85,17 @@ def test_all_hosts_are_destroyed(continuous: Continuous, phase: int) -> None:
         wait_for_upload(continuous)
         time.sleep(phase)
         fault = TimelineEvent(time.monotonic(), EventKind.FAULT, "power cut")
-        for host in bed.spec.hosts:
-            bed.lab.power_off(host)
-    bed.lab.down()
-    Lab.up(bed.spec)
+        for host in testbed.spec.hosts:
+            testbed.lab.power_off(host)
+    testbed.lab.down()
+    Lab.up(testbed.spec)
     recovery = TimelineEvent(time.monotonic(), EventKind.RECOVER, "new hosts")
     restored = continuous.run("restore", "--from", "offsite", "--yes", "--no-verify").expect()
 
     [rule] = TOTAL_LOSS.budget(cluster)
     seen = replace(writer.recording.observation(), ledgers=(writer.read_back(),))
     lost = rule.measure(rule.limit, Evidence((fault, recovery), seen, durable_until=fault.at - rule.limit.seconds))
-    bed.note(f"lost {lost.seconds} s: {lost.detail}; restored in {restored.seconds:.0f} s")
+    testbed.note(f"lost {lost.seconds} s: {lost.detail}; restored in {restored.seconds:.0f} s")
     with connect_hosts(cluster, cluster.etcd_members[:1]) as connections:
         writer.delete(*connections.values())
     assert lost.within, lost
@@ -101,8 +103,8 @@ def test_all_hosts_are_destroyed(continuous: Continuous, phase: int) -> None:
 
 
 def test_the_restored_cluster_records_changes_again(continuous: Continuous) -> None:
-    continuous.bed.kubectl(f"create configmap after-{time.time_ns()}")
+    continuous.testbed.kubectl(f"create configmap after-{time.time_ns()}")
     wait_until_saved(continuous)
     rehearsal = continuous.run("backup", "rehearse", "--from", "offsite").expect()
-    continuous.bed.note(rehearsal.out)
-    continuous.bed.run("status").expect()
+    continuous.testbed.note(rehearsal.out)
+    continuous.testbed.run("status").expect()

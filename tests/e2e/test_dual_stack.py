@@ -5,11 +5,11 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.bed import DEFAULT_TIMEOUTS, Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.damage import Damage, write_data
 from tests.e2e.drilling import REFUSED, drilled
 from tests.e2e.repairs import UP, Case, blocked
+from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
 
 CASES = {
     "deleted tables": Case(  # kube-proxy restores its table at the next change of any Service
@@ -24,34 +24,34 @@ CASES = {
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     subnet, options = IPv4Network("198.18.197.0/24"), Options(dual_stack=True)
     spec = standard(name=f"{PREFIX}dual", subnet=subnet, options=options, workers=0)
-    made = beds(spec, {"groups": {"all": {"roles": ["worker"]}}})
+    made = testbeds(spec, {"groups": {"all": {"roles": ["worker"]}}})
     made.run("up").expect(0, "is ready")
     write_data(made)
     return made
 
 
-def test_both_families_are_verified(bed: Bed) -> None:
-    bed.require_converged()
-    bed.note(bed.run("verify").expect().out.strip().splitlines()[-1])
+def test_both_families_are_verified(testbed: Testbed) -> None:
+    testbed.require_converged()
+    testbed.note(testbed.run("verify").expect().out.strip().splitlines()[-1])
 
 
-def test_the_ipv6_vip_fails_over(bed: Bed) -> None:
-    bed.write(DEFAULT_TIMEOUTS)
-    outcome, results = drilled(bed, "vip-handover", "vip-holder-power-off")
+def test_the_ipv6_vip_fails_over(testbed: Testbed) -> None:
+    testbed.write(DEFAULT_TIMEOUTS)
+    outcome, results = drilled(testbed, "vip-handover", "vip-holder-power-off")
     outcome.expect()
     for result in results:
         assert "api-new.ipv6" in str(result)
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_damage_to_ipv6_alone_is_reported(bed: Bed, name: str) -> None:
-    CASES[name].run(bed)
+def test_damage_to_ipv6_alone_is_reported(testbed: Testbed, name: str) -> None:
+    CASES[name].run(testbed)
 
 
-def test_a_family_is_not_removed(bed: Bed) -> None:
-    bed.write({"network": None})
-    bed.run("up").expect(REFUSED, "keeps the IP families")
-    bed.write({})
+def test_a_family_is_not_removed(testbed: Testbed) -> None:
+    testbed.write({"network": None})
+    testbed.run("up").expect(REFUSED, "keeps the IP families")
+    testbed.write({})

@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
 from kbootstrap.lab import network
-from tests.e2e.bed import SLOWDOWN, Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import SLOWDOWN, Testbed
 
 MOVE_SECONDS = 60
 
@@ -27,74 +27,76 @@ spec:
 
 
 @pytest.fixture(scope="module")
-def bed(drills_journey: Bed) -> Iterator[Bed]:
-    bed = drills_journey
-    inventory = bed.inventory.read_text()
-    image = bed.kubectl("-n kube-system get deployment coredns --output=jsonpath='{..image}'")
-    bed.ssh("cp1", "kubectl apply --filename=-", stdin=STATEFUL_SET.replace("IMAGE", image))
-    wait_until(lambda: bool(running_on(bed)), seconds=90, what="the pod runs")
-    yield bed
-    bed.inventory.write_text(inventory)
-    bed.kubectl("delete statefulset fenced --wait=false")
+def testbed(drills_journey: Testbed) -> Iterator[Testbed]:
+    testbed = drills_journey
+    inventory = testbed.inventory.read_text()
+    image = testbed.kubectl("-n kube-system get deployment coredns --output=jsonpath='{..image}'")
+    testbed.ssh("cp1", "kubectl apply --filename=-", stdin=STATEFUL_SET.replace("IMAGE", image))
+    wait_until(lambda: bool(running_on(testbed)), seconds=90, what="the pod runs")
+    yield testbed
+    testbed.inventory.write_text(inventory)
+    testbed.kubectl("delete statefulset fenced --wait=false")
 
 
-def running_on(bed: Bed) -> str:
+def running_on(testbed: Testbed) -> str:
     selectors = "--selector=app=fenced --field-selector=status.phase=Running"
-    return bed.kubectl(f"get pods {selectors} --output=jsonpath='{{.items[*].spec.nodeName}}'")
+    return testbed.kubectl(f"get pods {selectors} --output=jsonpath='{{.items[*].spec.nodeName}}'")
 
 
-def is_tainted(bed: Bed, host: str) -> bool:
-    return OUT_OF_SERVICE.key in bed.kubectl(f"get node {host} --output=jsonpath='{{.spec.taints}}'")
+def is_tainted(testbed: Testbed, host: str) -> bool:
+    return OUT_OF_SERVICE.key in testbed.kubectl(f"get node {host} --output=jsonpath='{{.spec.taints}}'")
 
 
-def findings(bed: Bed) -> list[str]:
-    return [problem["code"] for problem in json.loads(bed.run("status", "--json").out)["problems"]]
+def findings(testbed: Testbed) -> list[str]:
+    return [problem["code"] for problem in json.loads(testbed.run("status", "--json").out)["problems"]]
 
 
-def set_power(bed: Bed, turn_off: str = "") -> None:
-    off, status = (f"kbootstrap lab power-{verb} {{host}} --name {bed.spec.name}" for verb in ("off", "status"))
-    bed.change({"power": {"turn_off": turn_off or off, "status": status}})
+def set_power(testbed: Testbed, turn_off: str = "") -> None:
+    off, status = (f"kbootstrap lab power-{verb} {{host}} --name {testbed.spec.name}" for verb in ("off", "status"))
+    testbed.change({"power": {"turn_off": turn_off or off, "status": status}})
 
 
-def fence_and_return(bed: Bed, host: str) -> None:
-    set_power(bed)
+def fence_and_return(testbed: Testbed, host: str) -> None:
+    set_power(testbed)
     began = time.monotonic()
     try:
-        bed.note(bed.run("node", "fence", host, "--yes").expect(0, "default/fenced-0", "is fenced").timing)
-        assert not bed.lab.is_on(host)
-        wait_until(lambda: running_on(bed) not in ("", host), seconds=MOVE_SECONDS, what="the pod runs elsewhere")
+        testbed.note(testbed.run("node", "fence", host, "--yes").expect(0, "default/fenced-0", "is fenced").timing)
+        assert not testbed.lab.is_on(host)
+        wait_until(lambda: running_on(testbed) not in ("", host), seconds=MOVE_SECONDS, what="the pod runs elsewhere")
         seconds = time.monotonic() - began
     finally:
-        bed.lab.power_off(host)
-        bed.lab.power_on(host)
-        bed.lab.wait_ssh([host])
-        found, resumed = findings(bed), bed.run("node", "resume", host)
-    bed.note(f"the pod ran elsewhere {seconds:.1f} s after `node fence` began")
+        testbed.lab.power_off(host)
+        testbed.lab.power_on(host)
+        testbed.lab.wait_ssh([host])
+        found, resumed = findings(testbed), testbed.run("node", "resume", host)
+    testbed.note(f"the pod ran elsewhere {seconds:.1f} s after `node fence` began")
     resumed.expect(0, "is in service")
     assert "node-fenced-back" in found
-    assert not is_tainted(bed, host)
-    assert [name for name, pid in bed.on_all("pgrep -f 'dns.port=[1]5353' || :").items() if pid] == [running_on(bed)]
+    assert not is_tainted(testbed, host)
+    assert [name for name, pid in testbed.on_all("pgrep -f 'dns.port=[1]5353' || :").items() if pid] == [
+        running_on(testbed)
+    ]
     assert seconds < MOVE_SECONDS * SLOWDOWN
 
 
 @pytest.mark.variant("fence")
-def test_a_ready_node_is_fenced_unless_the_power_command_fails(bed: Bed) -> None:
-    host = running_on(bed)
-    set_power(bed, "false {host}")
-    bed.run("node", "fence", host, "--yes").expect(1, "power command failed")
-    assert not is_tainted(bed, host)
-    fence_and_return(bed, host)
+def test_a_ready_node_is_fenced_unless_the_power_command_fails(testbed: Testbed) -> None:
+    host = running_on(testbed)
+    set_power(testbed, "false {host}")
+    testbed.run("node", "fence", host, "--yes").expect(1, "power command failed")
+    assert not is_tainted(testbed, host)
+    fence_and_return(testbed, host)
 
 
 @pytest.mark.variant("fence")
-def test_a_partitioned_host_is_not_taken_for_off(bed: Bed) -> None:
-    host = running_on(bed)
-    set_power(bed, "true {host}")
-    network.unplug(bed.spec.name, host)
+def test_a_partitioned_host_is_not_taken_for_off(testbed: Testbed) -> None:
+    host = running_on(testbed)
+    set_power(testbed, "true {host}")
+    network.unplug(testbed.spec.name, host)
     try:
-        bed.run("node", "fence", host, "--yes").expect(7, "is not off")
-        assert (is_tainted(bed, host), running_on(bed)) == (False, host)
-        wait_until(lambda: "node-unfenced" in findings(bed), seconds=90, what="`status` advises the fence")
+        testbed.run("node", "fence", host, "--yes").expect(7, "is not off")
+        assert (is_tainted(testbed, host), running_on(testbed)) == (False, host)
+        wait_until(lambda: "node-unfenced" in findings(testbed), seconds=90, what="`status` advises the fence")
     finally:
-        fence_and_return(bed, host)
-    wait_until(lambda: not findings(bed), seconds=60, what="the cluster is healthy")
+        fence_and_return(testbed, host)
+    wait_until(lambda: not findings(testbed), seconds=60, what="the cluster is healthy")

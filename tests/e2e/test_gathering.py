@@ -10,8 +10,8 @@ from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.formats import to_value
 from kbootstrap.workflows.history import DRILL_PREFIX
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import Testbed
 
 HOOK = "/tmp/webhook"
 RECEIVER = f"""#!/bin/bash
@@ -50,7 +50,7 @@ UNITS = "vmagent node-exporter kbootstrap-metrics journal-upload"
 
 
 @pytest.fixture
-def gathering(shared: Bed) -> Iterator[Bed]:
+def gathering(shared: Testbed) -> Iterator[Testbed]:
     """A cluster that collects metrics and logs, and sends alerts to w1."""
     address = shared.spec.hosts["w1"].address
     (shared.directory / "rules.yaml").write_text(RULES)
@@ -78,50 +78,50 @@ def gathering(shared: Bed) -> Iterator[Bed]:
         shared.run("up", "--allow-data-loss").expect()
 
 
-def test_host_events_reach_logs_and_alerts(gathering: Bed) -> None:
-    bed = gathering
-    bed.run("status").expect(0, "monitoring: 5 of 5 pods are ready", "logs: 7 of 7 pods are ready")
-    bed.run("verify").expect(0, "tests passed")
-    bed.require_converged()
+def test_host_events_reach_logs_and_alerts(gathering: Testbed) -> None:
+    testbed = gathering
+    testbed.run("status").expect(0, "monitoring: 5 of 5 pods are ready", "logs: 7 of 7 pods are ready")
+    testbed.run("verify").expect(0, "tests passed")
+    testbed.require_converged()
 
-    bed.ssh("w2", "logger shop-test-entry; systemd-run --quiet --unit=shop /bin/false")
+    testbed.ssh("w2", "logger shop-test-entry; systemd-run --quiet --unit=shop /bin/false")
     failed = JournalEntry("1", "2026-06-01T00:00:00+00:00", "me", f"{DRILL_PREFIX}nginx-stop", "failed")
-    bed.ssh("cp1", f"echo '{json.dumps(to_value(failed))}' >>{HOST_JOURNAL}; systemctl restart kbootstrap-metrics")
+    testbed.ssh("cp1", f"echo '{json.dumps(to_value(failed))}' >>{HOST_JOURNAL}; systemctl restart kbootstrap-metrics")
     query = quote("shop-test-entry _HOSTNAME:w2 | limit 1")
     entry = f"get --raw '/api/v1/namespaces/logs/services/logs:9428/proxy/select/logsql/query?query={query}'"
-    wait_until(lambda: bool(bed.kubectl(entry)), seconds=60, what="the entry is found")
-    assert json.loads(bed.kubectl(entry))["_msg"] == "shop-test-entry"
+    wait_until(lambda: bool(testbed.kubectl(entry)), seconds=60, what="the entry is found")
+    assert json.loads(testbed.kubectl(entry))["_msg"] == "shop-test-entry"
 
     def notified(alert: str, by: str) -> bool:
-        return bed.ssh("w1", f"grep -c {alert} {by}.log || true").strip() not in ("", "0")
+        return testbed.ssh("w1", f"grep -c {alert} {by}.log || true").strip() not in ("", "0")
 
     took = wait_until(lambda: notified("ShopDown", HOOK), seconds=120, what="the webhook is called")
-    bed.note(f"alert: {took:.0f} s from a service that fails to the webhook")
+    testbed.note(f"alert: {took:.0f} s from a service that fails to the webhook")
     for alert in ("ShopDown", "DrillFailed"):
         wait_until(lambda: notified(alert, MAILS), seconds=180, what=f"an email reports {alert}")  # noqa: B023
-    bed.note("\n".join(what_it_takes(bed)))
+    testbed.note("\n".join(what_it_takes(testbed)))
 
 
-def what_it_takes(bed: Bed) -> Iterator[str]:
+def what_it_takes(testbed: Testbed) -> Iterator[str]:
     """Yield the CPU and memory usage of the add-ons' pods, and the memory usage of the agents on the hosts."""
     pods = '{pod!="", container!=""}'
-    cpu = values(bed, f"sum by (namespace, pod) (rate(container_cpu_usage_seconds_total{pods}[2m]))")
-    memory = values(bed, f"sum by (namespace, pod) (container_memory_working_set_bytes{pods})")
+    cpu = values(testbed, f"sum by (namespace, pod) (rate(container_cpu_usage_seconds_total{pods}[2m]))")
+    memory = values(testbed, f"sum by (namespace, pod) (container_memory_working_set_bytes{pods})")
     for pod in sorted(memory):
         yield f"{pod}: {1000 * cpu.get(pod, 0):.0f} m, {memory[pod] / 2**20:.0f} MiB"
     for unit in UNITS.split():
-        by_host = bed.on_all(f"systemctl show --property=MemoryCurrent --value {unit}", bed.nodes)
+        by_host = testbed.on_all(f"systemctl show --property=MemoryCurrent --value {unit}", testbed.nodes)
         yield f"{unit}: {', '.join(f'{name} {int(output) / 2**20:.0f} MiB' for name, output in by_host.items())}"
 
 
-def values(bed: Bed, query: str) -> dict[str, float]:
+def values(testbed: Testbed, query: str) -> dict[str, float]:
     """The results of a query, by pod."""
     path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(query)}"
-    found = json.loads(bed.kubectl(f"get --raw '{path}'"))["data"]["result"]
+    found = json.loads(testbed.kubectl(f"get --raw '{path}'"))["data"]["result"]
     return {f"{one['metric']['namespace']}/{one['metric']['pod']}": float(one["value"][1]) for one in found}
 
 
-def test_removal_leaves_nothing_behind(shared: Bed) -> None:
+def test_removal_leaves_nothing_behind(shared: Testbed) -> None:
     running = shared.on_all(f"systemctl is-active {UNITS} || true", shared.nodes)
     assert {line for output in running.values() for line in output.split()} == {"inactive"}
     namespaces = shared.kubectl("get namespaces --output=name").split()

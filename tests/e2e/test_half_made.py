@@ -11,9 +11,9 @@ import pytest
 
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
-from tests.e2e.bed import Bed, Outcome
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.observe import contents
+from tests.e2e.testbed import Outcome, Testbed
 
 SUBNET = IPv4Network("198.18.41.0/24")
 UNREACHABLE, PREFLIGHT_FAILED = 4, 5
@@ -22,7 +22,7 @@ PASSWORDS = {"W1_SUDO": "deploy", "WRONG": "not it"}
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     """A control plane, and a worker whose sudo requires a password."""
     hosts = {
         "cp1": HostSpec(address=SUBNET[11], roles=(Role.CONTROL_PLANE,)),
@@ -31,46 +31,46 @@ def bed(beds: BedFactory) -> Bed:
     }
     spec = LabSpec(name=f"{PREFIX}half", subnet=SUBNET, hosts=hosts)
     login = {"hosts": {"w1": {"ssh": {"sudo_password": {"env": "W1_SUDO"}}}}}
-    return beds(spec, {**login, "timeouts": {"connect_seconds": 3}}, **PASSWORDS)
+    return testbeds(spec, {**login, "timeouts": {"connect_seconds": 3}}, **PASSWORDS)
 
 
 @contextmanager
-def unchanged(bed: Bed, *hosts: str) -> Iterator[None]:
+def unchanged(testbed: Testbed, *hosts: str) -> Iterator[None]:
     """Assert that nothing changes on these hosts during the block."""
     wanted = list(hosts)
-    before = contents(bed, wanted)
+    before = contents(testbed, wanted)
     yield
-    assert contents(bed, wanted) == before
+    assert contents(testbed, wanted) == before
 
 
-def refused(bed: Bed, code: int, *fragments: str) -> Outcome:
+def refused(testbed: Testbed, code: int, *fragments: str) -> Outcome:
     """Assert that `up` fails with this code and text, without a traceback, and that `preflight` agrees."""
-    outcome = bed.run("up").expect(code, *fragments)
+    outcome = testbed.run("up").expect(code, *fragments)
     assert "Traceback" not in outcome.text
     assert "next:" in outcome.text
-    bed.run("preflight").expect(PREFLIGHT_FAILED, *fragments[:1])
+    testbed.run("preflight").expect(PREFLIGHT_FAILED, *fragments[:1])
     return outcome
 
 
-def test_a_host_that_is_off(bed: Bed) -> None:
-    bed.lab.power_off("w2")
+def test_a_host_that_is_off(testbed: Testbed) -> None:
+    testbed.lab.power_off("w2")
     try:
-        with unchanged(bed, "cp1"):
-            refused(bed, UNREACHABLE, "w2", str(SUBNET[22]))
+        with unchanged(testbed, "cp1"):
+            refused(testbed, UNREACHABLE, "w2", str(SUBNET[22]))
     finally:
-        bed.lab.power_on("w2")
-        bed.lab.wait_ssh()
+        testbed.lab.power_on("w2")
+        testbed.lab.wait_ssh()
 
 
-def test_all_hosts_that_cannot_be_reached_are_named(bed: Bed) -> None:
+def test_all_hosts_that_cannot_be_reached_are_named(testbed: Testbed) -> None:
     for host in ("cp1", "w2"):
-        bed.lab.power_off(host)
+        testbed.lab.power_off(host)
     try:
-        refused(bed, UNREACHABLE, "cp1", "w2", "2 hosts cannot be reached")
+        refused(testbed, UNREACHABLE, "cp1", "w2", "2 hosts cannot be reached")
     finally:
         for host in ("cp1", "w2"):
-            bed.lab.power_on(host)
-        bed.lab.wait_ssh()
+            testbed.lab.power_on(host)
+        testbed.lab.wait_ssh()
 
 
 @pytest.mark.parametrize(
@@ -84,46 +84,48 @@ def test_all_hosts_that_cannot_be_reached_are_named(bed: Bed) -> None:
         pytest.param({"sudo_password": {"env": "WRONG"}}, ["w1", "rejected the password"], id="wrong"),
     ],
 )
-def test_sudo_that_requires_a_password(bed: Bed, entry: dict[str, Any], fragments: list[str]) -> None:
-    bed.write({"hosts": {"w1": {"ssh": entry}}})
+def test_sudo_that_requires_a_password(testbed: Testbed, entry: dict[str, Any], fragments: list[str]) -> None:
+    testbed.write({"hosts": {"w1": {"ssh": entry}}})
     try:
-        with unchanged(bed, "cp1", "w2"):
-            outcome = refused(bed, UNREACHABLE, *fragments)
+        with unchanged(testbed, "cp1", "w2"):
+            outcome = refused(testbed, UNREACHABLE, *fragments)
         assert "not it" not in outcome.text
     finally:
-        bed.write({})
+        testbed.write({})
 
 
-def test_a_host_key_that_has_changed(bed: Bed) -> None:
+def test_a_host_key_that_has_changed(testbed: Testbed) -> None:
     key, saved = "/etc/ssh/ssh_host_ed25519_key", "/root/host_key"
-    bed.ssh("w2", f"cp -p {key} {saved}; rm {key}; ssh-keygen -q -t ed25519 -N '' -f {key} && systemctl restart ssh")
+    testbed.ssh(
+        "w2", f"cp -p {key} {saved}; rm {key}; ssh-keygen -q -t ed25519 -N '' -f {key} && systemctl restart ssh"
+    )
     try:
-        with unchanged(bed, "cp1"):
-            refused(bed, UNREACHABLE, "w2", "host key", "known_hosts")
+        with unchanged(testbed, "cp1"):
+            refused(testbed, UNREACHABLE, "w2", "host key", "known_hosts")
     finally:
-        bed.ssh("cp1", "true")
-        _restore_host_key(bed, key, saved)
+        testbed.ssh("cp1", "true")
+        _restore_host_key(testbed, key, saved)
 
 
-def _restore_host_key(bed: Bed, key: str, saved: str) -> None:
+def _restore_host_key(testbed: Testbed, key: str, saved: str) -> None:
     """Restore the key through the worker's disk, because its new key is not trusted."""
-    upper = bed.lab.directory / "hosts/w2/upper"
+    upper = testbed.lab.directory / "hosts/w2/upper"
     (upper / key[1:]).write_bytes((upper / saved[1:]).read_bytes())
-    bed.lab.power_off("w2")
-    bed.lab.power_on("w2")
-    bed.lab.wait_ssh()
+    testbed.lab.power_off("w2")
+    testbed.lab.power_on("w2")
+    testbed.lab.wait_ssh()
 
 
-def test_another_machine_has_the_vip(bed: Bed) -> None:
+def test_another_machine_has_the_vip(testbed: Testbed) -> None:
     """A worker has taken the address, and this machine does not contact it before `up` does."""
-    bed.ssh("w2", f"ip address add {bed.spec.vip}/32 dev eth0")
+    testbed.ssh("w2", f"ip address add {testbed.spec.vip}/32 dev eth0")
     try:
-        with unchanged(bed, "cp1"):
-            bed.write({"hosts": {"w2": None}})
-            refused(bed, PREFLIGHT_FAILED, f"responds for the VIP {bed.spec.vip}")
+        with unchanged(testbed, "cp1"):
+            testbed.write({"hosts": {"w2": None}})
+            refused(testbed, PREFLIGHT_FAILED, f"responds for the VIP {testbed.spec.vip}")
     finally:
-        bed.ssh("w2", f"ip address del {bed.spec.vip}/32 dev eth0")
-        bed.write({})
+        testbed.ssh("w2", f"ip address del {testbed.spec.vip}/32 dev eth0")
+        testbed.write({})
 
 
 @dataclass(frozen=True, slots=True)
@@ -190,14 +192,14 @@ HOST_FAULTS = (
 )
 
 
-def test_all_preflight_errors_are_reported_at_once(bed: Bed) -> None:
+def test_all_preflight_errors_are_reported_at_once(testbed: Testbed) -> None:
     """Each fault blocks a run and has its own hint."""
     for fault in HOST_FAULTS:
-        bed.ssh(fault.host, fault.inject)
+        testbed.ssh(fault.host, fault.inject)
     try:
-        with unchanged(bed, "cp1", "w2"):
-            refused(bed, PREFLIGHT_FAILED, *(f"{fault.host}: {fault.message}" for fault in HOST_FAULTS))
-        hosts = json.loads(bed.run("preflight", "--json").expect(PREFLIGHT_FAILED).out)["hosts"]
+        with unchanged(testbed, "cp1", "w2"):
+            refused(testbed, PREFLIGHT_FAILED, *(f"{fault.host}: {fault.message}" for fault in HOST_FAULTS))
+        hosts = json.loads(testbed.run("preflight", "--json").expect(PREFLIGHT_FAILED).out)["hosts"]
         stops = [finding for host in hosts for finding in host["findings"] if finding["stops"]]
         for fault in HOST_FAULTS:
             [found] = [
@@ -209,6 +211,6 @@ def test_all_preflight_errors_are_reported_at_once(bed: Bed) -> None:
         assert len(stops) == len(HOST_FAULTS)
     finally:
         for fault in HOST_FAULTS:
-            bed.ssh(fault.host, fault.revert)
-    fit = json.loads(bed.run("preflight", "--json").expect(0).out)
+            testbed.ssh(fault.host, fault.revert)
+    fit = json.loads(testbed.run("preflight", "--json").expect(0).out)
     assert fit["errors"] == 0

@@ -5,83 +5,87 @@ import json
 import pytest
 
 from kbootstrap.components.monitoring.watchdog import UNIT, WATCHED
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import leads
 from tests.e2e.observe import vip_holders
 from tests.e2e.repairs import require_reported
+from tests.e2e.testbed import Testbed
 
 
 @pytest.fixture(scope="module")
-def bed(drills_journey: Bed) -> Bed:
+def testbed(drills_journey: Testbed) -> Testbed:
     return drills_journey
 
 
-def main_pid(bed: Bed, host: str, name: str) -> str:
-    return bed.ssh(host, f"systemctl show --property=MainPID --value {WATCHED[name]}").strip()
+def main_pid(testbed: Testbed, host: str, name: str) -> str:
+    return testbed.ssh(host, f"systemctl show --property=MainPID --value {WATCHED[name]}").strip()
 
 
-def freeze(bed: Bed, host: str, name: str) -> str:
+def freeze(testbed: Testbed, host: str, name: str) -> str:
     """Freeze a daemon, and return its PID."""
-    pid, whom = main_pid(bed, host, name), "all" if name in ("nginx", "keepalived") else "main"
-    bed.ssh(host, f"systemctl kill --signal=STOP --kill-who={whom} {WATCHED[name]}")
+    pid, whom = main_pid(testbed, host, name), "all" if name in ("nginx", "keepalived") else "main"
+    testbed.ssh(host, f"systemctl kill --signal=STOP --kill-who={whom} {WATCHED[name]}")
     return pid
 
 
-def wait_for_restart(bed: Bed, host: str, name: str, pid: str) -> None:
-    wait_until(lambda: main_pid(bed, host, name) not in ("0", pid), seconds=40, what=f"{name} restarts on {host}")
+def wait_for_restart(testbed: Testbed, host: str, name: str, pid: str) -> None:
+    wait_until(lambda: main_pid(testbed, host, name) not in ("0", pid), seconds=40, what=f"{name} restarts on {host}")
 
 
-def restart_counts(bed: Bed) -> dict[str, int]:
-    logs = bed.on_all(f"journalctl --quiet --unit={UNIT}")
+def restart_counts(testbed: Testbed) -> dict[str, int]:
+    logs = testbed.on_all(f"journalctl --quiet --unit={UNIT}")
     return {host: log.count("restarting, because") for host, log in logs.items()}
 
 
-def test_frozen_daemons_are_restarted_and_no_others(bed: Bed) -> None:
-    expected = restart_counts(bed)
-    pods = bed.ssh("w2", "crictl pods --quiet --state=ready").split()
+def test_frozen_daemons_are_restarted_and_no_others(testbed: Testbed) -> None:
+    expected = restart_counts(testbed)
+    pods = testbed.ssh("w2", "crictl pods --quiet --state=ready").split()
     cases = (("w1", "kubelet"), ("w2", "containerd"), ("cp2", "nginx"), ("cp3", "etcd"), ("cp3", "apiserver"))
     for host, name in cases:
-        wait_for_restart(bed, host, name, freeze(bed, host, name))
+        wait_for_restart(testbed, host, name, freeze(testbed, host, name))
         expected[host] += 1
-    require_reported(bed)
-    weak = json.loads(bed.run("status", "--json").out)["weak_points"]
+    require_reported(testbed)
+    weak = json.loads(testbed.run("status", "--json").out)["weak_points"]
     named = {(one["where"], f"{one['what'].split()[0]}.service") for one in weak if one["code"] == "unit-restarted"}
     assert named >= {(host, WATCHED[name]) for host, name in cases}
-    assert restart_counts(bed) == expected
-    assert not pods or {*pods} & {*bed.ssh("w2", "crictl pods --quiet --state=ready").split()}
+    assert restart_counts(testbed) == expected
+    assert not pods or {*pods} & {*testbed.ssh("w2", "crictl pods --quiet --state=ready").split()}
 
 
-def test_a_starved_member_that_defragments_is_left_alone_and_so_is_its_apiserver(bed: Bed) -> None:
+def test_a_starved_member_that_defragments_is_left_alone_and_so_is_its_apiserver(testbed: Testbed) -> None:
     """It lasts longer than the 50 s after which a daemon that is idle and does not respond is restarted."""
-    host = next(name for name in bed.control_planes if not leads(bed, name))
-    before = restart_counts(bed), main_pid(bed, host, "etcd")
-    bed.ssh(host, "for n in $(seq 10); do head -c 1000000 /dev/zero | etcdctl put /filler/$n; done")
-    bed.ssh(host, "systemctl set-property --runtime etcd CPUQuota=1%")
+    host = next(name for name in testbed.control_planes if not leads(testbed, name))
+    before = restart_counts(testbed), main_pid(testbed, host, "etcd")
+    testbed.ssh(host, "for n in $(seq 10); do head -c 1000000 /dev/zero | etcdctl put /filler/$n; done")
+    testbed.ssh(host, "systemctl set-property --runtime etcd CPUQuota=1%")
     try:
-        bed.note(bed.ssh(host, "etcdctl defrag --command-timeout=65s 2>&1 & sleep 65; wait", timeout=90)[-200:])
-        assert bed.ssh(host, "etcdctl endpoint health --command-timeout=200ms >/dev/null 2>&1 || echo slow") == "slow"
+        testbed.note(testbed.ssh(host, "etcdctl defrag --command-timeout=65s 2>&1 & sleep 65; wait", timeout=90)[-200:])
+        assert (
+            testbed.ssh(host, "etcdctl endpoint health --command-timeout=200ms >/dev/null 2>&1 || echo slow") == "slow"
+        )
     finally:
-        bed.ssh(host, "systemctl set-property --runtime etcd CPUQuota=")
-        bed.ssh(host, "rm -r /run/systemd/system.control/etcd.service.d && systemctl daemon-reload")
-        bed.ssh(host, "etcdctl --command-timeout=50s del --prefix /filler/")
-    assert (restart_counts(bed), main_pid(bed, host, "etcd")) == before
-    require_reported(bed)
+        testbed.ssh(host, "systemctl set-property --runtime etcd CPUQuota=")
+        testbed.ssh(host, "rm -r /run/systemd/system.control/etcd.service.d && systemctl daemon-reload")
+        testbed.ssh(host, "etcdctl --command-timeout=50s del --prefix /filler/")
+    assert (restart_counts(testbed), main_pid(testbed, host, "etcd")) == before
+    require_reported(testbed)
 
 
-def test_status_blames_a_frozen_keepalived_for_a_split_vip(bed: Bed) -> None:
-    [holder] = vip_holders(bed)
-    bed.ssh(holder, f"systemctl stop {UNIT}")
+def test_status_blames_a_frozen_keepalived_for_a_split_vip(testbed: Testbed) -> None:
+    [holder] = vip_holders(testbed)
+    testbed.ssh(holder, f"systemctl stop {UNIT}")
     try:
-        pid = freeze(bed, holder, "keepalived")
-        require_reported(bed, f"{holder}: kube-endpoint-keepalived hangs", f"keepalived does not respond on {holder}")
+        pid = freeze(testbed, holder, "keepalived")
+        require_reported(
+            testbed, f"{holder}: kube-endpoint-keepalived hangs", f"keepalived does not respond on {holder}"
+        )
     finally:
-        bed.ssh(holder, f"systemctl start {UNIT}")
-    wait_for_restart(bed, holder, "keepalived", pid)
-    require_reported(bed)
+        testbed.ssh(holder, f"systemctl start {UNIT}")
+    wait_for_restart(testbed, holder, "keepalived", pid)
+    require_reported(testbed)
 
 
-def test_the_kubelet_notifies_systemd(bed: Bed) -> None:
-    shown = bed.ssh("w2", "systemctl show --property=WatchdogUSec --value kubelet").strip()
+def test_the_kubelet_notifies_systemd(testbed: Testbed) -> None:
+    shown = testbed.ssh("w2", "systemctl show --property=WatchdogUSec --value kubelet").strip()
     assert shown not in ("0", "infinity")
-    assert not any(bed.on_all("journalctl --quiet UNIT=kubelet.service UNIT_RESULT=watchdog").values())
+    assert not any(testbed.on_all("journalctl --quiet UNIT=kubelet.service UNIT_RESULT=watchdog").values())

@@ -7,8 +7,8 @@ from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.model.load import load_inventory
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import CHANGES, Testbed
 
 REFUSED = 5
 PROVIDER = "/opt/credential-providers/example"
@@ -32,76 +32,78 @@ PROVIDER_FLAGS = {
 }
 
 
-def static_pod(bed: Bed) -> dict[str, Any]:
-    image = load_catalogue().release(load_inventory(bed.inventory, local=False).kubernetes).image_reference("pause")
+def static_pod(testbed: Testbed) -> dict[str, Any]:
+    image = load_catalogue().release(load_inventory(testbed.inventory, local=False).kubernetes).image_reference("pause")
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "kube-system"}}
     return {STATIC_POD: {"content": json.dumps(pod | {"spec": {"containers": [{"name": "web", "image": image}]}})}}
 
 
-def wait_for_static_pod(bed: Bed, phase: str) -> None:
+def wait_for_static_pod(testbed: Testbed, phase: str) -> None:
     query = "-n kube-system get pod web-w1 --ignore-not-found -o jsonpath={.status.phase}"
-    wait_until(lambda: bed.kubectl(query) == phase, seconds=90, what=f"the static pod is {phase or 'gone'}")
+    wait_until(lambda: testbed.kubectl(query) == phase, seconds=90, what=f"the static pod is {phase or 'gone'}")
 
 
-def test_software_is_installed_repaired_and_removed(addons_journey: Bed) -> None:
-    bed, large = addons_journey, os.urandom(100 * 10**6)
-    (bed.directory / "large").write_bytes(large)
-    (bed.directory / "providers.json").write_text(json.dumps(PROVIDER_CONFIG))
-    original = bed.ssh("w1", "cat /etc/issue")
+def test_software_is_installed_repaired_and_removed(addons_journey: Testbed) -> None:
+    testbed, large = addons_journey, os.urandom(100 * 10**6)
+    (testbed.directory / "large").write_bytes(large)
+    (testbed.directory / "providers.json").write_text(json.dumps(PROVIDER_CONFIG))
+    original = testbed.ssh("w1", "cat /etc/issue")
     files = {
         LARGE: {"source": "large", "mode": 755},
         PROVIDER: {"content": "#!/bin/sh\ncat >/run/provider-request\nexit 1\n", "mode": "0755"},
         "/etc/issue": {"content": "s3cret-marker\n", "secret": True},
         "/etc/systemd/system/example.service": {"content": "[Service]\nExecStart=sleep infinity\n"},
     }
-    host = {"packages": ["tree"], "services": ["example"], "files": files | static_pod(bed)}
+    host = {"packages": ["tree"], "services": ["example"], "files": files | static_pod(testbed)}
     kubelet = {"files": {"providers.json": "providers.json"}, "extra_args": PROVIDER_FLAGS}
-    bed.write({"hosts": {"w1": {"host": host, "kubelet": kubelet}}})
-    assert "s3cret-marker" not in bed.run("plan").expect(CHANGES, "install tree", LARGE).text
-    bed.run("up").expect()
-    assert bed.plan() == {}
-    assert bed.ssh("w1", f"sha256sum <{LARGE}; stat -c %a {LARGE} /etc/issue; systemctl is-active example").split() == [
-        *(hashlib.sha256(large).hexdigest(), "-", "755", "600", "active")
-    ]
-    assert bed.ssh("cp1", f"ls {LARGE} /usr/bin/tree", check=False) == ""
-    wait_for_static_pod(bed, "Running")
+    testbed.write({"hosts": {"w1": {"host": host, "kubelet": kubelet}}})
+    assert "s3cret-marker" not in testbed.run("plan").expect(CHANGES, "install tree", LARGE).text
+    testbed.run("up").expect()
+    assert testbed.plan() == {}
+    assert testbed.ssh(
+        "w1", f"sha256sum <{LARGE}; stat -c %a {LARGE} /etc/issue; systemctl is-active example"
+    ).split() == [*(hashlib.sha256(large).hexdigest(), "-", "755", "600", "active")]
+    assert testbed.ssh("cp1", f"ls {LARGE} /usr/bin/tree", check=False) == ""
+    wait_for_static_pod(testbed, "Running")
 
-    bed.kubectl("""run pull --image=images.invalid/app --overrides='{"spec": {"nodeName": "w1"}}'""")
+    testbed.kubectl("""run pull --image=images.invalid/app --overrides='{"spec": {"nodeName": "w1"}}'""")
     request = "cat /run/provider-request"
     wait_until(
-        lambda: "images.invalid/app" in bed.ssh("w1", request, check=False), seconds=60, what="the provider runs"
+        lambda: "images.invalid/app" in testbed.ssh("w1", request, check=False), seconds=60, what="the provider runs"
     )
-    bed.kubectl("delete pod pull --grace-period=1")
+    testbed.kubectl("delete pod pull --grace-period=1")
 
-    bed.ssh("w1", f"echo >>{LARGE}; chmod 644 {PROVIDER}; systemctl stop example")
-    assert len(bed.plan()["w1"]) == 3
-    bed.run("up").expect()
-    bed.run("reboot", "--limit", "w1", "--force", "--delete-emptydir-data").expect()  # drains a node with a mirror pod
-    assert bed.ssh("w1", "systemctl is-active example") == "active"
-    bed.run("status").expect()
+    testbed.ssh("w1", f"echo >>{LARGE}; chmod 644 {PROVIDER}; systemctl stop example")
+    assert len(testbed.plan()["w1"]) == 3
+    testbed.run("up").expect()
+    testbed.run(
+        "reboot", "--limit", "w1", "--force", "--delete-emptydir-data"
+    ).expect()  # drains a node with a mirror pod
+    assert testbed.ssh("w1", "systemctl is-active example") == "active"
+    testbed.run("status").expect()
 
-    bed.write({})
-    bed.run("up").expect()
-    wait_for_static_pod(bed, "")
-    assert bed.ssh("w1", "cat /etc/issue") == original
-    assert bed.ssh("w1", "find /opt/example /opt/credential-providers /etc/kubernetes/manifests -type f") == ""
-    bed.require_converged()
+    testbed.write({})
+    testbed.run("up").expect()
+    wait_for_static_pod(testbed, "")
+    assert testbed.ssh("w1", "cat /etc/issue") == original
+    assert testbed.ssh("w1", "find /opt/example /opt/credential-providers /etc/kubernetes/manifests -type f") == ""
+    testbed.require_converged()
 
 
-def test_new_pods_get_flannels_mtu(addons_journey: Bed) -> None:
-    bed = addons_journey
-    bed.write({"flannel": {"mtu": 9000}})
-    bed.run("up").expect(REFUSED, "flannel.mtu is 9000")
+def test_new_pods_get_flannels_mtu(addons_journey: Testbed) -> None:
+    testbed = addons_journey
+    testbed.write({"flannel": {"mtu": 9000}})
+    testbed.run("up").expect(REFUSED, "flannel.mtu is 9000")
 
-    bed.write({"flannel": {"mtu": 1400}})
-    bed.run("up").expect()
-    assert set(bed.on_all("cat /sys/class/net/flannel.1/mtu", bed.nodes).values()) == {"1350"}
-    bed.write({"flannel": {"mtu": 1400}, "hosts": {"w1": {"host": {"files": static_pod(bed)}}}})
-    bed.run("up").expect()
-    wait_for_static_pod(bed, "Running")
-    assert "1350" in bed.ssh("w1", "cat /sys/class/net/veth*/mtu").split()
+    testbed.write({"flannel": {"mtu": 1400}})
+    testbed.run("up").expect()
+    assert set(testbed.on_all("cat /sys/class/net/flannel.1/mtu", testbed.nodes).values()) == {"1350"}
+    testbed.write({"flannel": {"mtu": 1400}, "hosts": {"w1": {"host": {"files": static_pod(testbed)}}}})
+    testbed.run("up").expect()
+    wait_for_static_pod(testbed, "Running")
+    assert "1350" in testbed.ssh("w1", "cat /sys/class/net/veth*/mtu").split()
 
-    bed.write({})
-    bed.run("up").expect()
-    wait_for_static_pod(bed, "")
-    assert set(bed.on_all("cat /sys/class/net/flannel.1/mtu", bed.nodes).values()) == {"1450"}
+    testbed.write({})
+    testbed.run("up").expect()
+    wait_for_static_pod(testbed, "")
+    assert set(testbed.on_all("cat /sys/class/net/flannel.1/mtu", testbed.nodes).values()) == {"1450"}

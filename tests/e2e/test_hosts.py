@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.103.0/24")
 VIP = SUBNET[100]
@@ -27,28 +27,28 @@ echo '{apiVersion: v1, kind: Pod}' >/etc/kubernetes/manifests/agent.yaml
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    made = beds(standard(name=f"{PREFIX}hosts", subnet=SUBNET, workers=1))
+def testbed(testbeds: TestbedFactory) -> Testbed:
+    made = testbeds(standard(name=f"{PREFIX}hosts", subnet=SUBNET, workers=1))
     assert set(made.on_all("command -v curl || echo none").values()) == {"none"}
     made.ssh("w1", CUSTOMIZED)
     return made
 
 
 @contextmanager
-def dropping(bed: Bed, hosts: list[str], match: str) -> Iterator[None]:
+def dropping(testbed: Testbed, hosts: list[str], match: str) -> Iterator[None]:
     """Drop matching incoming packets on the hosts, as a filtering network would."""
     rules = f"table ip filtered {{ chain input {{ type filter hook input priority -10; {match} drop; }}; }}"
-    bed.on_all(f"nft '{rules}'", hosts)
+    testbed.on_all(f"nft '{rules}'", hosts)
     try:
         yield
     finally:
-        bed.on_all("nft delete table ip filtered", hosts)
+        testbed.on_all("nft delete table ip filtered", hosts)
 
 
-def require_lost_packets_found(bed: Bed) -> None:
-    assert "receives no" not in bed.run("preflight").expect(0).text
-    with dropping(bed, ["w1"], "udp dport 8472"), dropping(bed, ["cp2"], "ip protocol 112"):
-        found = bed.run("preflight").expect(
+def require_lost_packets_found(testbed: Testbed) -> None:
+    assert "receives no" not in testbed.run("preflight").expect(0).text
+    with dropping(testbed, ["w1"], "udp dport 8472"), dropping(testbed, ["cp2"], "ip protocol 112"):
+        found = testbed.run("preflight").expect(
             PREFLIGHT_FAILED,
             "w1: receives no VXLAN packets (UDP port 8472) from cp1, cp2, cp3",
             "cp2: receives no VRRP packets (IP protocol 112) from cp1, cp3",
@@ -56,57 +56,57 @@ def require_lost_packets_found(bed: Bed) -> None:
     assert found.text.count("receives no") == 2
 
 
-def test_preflight_sends_vxlan_and_vrrp_packets(bed: Bed) -> None:
-    require_lost_packets_found(bed)
+def test_preflight_sends_vxlan_and_vrrp_packets(testbed: Testbed) -> None:
+    require_lost_packets_found(testbed)
 
 
-def test_preflight_names_a_conflicting_sysctl_file(bed: Bed) -> None:
-    bed.run("preflight").expect(0, "/etc/sysctl.d/99-x.conf sets net.ipv4.ip_forward = 0")
+def test_preflight_names_a_conflicting_sysctl_file(testbed: Testbed) -> None:
+    testbed.run("preflight").expect(0, "/etc/sysctl.d/99-x.conf sets net.ipv4.ip_forward = 0")
 
 
-def test_no_node_starts_while_vrrp_is_filtered(bed: Bed) -> None:
-    with dropping(bed, bed.control_planes, "ip protocol 112"):
-        bed.run("up").expect(CHECK_FAILED, f"cp1, cp2, cp3 all hold the VIP {VIP}", "mode: local", "address:")
-    assert set(bed.on_all("systemctl is-active kubelet || :").values()) == {"inactive"}
+def test_no_node_starts_while_vrrp_is_filtered(testbed: Testbed) -> None:
+    with dropping(testbed, testbed.control_planes, "ip protocol 112"):
+        testbed.run("up").expect(CHECK_FAILED, f"cp1, cp2, cp3 all hold the VIP {VIP}", "mode: local", "address:")
+    assert set(testbed.on_all("systemctl is-active kubelet || :").values()) == {"inactive"}
 
 
-def test_no_node_starts_while_the_network_drops_the_vip(bed: Bed) -> None:
-    with dropping(bed, bed.control_planes, f"iif != lo ip daddr {VIP}"):
-        bed.run("up").expect(
+def test_no_node_starts_while_the_network_drops_the_vip(testbed: Testbed) -> None:
+    with dropping(testbed, testbed.control_planes, f"iif != lo ip daddr {VIP}"):
+        testbed.run("up").expect(
             CHECK_FAILED, f"w1 cannot connect to port 6443 of the VIP {VIP}", "mode: local", "address:"
         )
-    assert set(bed.on_all("systemctl is-active kubelet || :").values()) == {"inactive"}
+    assert set(testbed.on_all("systemctl is-active kubelet || :").values()) == {"inactive"}
 
 
-def test_up_converges_with_links_and_a_static_pod(bed: Bed) -> None:
-    bed.run("up").expect(0, "is ready")
-    bed.require_converged()
-    assert {"mine", "cp1"} <= set(bed.ssh("w1", "test -L /etc/hosts && cat /etc/hosts").split())
+def test_up_converges_with_links_and_a_static_pod(testbed: Testbed) -> None:
+    testbed.run("up").expect(0, "is ready")
+    testbed.require_converged()
+    assert {"mine", "cp1"} <= set(testbed.ssh("w1", "test -L /etc/hosts && cat /etc/hosts").split())
 
 
-def test_kubelet_can_delay_a_shutdown_on_a_host_that_had_no_dbus(bed: Bed) -> None:
-    assert "kubelet" in bed.ssh("w1", "systemd-inhibit --list")
+def test_kubelet_can_delay_a_shutdown_on_a_host_that_had_no_dbus(testbed: Testbed) -> None:
+    assert "kubelet" in testbed.ssh("w1", "systemd-inhibit --list")
 
 
-def test_verify_follows_links(bed: Bed) -> None:
-    bed.run("verify", "--hosts-only").expect(0)
+def test_verify_follows_links(testbed: Testbed) -> None:
+    testbed.run("verify", "--hosts-only").expect(0)
 
 
-def test_our_sysctls_win_at_boot(bed: Bed) -> None:
-    assert bed.ssh("w1", "systemctl restart systemd-sysctl; sysctl -n net.ipv4.ip_forward") == "1"
+def test_our_sysctls_win_at_boot(testbed: Testbed) -> None:
+    assert testbed.ssh("w1", "systemctl restart systemd-sysctl; sysctl -n net.ipv4.ip_forward") == "1"
 
 
-def test_preflight_sends_packets_beside_flannel_and_keepalived(bed: Bed) -> None:
-    require_lost_packets_found(bed)
+def test_preflight_sends_packets_beside_flannel_and_keepalived(testbed: Testbed) -> None:
+    require_lost_packets_found(testbed)
 
 
-def test_reset_empties_a_linked_directory(bed: Bed) -> None:
-    bed.ssh(
+def test_reset_empties_a_linked_directory(testbed: Testbed) -> None:
+    testbed.ssh(
         "w1",
         "mkdir /srv/volume /srv/kubelet/volume; touch /srv/volume/data; mount --bind /srv/volume /srv/kubelet/volume",
     )
-    bed.run("reset", "--yes").expect(0)
+    testbed.run("reset", "--yes").expect(0)
     assert (
-        bed.ssh("w1", "find /var/lib/kubelet/ /srv/volume -mindepth 1; ls /etc/sysctl.d | grep kboot || :")
+        testbed.ssh("w1", "find /var/lib/kubelet/ /srv/volume -mindepth 1; ls /etc/sysctl.d | grep kboot || :")
         == "/srv/volume/data"
     )

@@ -14,8 +14,8 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.e2e.bed import Bed
 from tests.e2e.observe import pods, running_units
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import lab_release
 from tests.image_registry import ImageRegistry
 from tests.unit.artifacts.gateway import gateway
@@ -34,7 +34,7 @@ def images() -> dict[str, Path]:
 
 
 @pytest.fixture
-def registry(shared: Bed, images: dict[str, Path]) -> Iterator[ImageRegistry]:
+def registry(shared: Testbed, images: dict[str, Path]) -> Iterator[ImageRegistry]:
     """A registry on this machine with Harbor's paths, a private CA and credentials."""
     here = str(shared.spec.control_machine)
     ca = create_pki("registry", datetime.now(UTC), 365).kubernetes
@@ -56,7 +56,7 @@ def trusted(registry: ImageRegistry) -> dict[str, Any]:
     return {"ca_file": "registry-ca.pem", "username": "puller", "password_file": "registry-password"}
 
 
-def test_images_come_through_the_proxy_and_nothing_else_does(shared: Bed, registry: ImageRegistry) -> None:
+def test_images_come_through_the_proxy_and_nothing_else_does(shared: Testbed, registry: ImageRegistry) -> None:
     containers = pods(shared)
     with gateway(f"https://{registry.host}", at=str(shared.spec.control_machine)) as proxy:
         proxy.login = "kube:p@ss/word"
@@ -75,7 +75,7 @@ def test_images_come_through_the_proxy_and_nothing_else_does(shared: Bed, regist
     assert pods(shared) == containers  # containerd has restarted, its containers have not
 
 
-def test_images_are_pulled_from_an_authenticated_mirror(shared: Bed, registry: ImageRegistry) -> None:
+def test_images_are_pulled_from_an_authenticated_mirror(shared: Testbed, registry: ImageRegistry) -> None:
     mirrors = {OUTSIDE: {"mirrors": [f"https://{registry.host}/v2/hub"]}, registry.host: trusted(registry)}
     units = running_units(shared)
     shared.write({"containerd": {"registries": mirrors}})

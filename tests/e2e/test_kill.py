@@ -18,8 +18,8 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
+from tests.e2e.testbed import Testbed
 from tests.e2e.topology import LOCAL, SINGLE, THREE, Topology, require
 
 RUN = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID"))
@@ -58,33 +58,33 @@ AGAIN_AND_AGAIN, APART = moments()
 
 
 @pytest.mark.parametrize("moments", [AGAIN_AND_AGAIN], ids=[f"seed {SEED}"])
-def test_up_converges_after_being_killed_again_and_again(moments: Sequence[Moment], beds: BedFactory) -> None:
-    bed = beds(THREE.lab(NAME, SUBNET))
-    total = due(bed)
+def test_up_converges_after_being_killed_again_and_again(moments: Sequence[Moment], testbeds: TestbedFactory) -> None:
+    testbed = testbeds(THREE.lab(NAME, SUBNET))
+    total = due(testbed)
     for moment in moments:
-        kill(bed, total, moment)
-    bed.run("up").expect(0, "is ready")
-    require(bed, THREE)
+        kill(testbed, total, moment)
+    testbed.run("up").expect(0, "is ready")
+    require(testbed, THREE)
 
 
 @pytest.mark.parametrize(("topology", "moment"), APART.values(), ids=APART.keys())
-def test_up_converges_after_a_kill(topology: Topology, moment: Moment, beds: BedFactory) -> None:
-    bed = beds(topology.lab(NAME, SUBNET), dict(topology.settings))
-    kill(bed, due(bed), moment)
-    bed.run("up").expect(0, "is ready")
-    require(bed, topology)
+def test_up_converges_after_a_kill(topology: Topology, moment: Moment, testbeds: TestbedFactory) -> None:
+    testbed = testbeds(topology.lab(NAME, SUBNET), dict(topology.settings))
+    kill(testbed, due(testbed), moment)
+    testbed.run("up").expect(0, "is ready")
+    require(testbed, topology)
 
 
-def due(bed: Bed) -> int:
+def due(testbed: Testbed) -> int:
     """How many changes `up` would make now."""
-    return sum(map(len, bed.plan().values()))
+    return sum(map(len, testbed.plan().values()))
 
 
-def kill(bed: Bed, total: int, moment: Moment) -> None:
+def kill(testbed: Testbed, total: int, moment: Moment) -> None:
     """Kill `up` once this run and the previous ones have applied the moment's fraction of all changes."""
-    before = total - due(bed)
+    before = total - due(testbed)
     made = 0
-    with bed.start("up", "--json") as process:
+    with testbed.start("up", "--json") as process:
         assert process.stdout
         try:
             while before + made < moment.part * total and (line := process.stdout.readline()):
@@ -95,4 +95,4 @@ def kill(bed: Bed, total: int, moment: Moment) -> None:
             assert process.poll() is None, f"ended before it could be killed: {moment}"
         finally:
             process.kill()
-    bed.note(f"killed after {before} and {made} of {total} changes")
+    testbed.note(f"killed after {before} and {made} of {total} changes")

@@ -9,10 +9,10 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from tests.e2e import foreign
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import MARK, REFUSED, drilled
 from tests.e2e.kubeadm import MANIFESTS, PODS, HighlyAvailable
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import DEFAULT, NEWER
 
 DRILLS = (
@@ -22,38 +22,40 @@ DRILLS = (
 
 
 @pytest.fixture(scope="module")
-def bed(kubeadm_journey: Bed) -> Bed:
+def testbed(kubeadm_journey: Testbed) -> Testbed:
     return kubeadm_journey
 
 
-def test_discover_and_status_change_no_file(bed: Bed) -> None:
-    before = foreign.checksums(bed)
-    found = foreign.discover(bed)
-    endpoint = {"address": str(bed.spec.vip), "port": 8443, "apiserver_port": 6443}
+def test_discover_and_status_change_no_file(testbed: Testbed) -> None:
+    before = foreign.checksums(testbed)
+    found = foreign.discover(testbed)
+    endpoint = {"address": str(testbed.spec.vip), "port": 8443, "apiserver_port": 6443}
     assert found["cluster"] == {
-        "name": bed.spec.name,
+        "name": testbed.spec.name,
         "kubernetes": DEFAULT,
         "managed_by": "kubeadm",
         "endpoint": endpoint,
     }
     assert found["network"] == {"cni": "none", "pods": PODS, "services": "10.96.0.0/12", "domain": "cluster.local"}
-    roles = {name: ["control-plane", "etcd"] if name in bed.control_planes else ["worker"] for name in bed.nodes}
+    roles = {
+        name: ["control-plane", "etcd"] if name in testbed.control_planes else ["worker"] for name in testbed.nodes
+    }
     assert {name: host["roles"] for name, host in found["hosts"].items()} == roles
-    assert foreign.weak_points(bed) == ["backups: kbootstrap takes none"]
-    bed.run("certs", "check").expect()
-    bed.run("certs", "check", "--days", "400").expect(7, "kubeadm certs renew all")
-    bed.run("etcd", "status").expect(0, "leader")
+    assert foreign.weak_points(testbed) == ["backups: kbootstrap takes none"]
+    testbed.run("certs", "check").expect()
+    testbed.run("certs", "check", "--days", "400").expect(7, "kubeadm certs renew all")
+    testbed.run("etcd", "status").expect(0, "leader")
     for command in (("up",), ("upgrade", "--to", NEWER), ("reset", "--yes")):
-        bed.run(*command).expect(REFUSED, "kubeadm manages", "adopt --dry-run")
-    assert foreign.checksums(bed) ^ before == set()
-    foreign.add_lab_settings(bed)
+        testbed.run(*command).expect(REFUSED, "kubeadm manages", "adopt --dry-run")
+    assert foreign.checksums(testbed) ^ before == set()
+    foreign.add_lab_settings(testbed)
 
 
-def test_a_backup_has_kubeadms_files_and_is_rehearsed(bed: Bed) -> None:
-    foreign.enable_backups(bed)
-    foreign.back_up_and_restore_a_secret(bed)
-    encrypted = base64.b64decode(bed.ssh("cp1", "base64 /var/lib/kbootstrap/backups/*.tar.age"))
-    key = pyrage.x25519.Identity.from_str((bed.directory / "backup.key").read_text().strip())
+def test_a_backup_has_kubeadms_files_and_is_rehearsed(testbed: Testbed) -> None:
+    foreign.enable_backups(testbed)
+    foreign.back_up_and_restore_a_secret(testbed)
+    encrypted = base64.b64decode(testbed.ssh("cp1", "base64 /var/lib/kbootstrap/backups/*.tar.age"))
+    key = pyrage.x25519.Identity.from_str((testbed.directory / "backup.key").read_text().strip())
     with (
         tarfile.open(fileobj=io.BytesIO(pyrage.decrypt(encrypted, [key]))) as backup,
         tarfile.open(fileobj=backup.extractfile("keys.tar")) as keys,
@@ -62,50 +64,50 @@ def test_a_backup_has_kubeadms_files_and_is_rehearsed(bed: Bed) -> None:
         client = keys.getmember("./var/lib/kubelet/pki/kubelet-client-current.pem").linkname
         flags, named = "/var/lib/kubelet/kubeadm-flags.env", f"{HighlyAvailable.DIRECTORY}/enc.yaml"
         for path in (f"{MANIFESTS}/etcd.yaml", "/etc/kubernetes/pki/ca.key", client, flags, named):
-            assert keys.extractfile(f".{path}").read().decode().strip() == bed.ssh("cp1", f"cat {path}")
+            assert keys.extractfile(f".{path}").read().decode().strip() == testbed.ssh("cp1", f"cat {path}")
 
 
-def test_a_scheduled_backup_runs_in_its_sandbox(bed: Bed) -> None:
-    bed.run("backup", "schedule", "0 3 * * *").expect()
-    bed.ssh("cp1", "systemctl start etcd-backup.service")
-    assert len(json.loads(bed.run("backup", "list", "--json").expect().out)["backups"]) == 2
-    assert "backups: they are not scheduled" not in foreign.weak_points(bed)
+def test_a_scheduled_backup_runs_in_its_sandbox(testbed: Testbed) -> None:
+    testbed.run("backup", "schedule", "0 3 * * *").expect()
+    testbed.ssh("cp1", "systemctl start etcd-backup.service")
+    assert len(json.loads(testbed.run("backup", "list", "--json").expect().out)["backups"]) == 2
+    assert "backups: they are not scheduled" not in foreign.weak_points(testbed)
 
 
-def test_without_managed_by_nothing_is_installed_or_reset(bed: Bed) -> None:
-    bed.change({"cluster": {"managed_by": None}})
-    bed.run("up").expect(REFUSED, "belongs to a kubeadm or kubespray cluster")
-    bed.run("reset", "--yes").expect(REFUSED, "kubeadm or kubespray has installed")
-    bed.run("adopt", "--yes").expect(REFUSED, "add `managed_by: kubeadm` again")
-    bed.change({"cluster": {"managed_by": "kubeadm"}})
+def test_without_managed_by_nothing_is_installed_or_reset(testbed: Testbed) -> None:
+    testbed.change({"cluster": {"managed_by": None}})
+    testbed.run("up").expect(REFUSED, "belongs to a kubeadm or kubespray cluster")
+    testbed.run("reset", "--yes").expect(REFUSED, "kubeadm or kubespray has installed")
+    testbed.run("adopt", "--yes").expect(REFUSED, "add `managed_by: kubeadm` again")
+    testbed.change({"cluster": {"managed_by": "kubeadm"}})
 
 
-def test_verify_and_defrag(bed: Bed) -> None:
-    bed.run("verify").expect(0, "kubeadm manages this cluster")
-    bed.run("etcd", "defrag").expect(0, "defragmented")
+def test_verify_and_defrag(testbed: Testbed) -> None:
+    testbed.run("verify").expect(0, "kubeadm manages this cluster")
+    testbed.run("etcd", "defrag").expect(0, "defragmented")
 
 
-def test_status_finds_a_missing_static_pod(bed: Bed) -> None:
-    bed.ssh("cp2", f"mv {MANIFESTS}/kube-scheduler.yaml /root")
-    wait_until(lambda: bed.run("status").code == 7, seconds=60, what="status reports the scheduler")
-    assert "kbootstrap up" not in bed.run("status").expect(7, "kube-scheduler", f"belongs in {MANIFESTS}").text
-    bed.ssh("cp2", f"mv /root/kube-scheduler.yaml {MANIFESTS}")
-    wait_until(lambda: bed.run("status").code == 0, seconds=60, what="status is healthy")
+def test_status_finds_a_missing_static_pod(testbed: Testbed) -> None:
+    testbed.ssh("cp2", f"mv {MANIFESTS}/kube-scheduler.yaml /root")
+    wait_until(lambda: testbed.run("status").code == 7, seconds=60, what="status reports the scheduler")
+    assert "kbootstrap up" not in testbed.run("status").expect(7, "kube-scheduler", f"belongs in {MANIFESTS}").text
+    testbed.ssh("cp2", f"mv /root/kube-scheduler.yaml {MANIFESTS}")
+    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="status is healthy")
 
 
-def test_status_finds_dropped_pod_traffic(bed: Bed) -> None:
-    foreign.status_finds_dropped_pod_traffic(bed)
+def test_status_finds_dropped_pod_traffic(testbed: Testbed) -> None:
+    foreign.status_finds_dropped_pod_traffic(testbed)
 
 
 @pytest.mark.variant("drill")
 @pytest.mark.parametrize("name", DRILLS)
-def test_drills_measure_and_undo(bed: Bed, name: str) -> None:
+def test_drills_measure_and_undo(testbed: Testbed, name: str) -> None:
     """The budgets are those of kbootstrap's own clusters, so a drill may fail; but it must measure."""
-    outcome, [result] = drilled(bed, name)
+    outcome, [result] = drilled(testbed, name)
     assert result["verdict"] in ("passed", "failed"), outcome.text[-4000:]
     assert None not in (result["recovery"], *(one["seconds"] for one in result["measured"])), result["problems"]
-    assert set(bed.on_all(MARK).values()) == {""}
+    assert set(testbed.on_all(MARK).values()) == {""}
 
 
-def test_drills_that_wipe_a_member_are_refused(bed: Bed) -> None:
-    bed.run("drill", "run", "etcd-member-wipe").expect(REFUSED, "only kubeadm can add again")
+def test_drills_that_wipe_a_member_are_refused(testbed: Testbed) -> None:
+    testbed.run("drill", "run", "etcd-member-wipe").expect(REFUSED, "only kubeadm can add again")

@@ -11,9 +11,9 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import Bed, Outcome
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.laptop import laptop
+from tests.e2e.testbed import Outcome, Testbed
 from tests.e2e.versions import NEWER, lab_release
 
 KEY = pyrage.x25519.Identity.generate()
@@ -29,9 +29,9 @@ PACKAGES = "{name: packages, description: the packages alone, phases: [{phase: p
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Iterator[Bed]:
+def testbed(testbeds: TestbedFactory) -> Iterator[Testbed]:
     spec = standard(name=f"{PREFIX}laptop", subnet=IPv4Network("198.18.188.0/24"), control_planes=1, workers=0)
-    roots = beds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
+    roots = testbeds(spec, {"backup": {"recipients": [str(KEY.to_public())]}, "timeouts": {"scale": 4}})
     # Real hosts install these themselves. A lab host has no package sources, and the stand-in no apt.
     (roots.directory / "packages.yml").write_text(PACKAGES)
     roots.run("playbook", "run", "packages.yml").expect()
@@ -47,39 +47,39 @@ def words(outcome: Outcome) -> str:
     return " ".join(outcome.text.split())
 
 
-def objects(bed: Bed) -> list[str]:
-    return bed.kubectl("get configmaps built rendered --output=jsonpath={.items[*].data.by}").split()
+def objects(testbed: Testbed) -> list[str]:
+    return testbed.kubectl("get configmaps built rendered --output=jsonpath={.items[*].data.by}").split()
 
 
-def test_the_hosts_binaries_cannot_be_executed(bed: Bed) -> None:
-    refused = replace(bed, environment={"REAL_PLATFORM": "yes"}).run("plan")
+def test_the_hosts_binaries_cannot_be_executed(testbed: Testbed) -> None:
+    refused = replace(testbed, environment={"REAL_PLATFORM": "yes"}).run("plan")
     assert "cannot be executed" in words(refused), refused.text
     assert refused.code not in (0, 2)
 
 
-def test_up_runs_kustomize_and_helm(bed: Bed) -> None:
-    bed.run("up").expect(0, "is ready")
-    assert objects(bed) == ["kustomize", "helm"]
+def test_up_runs_kustomize_and_helm(testbed: Testbed) -> None:
+    testbed.run("up").expect(0, "is ready")
+    assert objects(testbed) == ["kustomize", "helm"]
 
 
-def test_a_backup_is_rehearsed_on_the_control_plane(bed: Bed) -> None:
-    bed.kubectl("create secret generic kept --from-literal=value=kept")
-    bed.run("backup", "run").expect()
-    rehearsed = bed.run("backup", "rehearse", *IDENTITY).expect(0, "proven")
+def test_a_backup_is_rehearsed_on_the_control_plane(testbed: Testbed) -> None:
+    testbed.kubectl("create secret generic kept --from-literal=value=kept")
+    testbed.run("backup", "run").expect()
+    rehearsed = testbed.run("backup", "rehearse", *IDENTITY).expect(0, "proven")
     assert "is not published for darwin/arm64; rehearsing on cp1" in words(rehearsed)
-    assert bed.ssh("cp1", "ls -d /var/lib/kbootstrap/rehearsal.*", check=False) == ""
+    assert testbed.ssh("cp1", "ls -d /var/lib/kbootstrap/rehearsal.*", check=False) == ""
 
 
-def test_restore_serves_the_backup_on_the_control_plane_first(bed: Bed) -> None:
-    bed.kubectl("delete secret kept")
-    restored = bed.run("restore", *IDENTITY, "--yes").expect()
+def test_restore_serves_the_backup_on_the_control_plane_first(testbed: Testbed) -> None:
+    testbed.kubectl("delete secret kept")
+    restored = testbed.run("restore", *IDENTITY, "--yes").expect()
     assert "rehearsing on cp1" in words(restored)
-    assert bed.kubectl("get secret kept --output=name") == "secret/kept"
+    assert testbed.kubectl("get secret kept --output=name") == "secret/kept"
 
 
-def test_the_only_node_is_upgraded(bed: Bed) -> None:
-    upgraded = bed.run("upgrade", "--to", NEWER).expect(7, "tests passed")  # 7: clients noticed
+def test_the_only_node_is_upgraded(testbed: Testbed) -> None:
+    upgraded = testbed.run("upgrade", "--to", NEWER).expect(7, "tests passed")  # 7: clients noticed
     assert "applications will be down" in words(upgraded)
-    assert f"v{NEWER}" in bed.kubectl("get nodes")
-    assert objects(bed) == ["kustomize", "helm"]
-    bed.require_converged()
+    assert f"v{NEWER}" in testbed.kubectl("get nodes")
+    assert objects(testbed) == ["kustomize", "helm"]
+    testbed.require_converged()

@@ -22,9 +22,9 @@ from tests.e2e.applications import (
     renew,
     service,
 )
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.probe import Probe, probing
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.54.0/24")
 VIP, SECOND = str(SUBNET[100]), str(SUBNET[101])
@@ -56,51 +56,53 @@ def outside() -> CA:
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory, outside: CA) -> Bed:
+def testbed(testbeds: TestbedFactory, outside: CA) -> Testbed:
     lab = standard(name=f"{PREFIX}lb", subnet=SUBNET, control_planes=1, workers=1, load_balancers=2)
     instances = {"second": {"vip": SECOND, "preferred": "lb2"}}
     settings = {"load_balancer": {"preferred": "lb1", "instances": instances}, "applications": in_inventory()}
-    bed = beds(lab, settings)
-    renew(bed.directory, outside)
-    bed.run("up").expect(0, "is ready")
-    deploy(bed)
-    return bed
+    testbed = testbeds(lab, settings)
+    renew(testbed.directory, outside)
+    testbed.run("up").expect(0, "is ready")
+    deploy(testbed)
+    return testbed
 
 
 @contextmanager
-def clients(bed: Bed, outside: CA) -> Iterator[list[Probe]]:
+def clients(testbed: Testbed, outside: CA) -> Iterator[list[Probe]]:
     """Probe the API and one application at the first VIP, and the other application at the second."""
-    api = Probe(VIP, 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+    api = Probe(VIP, 6443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     probes = [api, application(outside, "shop", VIP), application(outside, "billing", SECOND)]
     with ExitStack() as stack:
         yield [stack.enter_context(probing(probe)) for probe in probes]
 
 
-def holder(bed: Bed, vip: str) -> list[str]:
+def holder(testbed: Testbed, vip: str) -> list[str]:
     """The load balancers that hold the VIP."""
-    shown = bed.on_all(f"ip -4 -oneline address show to {vip}/32", ["lb1", "lb2"])
+    shown = testbed.on_all(f"ip -4 -oneline address show to {vip}/32", ["lb1", "lb2"])
     return [name for name, output in shown.items() if output]
 
 
-def test_a_second_run_is_empty(bed: Bed) -> None:
-    assert bed.plan() == {}
+def test_a_second_run_is_empty(testbed: Testbed) -> None:
+    assert testbed.plan() == {}
     preferred = (["lb1"], ["lb2"])
     wait_until(
-        lambda: (holder(bed, VIP), holder(bed, SECOND)) == preferred, seconds=60, what="each VIP is where it belongs"
+        lambda: (holder(testbed, VIP), holder(testbed, SECOND)) == preferred,
+        seconds=60,
+        what="each VIP is where it belongs",
     )
-    bed.run("status").expect(0, "healthy", f"VIP {VIP} on lb1", f"VIP {SECOND} on lb2")
+    testbed.run("status").expect(0, "healthy", f"VIP {VIP} on lb1", f"VIP {SECOND} on lb2")
 
 
-def test_a_second_holder_of_an_additional_vip_is_reported(bed: Bed) -> None:
-    bed.ssh("lb1", f"ip address add {SECOND}/32 dev lo")
+def test_a_second_holder_of_an_additional_vip_is_reported(testbed: Testbed) -> None:
+    testbed.ssh("lb1", f"ip address add {SECOND}/32 dev lo")
     try:
-        bed.run("status").expect(7, f"{SECOND}: more than one host holds the VIP: lb1, lb2")
+        testbed.run("status").expect(7, f"{SECOND}: more than one host holds the VIP: lb1, lb2")
     finally:
-        bed.ssh("lb1", f"ip address delete {SECOND}/32 dev lo")
-    bed.run("status").expect()
+        testbed.ssh("lb1", f"ip address delete {SECOND}/32 dev lo")
+    testbed.run("status").expect()
 
 
-def test_each_name_has_its_certificate_at_every_vip(bed: Bed, outside: CA) -> None:
+def test_each_name_has_its_certificate_at_every_vip(testbed: Testbed, outside: CA) -> None:
     serials = {name: {application(outside, name, vip).serial() for vip in (VIP, SECOND)} for name in NAMES}
     assert all(len(found) == 1 for found in serials.values())
     assert serials["shop"] != serials["billing"]
@@ -109,25 +111,25 @@ def test_each_name_has_its_certificate_at_every_vip(bed: Bed, outside: CA) -> No
     probe = application(outside, "shop", VIP)
     probe.ask()
     assert probe.failures() == []
-    assert '"application":"shop"' in bed.ssh("lb1", f"grep /health {LOG} | tail -1")
+    assert '"application":"shop"' in testbed.ssh("lb1", f"grep /health {LOG} | tail -1")
 
 
-def test_a_renewed_certificate_breaks_no_request(bed: Bed, outside: CA) -> None:
+def test_a_renewed_certificate_breaks_no_request(testbed: Testbed, outside: CA) -> None:
     probe = application(outside, "shop", VIP)
     before = probe.serial()
-    renew(bed.directory, outside)
-    with probe.connection() as line, clients(bed, outside) as probes:
+    renew(testbed.directory, outside)
+    with probe.connection() as line, clients(testbed, outside) as probes:
         line.settimeout(60)
         line.sendall(
             b"POST /health HTTP/1.1\r\nHost: shop.example.com\r\nContent-Length: 2\r\nConnection: close\r\n\r\n1"
         )
-        bed.run("up").expect(0)
+        testbed.run("up").expect(0)
         wait_until(lambda: probe.serial() != before, seconds=20, what="another certificate")
         line.sendall(b"2")
         assert b" 200 " in line.recv(200)
     broken = [request.error for one in probes for request in one.failures() if "Timeout" not in request.error]
     assert broken == [], "a busy machine's clients may wait too long; nobody may be refused or cut off"
-    assert bed.plan() == {}
+    assert testbed.plan() == {}
 
 
 def refusal(probe: NamedProbe) -> str:
@@ -139,68 +141,68 @@ def refusal(probe: NamedProbe) -> str:
     return ""
 
 
-def test_tls_passthrough(bed: Bed, outside: CA) -> None:
+def test_tls_passthrough(testbed: Testbed, outside: CA) -> None:
     """An apiserver behind a Service simulates an application that terminates TLS. Other clients are unaffected."""
-    name, backend = "kubernetes.default.svc", bed.spec.hosts["cp1"].address
-    bed.ssh("cp1", "kubectl apply -f -", stdin=OWN_TLS.replace("ADDRESS", str(backend)))
+    name, backend = "kubernetes.default.svc", testbed.spec.hosts["cp1"].address
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=OWN_TLS.replace("ADDRESS", str(backend)))
     inner = {"protocol": "tls", "server_names": [name], "node_port": OWN_TLS_PORT}
-    probe = NamedProbe(VIP, 443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), name=name)
+    probe = NamedProbe(VIP, 443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), name=name)
     try:
-        with clients(bed, outside) as probes:
-            bed.change({"applications": {"inner": inner}})
-            bed.run("up").expect()
+        with clients(testbed, outside) as probes:
+            testbed.change({"applications": {"inner": inner}})
+            testbed.run("up").expect()
             wait_until(lambda: refusal(probe) == "", seconds=20, what="the application answers")
-            bed.write({})
-            bed.run("up").expect()
+            testbed.write({})
+            testbed.run("up").expect()
         assert [str(request) for one in probes for request in one.failures()] == []
         assert "unrecognized" in refusal(probe).lower()
     finally:
-        bed.kubectl("delete service/inner endpointslice/inner")
+        testbed.kubectl("delete service/inner endpointslice/inner")
 
 
-def test_an_upgrade_of_the_nginx_package_breaks_no_request(bed: Bed, outside: CA, tmp_path: Path) -> None:
+def test_an_upgrade_of_the_nginx_package_breaks_no_request(testbed: Testbed, outside: CA, tmp_path: Path) -> None:
     """Reinstalling the same version makes dpkg and the package's scripts do the same as an upgrade."""
     query = "dpkg-query --show --showformat='${db:Status-Abbrev} ${Package}=${Version}\\n' '*nginx*'"
-    wanted = [line.split()[1] for line in bed.ssh("lb1", query).splitlines() if line.startswith("ii")]
+    wanted = [line.split()[1] for line in testbed.ssh("lb1", query).splitlines() if line.startswith("ii")]
     subprocess.run(["apt-get", "download", "-o", "APT::Sandbox::User=root", *wanted], cwd=tmp_path, check=True)
     found = sorted(map(str, tmp_path.glob("*.deb")))
     assert len(found) == len(wanted) > 0
-    with clients(bed, outside) as probes:
+    with clients(testbed, outside) as probes:
         for name in ("lb2", "lb1"):
-            subprocess.run(["scp", "-q", "-F", str(bed.lab.ssh_config), *found, f"{name}:/run/"], check=True)
-            bed.ssh(name, "dpkg --install /run/*.deb")
+            subprocess.run(["scp", "-q", "-F", str(testbed.lab.ssh_config), *found, f"{name}:/run/"], check=True)
+            testbed.ssh(name, "dpkg --install /run/*.deb")
             time.sleep(2)
     assert [str(request) for one in probes for request in one.failures()] == []
-    assert "active" not in bed.on_all("systemctl is-active nginx.service || true", ["lb1", "lb2"]).values()
-    assert bed.plan() == {}
+    assert "active" not in testbed.on_all("systemctl is-active nginx.service || true", ["lb1", "lb2"]).values()
+    assert testbed.plan() == {}
 
 
-def test_a_load_balancer_without_power(bed: Bed, outside: CA) -> None:
-    with ExitStack() as afterwards, clients(bed, outside) as probes:
+def test_a_load_balancer_without_power(testbed: Testbed, outside: CA) -> None:
+    with ExitStack() as afterwards, clients(testbed, outside) as probes:
         time.sleep(2)
         since = time.monotonic()
-        afterwards.enter_context(bed.without_power("lb1"))
+        afterwards.enter_context(testbed.without_power("lb1"))
         shown = f"ip -4 -oneline address show to {VIP}/32"
-        wait_until(lambda: bed.ssh("lb2", shown) != "", seconds=20, what="lb2 has the VIP")
+        wait_until(lambda: testbed.ssh("lb2", shown) != "", seconds=20, what="lb2 has the VIP")
         time.sleep(4)
-    bed.note("a load balancer without power: " + "; ".join(f"{one.port}: {one.silence():.2f} s" for one in probes))
+    testbed.note("a load balancer without power: " + "; ".join(f"{one.port}: {one.silence():.2f} s" for one in probes))
     assert all(one.silence() < LOST_POWER_SECONDS for one in probes), [one.summary(since) for one in probes]
-    wait_until(lambda: holder(bed, VIP) == ["lb1"], seconds=60, what="the preferred one has it again")
+    wait_until(lambda: holder(testbed, VIP) == ["lb1"], seconds=60, what="the preferred one has it again")
 
 
-def test_load_balancers_hand_over_before_they_reboot(bed: Bed, outside: CA) -> None:
-    with clients(bed, outside) as probes:
+def test_load_balancers_hand_over_before_they_reboot(testbed: Testbed, outside: CA) -> None:
+    with clients(testbed, outside) as probes:
         since = time.monotonic()
-        bed.run("reboot", "--limit", "load-balancer").expect(0)
-    bed.note("load balancers rebooted: " + "; ".join(f"{one.port}: {one.silence():.2f} s" for one in probes))
+        testbed.run("reboot", "--limit", "load-balancer").expect(0)
+    testbed.note("load balancers rebooted: " + "; ".join(f"{one.port}: {one.silence():.2f} s" for one in probes))
     assert all(one.silence() < HAND_OVER_SECONDS for one in probes), [one.summary(since) for one in probes]
-    bed.run("verify").expect(0, "tests passed")
+    testbed.run("verify").expect(0, "tests passed")
 
 
-def test_an_application_without_a_service_is_named(bed: Bed) -> None:
-    bed.kubectl("delete service billing")
+def test_an_application_without_a_service_is_named(testbed: Testbed) -> None:
+    testbed.kubectl("delete service billing")
     try:
-        bed.run("verify").expect(7, f"https://billing.example.com at {VIP} (cp1): 502: no worker responds")
+        testbed.run("verify").expect(7, f"https://billing.example.com at {VIP} (cp1): 502: no worker responds")
     finally:
-        bed.ssh("cp1", "kubectl apply -f -", stdin=service("billing"))
-    bed.run("verify").expect(0, "tests passed")
+        testbed.ssh("cp1", "kubectl apply -f -", stdin=service("billing"))
+    testbed.run("verify").expect(0, "tests passed")

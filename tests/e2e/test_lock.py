@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import Testbed
 
 LOCKED = 6
 SLOW = """\
@@ -21,31 +21,31 @@ phases:
 
 
 @contextmanager
-def slow_run(bed: Bed) -> Iterator[subprocess.Popen[str]]:
+def slow_run(testbed: Testbed) -> Iterator[subprocess.Popen[str]]:
     """A run that holds the lock of every host for a minute, unless it is killed."""
-    playbook = bed.directory / "slow.yml"
+    playbook = testbed.directory / "slow.yml"
     playbook.write_text(SLOW)
-    with bed.start("playbook", "run", str(playbook)) as process:
+    with testbed.start("playbook", "run", str(playbook)) as process:
         try:
-            wait_until(lambda: is_locked(bed), seconds=60, what="the lock is taken")
+            wait_until(lambda: is_locked(testbed), seconds=60, what="the lock is taken")
             yield process
         finally:
             process.kill()
 
 
-def is_locked(bed: Bed) -> bool:
-    return lock_states(bed) == {"held"}
+def is_locked(testbed: Testbed) -> bool:
+    return lock_states(testbed) == {"held"}
 
 
-def is_free(bed: Bed) -> bool:
-    return lock_states(bed) == {"free"}
+def is_free(testbed: Testbed) -> bool:
+    return lock_states(testbed) == {"free"}
 
 
-def lock_states(bed: Bed) -> set[str]:
-    return set(bed.on_all("flock --nonblock /run/kbootstrap/lock true && echo free || echo held").values())
+def lock_states(testbed: Testbed) -> set[str]:
+    return set(testbed.on_all("flock --nonblock /run/kbootstrap/lock true && echo free || echo held").values())
 
 
-def test_a_second_run_is_refused_with_the_firsts_owner_and_age(shared: Bed) -> None:
+def test_a_second_run_is_refused_with_the_firsts_owner_and_age(shared: Testbed) -> None:
     with slow_run(shared):
         refused = shared.run("up").expect(LOCKED, "root@", "playbook run", "unlock")
         assert re.search(r"started \d+ s ago \(run \d{8}-\d{6}-", refused.text)
@@ -53,7 +53,7 @@ def test_a_second_run_is_refused_with_the_firsts_owner_and_age(shared: Bed) -> N
         shared.run("plan").expect(0)  # read-only commands need no lock
 
 
-def test_the_lock_of_a_run_that_was_killed_is_free_at_once(shared: Bed) -> None:
+def test_the_lock_of_a_run_that_was_killed_is_free_at_once(shared: Testbed) -> None:
     with slow_run(shared) as process:
         process.send_signal(signal.SIGKILL)
         process.wait()
@@ -61,7 +61,7 @@ def test_the_lock_of_a_run_that_was_killed_is_free_at_once(shared: Bed) -> None:
     shared.run("up").expect(0, "Nothing to change")
 
 
-def test_a_lock_can_be_broken(shared: Bed) -> None:
+def test_a_lock_can_be_broken(shared: Testbed) -> None:
     with slow_run(shared) as process:
         shared.run("unlock", "--yes").expect(0, "root@", "playbook run", "Released: ")
         shared.run("up").expect(0, "Nothing to change")
@@ -69,5 +69,5 @@ def test_a_lock_can_be_broken(shared: Bed) -> None:
     shared.run("unlock", "--yes").expect(0, "Nothing is locked")
 
 
-def test_the_history_has_the_runs(shared: Bed) -> None:
+def test_the_history_has_the_runs(shared: Testbed) -> None:
     shared.run("history").expect(0, "up", "ok", "playbook run", "cut short")

@@ -19,13 +19,13 @@ from typing import Any
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.bed import SLOWDOWN, UP_SECONDS, Bed, Outcome
 from tests.e2e.conftest import PREFIX
 from tests.e2e.damage import UNHEALTHY
 from tests.e2e.journey import Journey, as_written
 from tests.e2e.meetings import RESTORE, Meeting, draw_meeting
 from tests.e2e.test_nodes import voters
 from tests.e2e.test_upgrade import cordoned, versions
+from tests.e2e.testbed import SLOWDOWN, UP_SECONDS, Outcome, Testbed
 from tests.e2e.versions import DEFAULT, NEWER
 
 SEED = os.environ.get("SEED") or "1"
@@ -48,7 +48,7 @@ STATE = (
 class Operator:
     """Runs and logs the commands of one meeting."""
 
-    bed: Bed
+    testbed: Testbed
     log: Path
     lost: str | None = None
     followed: list[str] = field(default_factory=list)
@@ -62,7 +62,7 @@ class Operator:
         deadline = time.monotonic() + SETTLE_SECONDS
         confirm = () if command[0] in ("status", "backup", "history") else ("--yes",)
         while True:
-            outcome = self.bed.run(*command, *confirm, "--json")
+            outcome = self.testbed.run(*command, *confirm, "--json")
             self.write(f"$ {outcome.command}: exit {outcome.code} after {outcome.seconds:.0f} s\n{outcome.text}")
             assert "Traceback" not in outcome.text, outcome.text
             if outcome.code != LOCKED or time.monotonic() > deadline:
@@ -71,7 +71,7 @@ class Operator:
     def interrupt(self, command: Sequence[str], meeting: Meeting) -> None:
         """Send the signal when the phase has made its first change, or has finished on a host."""
         self.write(f"$ {shlex.join(command)}")
-        with self.bed.start(*command, "--yes", "--json") as process:
+        with self.testbed.start(*command, "--yes", "--json") as process:
             assert process.stdout
             deadline, reached = Timer(UP_SECONDS * SLOWDOWN, process.kill), False
             deadline.start()
@@ -89,8 +89,8 @@ class Operator:
 
     def state(self) -> dict[str, str]:
         hosts = [host for host in SPEC.hosts if host != self.lost]
-        self.bed.lab.wait_ssh(hosts)
-        return {**self.bed.on_all(STATE, hosts), "inventory": self.bed.inventory.read_text()}
+        self.testbed.lab.wait_ssh(hosts)
+        return {**self.testbed.on_all(STATE, hosts), "inventory": self.testbed.inventory.read_text()}
 
     def advice_of_status(self) -> list[str] | None:
         """Return the first advised command, or None once the cluster is healthy. Waits out problems without one."""
@@ -114,8 +114,8 @@ class Operator:
 
     def provide_machine(self) -> None:
         if self.lost:
-            self.bed.lab.reinstall(self.lost)
-            self.bed.lab.wait_ssh([self.lost])
+            self.testbed.lab.reinstall(self.lost)
+            self.testbed.lab.wait_ssh([self.lost])
             self.lost = None
 
 
@@ -132,25 +132,25 @@ def advice_of(outcome: Outcome) -> list[str] | None:
 
 
 @pytest.fixture
-def bed(journey: Journey) -> Iterator[Bed]:
+def testbed(journey: Journey) -> Iterator[Testbed]:
     with journey.part(SPEC, SETTINGS) as running:
         yield running
 
 
 @pytest.mark.parametrize("number", NUMBERS)
-def test_the_advice_leads_to_a_healthy_cluster(bed: Bed, number: int) -> None:
-    meeting, operator = draw_meeting(SEED, number), Operator(bed, LOGS / f"{SEED}-{number:02}.log")
+def test_the_advice_leads_to_a_healthy_cluster(testbed: Testbed, number: int) -> None:
+    meeting, operator = draw_meeting(SEED, number), Operator(testbed, LOGS / f"{SEED}-{number:02}.log")
     LOGS.mkdir(parents=True, exist_ok=True)
     operator.log.write_text(f"# {meeting}\n")
-    other = f"--to {NEWER if bed.settings['cluster']['kubernetes'] == DEFAULT else DEFAULT}"
+    other = f"--to {NEWER if testbed.settings['cluster']['kubernetes'] == DEFAULT else DEFAULT}"
     first, second = (one.format(other_version=other).split() for one in (meeting.operation, meeting.next))
-    bed.kubectl(f"create secret generic meeting-{number} --from-literal=number={number}")
+    testbed.kubectl(f"create secret generic meeting-{number} --from-literal=number={number}")
     secrets = "get secrets --output=custom-columns=:metadata.uid,:data"
-    written = bed.kubectl(secrets)
+    written = testbed.kubectl(secrets)
     if RESTORE in (meeting.operation, meeting.next):
         operator.run("backup", "run").expect()
     if meeting.operation == "up":
-        bed.change(
+        testbed.change(
             {
                 "kube_scheduler": {"extra_args": {"log-flush-frequency": f"{number}s"}},
                 "kubelet": {"config": {"maxPods": 50 + number}},
@@ -159,7 +159,7 @@ def test_the_advice_leads_to_a_healthy_cluster(bed: Bed, number: int) -> None:
 
     operator.interrupt(first, meeting)
     if meeting.lost:
-        bed.lab.power_off(meeting.lost)
+        testbed.lab.power_off(meeting.lost)
         operator.lost = meeting.lost
     operator.run("status").expect(UNHEALTHY)
     before, outcome = operator.state(), operator.run(*second)
@@ -167,20 +167,20 @@ def test_the_advice_leads_to_a_healthy_cluster(bed: Bed, number: int) -> None:
         assert outcome.code not in REFUSED or operator.state() == before, "the refused command changed something"
         operator.follow_advice(outcome)
     finally:
-        bed.note(f"{meeting}: exit {outcome.code}; advice: {operator.followed}")
+        testbed.note(f"{meeting}: exit {outcome.code}; advice: {operator.followed}")
         operator.write(f"# exit {outcome.code}; advice: {operator.followed}")
-    assert bed.kubectl(secrets) == written
+    assert testbed.kubectl(secrets) == written
     complete_cluster(operator, meeting)
-    assert (voters(bed, "cp1"), len(versions(bed)), cordoned(bed)) == (bed.control_planes, 1, [])
+    assert (voters(testbed, "cp1"), len(versions(testbed)), cordoned(testbed)) == (testbed.control_planes, 1, [])
 
 
 def complete_cluster(operator: Operator, meeting: Meeting) -> None:
     """Undo what the meeting has asked for and a healthy cluster may keep: a drained or removed host, pending edits."""
-    bed = operator.bed
-    for host in cordoned(bed):
+    testbed = operator.testbed
+    for host in cordoned(testbed):
         if f"node drain {host}" in (meeting.operation, meeting.next):
             operator.run("node", "resume", host).expect()
-    if as_written(bed).spec != SPEC or meeting.next == "resume --abandon":
+    if as_written(testbed).spec != SPEC or meeting.next == "resume --abandon":
         operator.provide_machine()
-        bed.change({"hosts": bed.settings["hosts"]})
+        testbed.change({"hosts": testbed.settings["hosts"]})
         operator.run("up", "--revert").expect()

@@ -18,11 +18,11 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
 from tests.e2e.applications import NAMES, NamedProbe, application, deploy, external_ca, in_inventory, renew
 from tests.e2e.applications import PROBES as EDGE_PROBES
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.drilling import changed, require_failed, require_passed
 from tests.e2e.probe import Probe, probing
 from tests.e2e.test_upgrade import report, require_unnoticed, versions
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.55.0/24")
@@ -94,14 +94,14 @@ class OpenConnection:
 class Mixed:
     """The cluster that these tests share."""
 
-    bed: Bed
+    testbed: Testbed
     outside: CA
     older: str
     """The version that the cluster was created with."""
 
 
 @pytest.fixture(scope="module")
-def mixed(beds: BedFactory) -> Mixed:
+def mixed(testbeds: TestbedFactory) -> Mixed:
     lab = standard(name=f"{PREFIX}mixed", subnet=SUBNET, load_balancers=2, vm=["load-balancer"])
     settings = {
         "keepalived": {"advert_interval": ADVERT_SECONDS},
@@ -109,38 +109,38 @@ def mixed(beds: BedFactory) -> Mixed:
         "applications": in_inventory(),
         "timeouts": {"scale": SCALE},
     }
-    bed, outside = beds(lab, settings), external_ca()
-    renew(bed.directory, outside)
-    return Mixed(bed, outside, older=version(bed))
+    testbed, outside = testbeds(lab, settings), external_ca()
+    renew(testbed.directory, outside)
+    return Mixed(testbed, outside, older=version(testbed))
 
 
 @pytest.fixture(scope="module", params=["nat", "dr"])
-def bed(request: pytest.FixtureRequest, mixed: Mixed) -> Bed:
+def testbed(request: pytest.FixtureRequest, mixed: Mixed) -> Testbed:
     """The same cluster, with each forwarding method in turn."""
-    configure(mixed.bed, {"method": request.param})
-    mixed.bed.run("up", timeout=UP_SECONDS).expect(0, "is ready")
-    deploy(mixed.bed)
-    return mixed.bed
+    configure(mixed.testbed, {"method": request.param})
+    mixed.testbed.run("up", timeout=UP_SECONDS).expect(0, "is ready")
+    deploy(mixed.testbed)
+    return mixed.testbed
 
 
-def configure(bed: Bed, lvs: Mapping[str, str] | None) -> None:
+def configure(testbed: Testbed, lvs: Mapping[str, str] | None) -> None:
     """Switch the forwarding method, keeping the version that an upgrade has left in the inventory."""
-    bed.write({"load_balancer": {"lvs": lvs}, "cluster": {"kubernetes": version(bed)}})
+    testbed.write({"load_balancer": {"lvs": lvs}, "cluster": {"kubernetes": version(testbed)}})
 
 
-def version(bed: Bed) -> str:
-    return str(yaml.safe_load(bed.inventory.read_text())["cluster"]["kubernetes"])
+def version(testbed: Testbed) -> str:
+    return str(yaml.safe_load(testbed.inventory.read_text())["cluster"]["kubernetes"])
 
 
 @contextmanager
-def api(bed: Bed) -> Iterator[Probe]:
-    with probing(Probe(VIP, 6443, ca(bed), interval=PROBE_SECONDS, timeout=TIMEOUT)) as probe:
+def api(testbed: Testbed) -> Iterator[Probe]:
+    with probing(Probe(VIP, 6443, ca(testbed), interval=PROBE_SECONDS, timeout=TIMEOUT)) as probe:
         yield probe
 
 
 @contextmanager
-def open_connection(bed: Bed) -> Iterator[OpenConnection]:
-    context = ssl.create_default_context(cadata=ca(bed))
+def open_connection(testbed: Testbed) -> Iterator[OpenConnection]:
+    context = ssl.create_default_context(cadata=ca(testbed))
     line = http.client.HTTPSConnection(VIP, 6443, timeout=20, context=context)
     line.connect()
     for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
@@ -163,166 +163,170 @@ def slowly(probe: NamedProbe) -> NamedProbe:
     return probe
 
 
-def ca(bed: Bed) -> str:
-    return bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt")
+def ca(testbed: Testbed) -> str:
+    return testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt")
 
 
-def holder(bed: Bed) -> list[str]:
+def holder(testbed: Testbed) -> list[str]:
     """The running load balancers that hold the VIP."""
-    on = [host.name for host in bed.lab.status() if host.name in DIRECTORS and host.ssh]
-    shown = bed.on_all(f"ip -4 -oneline address show to {VIP}/32", on)
+    on = [host.name for host in testbed.lab.status() if host.name in DIRECTORS and host.ssh]
+    shown = testbed.on_all(f"ip -4 -oneline address show to {VIP}/32", on)
     return [name for name, output in shown.items() if output]
 
 
-def wait_for_lb1(bed: Bed) -> None:
+def wait_for_lb1(testbed: Testbed) -> None:
     """Wait until lb1 holds the VIP: it is preferred, and takes over after 45 healthy seconds."""
-    wait_until(lambda: holder(bed) == ["lb1"], seconds=180, what="lb1 has the VIP")
-    wait_until(lambda: len(servers(bed, "lb2")) == 3, seconds=60, what="the other's table is full")
+    wait_until(lambda: holder(testbed) == ["lb1"], seconds=180, what="lb1 has the VIP")
+    wait_until(lambda: len(servers(testbed, "lb2")) == 3, seconds=60, what="the other's table is full")
 
 
-def servers(bed: Bed, director: str) -> list[str]:
+def servers(testbed: Testbed, director: str) -> list[str]:
     """The real servers in a director's table."""
-    return re.findall(r"-a -t \S+ -r (\S+) ", bed.ssh(director, "ipvsadm --save --numeric"))
+    return re.findall(r"-a -t \S+ -r (\S+) ", testbed.ssh(director, "ipvsadm --save --numeric"))
 
 
-def forwarded(bed: Bed) -> int:
+def forwarded(testbed: Testbed) -> int:
     """How many connections lb1's kernel has forwarded."""
-    output = bed.ssh("lb1", "ipvsadm --list --numeric --stats --exact")
+    output = testbed.ssh("lb1", "ipvsadm --list --numeric --stats --exact")
     found = re.search(rf"TCP\s+{VIP}:6443\s+(\d+)", output)
     assert found, output
     return int(found.group(1))
 
 
-def test_a_second_run_is_empty_and_status_shows_the_table(bed: Bed) -> None:
-    assert bed.plan() == {}
-    bed.run("status").expect(0, "healthy", f"lb1 forwards {VIP}:6443", f"lb2 forwards {VIP}:6443")
-    bed.note(bed.ssh("lb1", "ipvsadm --list --numeric"))
+def test_a_second_run_is_empty_and_status_shows_the_table(testbed: Testbed) -> None:
+    assert testbed.plan() == {}
+    testbed.run("status").expect(0, "healthy", f"lb1 forwards {VIP}:6443", f"lb2 forwards {VIP}:6443")
+    testbed.note(testbed.ssh("lb1", "ipvsadm --list --numeric"))
 
 
-def test_it_is_verified_and_applications_have_their_certificates(bed: Bed, mixed: Mixed) -> None:
-    wait_for_lb1(bed)
+def test_it_is_verified_and_applications_have_their_certificates(testbed: Testbed, mixed: Mixed) -> None:
+    wait_for_lb1(testbed)
     serials = {application(mixed.outside, name, VIP).serial() for name in NAMES}
     assert len(serials) == len(NAMES)
-    verified = bed.run("verify", "-v", timeout=UP_SECONDS)
+    verified = testbed.run("verify", "-v", timeout=UP_SECONDS)
     if verified.code != 0:
-        bed.note("\n".join(line for line in verified.out.splitlines() if "✓" not in line))
+        testbed.note("\n".join(line for line in verified.out.splitlines() if "✓" not in line))
     verified.expect(0, "tests passed")
 
 
-def test_every_control_plane_host_gets_connections(bed: Bed) -> None:
-    wait_for_lb1(bed)
-    before = forwarded(bed)
-    with api(bed) as probe:
+def test_every_control_plane_host_gets_connections(testbed: Testbed) -> None:
+    wait_for_lb1(testbed)
+    before = forwarded(testbed)
+    with api(testbed) as probe:
         time.sleep(3)
     assert probe.failures() == []
-    assert forwarded(bed) - before >= len(probe.requests)
-    assert len(servers(bed, "lb1")) == 3
+    assert forwarded(testbed) - before >= len(probe.requests)
+    assert len(servers(testbed, "lb1")) == 3
 
 
-def test_manual_changes_to_the_ipvs_table_are_repaired(bed: Bed) -> None:
-    server = servers(bed, "lb1")[0]
-    flag = {"nat": "-m", "dr": "-g"}[method(bed)]
-    bed.ssh("lb1", f"ipvsadm -e -t {VIP}:6443 -r {server} {flag} -w 0; ipvsadm -a -t {VIP}:6443 -r 198.18.55.9:6443")
-    assert list(bed.plan()) == ["lb1"]
-    bed.run("up", timeout=UP_SECONDS).expect(0)
-    assert bed.plan() == {}
-    bed.ssh("lb1", "ipvsadm --clear")
-    bed.run("status").expect(7, "IPVS forwards nothing", "`kbootstrap up` restores its table")
-    assert list(bed.plan()) == ["lb1"]
-    bed.run("up", timeout=UP_SECONDS).expect(0)
-    assert bed.plan() == {}
+def test_manual_changes_to_the_ipvs_table_are_repaired(testbed: Testbed) -> None:
+    server = servers(testbed, "lb1")[0]
+    flag = {"nat": "-m", "dr": "-g"}[method(testbed)]
+    testbed.ssh(
+        "lb1", f"ipvsadm -e -t {VIP}:6443 -r {server} {flag} -w 0; ipvsadm -a -t {VIP}:6443 -r 198.18.55.9:6443"
+    )
+    assert list(testbed.plan()) == ["lb1"]
+    testbed.run("up", timeout=UP_SECONDS).expect(0)
+    assert testbed.plan() == {}
+    testbed.ssh("lb1", "ipvsadm --clear")
+    testbed.run("status").expect(7, "IPVS forwards nothing", "`kbootstrap up` restores its table")
+    assert list(testbed.plan()) == ["lb1"]
+    testbed.run("up", timeout=UP_SECONDS).expect(0)
+    assert testbed.plan() == {}
 
 
-def method(bed: Bed) -> str:
-    return "nat" if bed.ssh("lb1", "ls /etc/kbootstrap/lvs.nft", check=False) else "dr"
+def method(testbed: Testbed) -> str:
+    return "nat" if testbed.ssh("lb1", "ls /etc/kbootstrap/lvs.nft", check=False) else "dr"
 
 
-def test_a_director_without_power(bed: Bed) -> None:
-    wait_for_lb1(bed)
-    with api(bed) as probe, open_connection(bed) as line:
+def test_a_director_without_power(testbed: Testbed) -> None:
+    wait_for_lb1(testbed)
+    with api(testbed) as probe, open_connection(testbed) as line:
         assert line.ask() == 200
         time.sleep(SYNC_SECONDS)
         since = time.monotonic()
-        with bed.without_power("lb1"):
+        with testbed.without_power("lb1"):
             time.sleep(8)
             assert line.ask() == 200, "the other director knows the connection"
-        wait_for_lb1(bed)
+        wait_for_lb1(testbed)
         assert line.ask() == 200, "the restarted director synced the connection as standby"
-    bed.note(f"{method(bed)}: a director without power: no answers for {probe.silence():.2f} s")
+    testbed.note(f"{method(testbed)}: a director without power: no answers for {probe.silence():.2f} s")
     assert probe.silence() < LOST_POWER_SECONDS, probe.summary(since)
 
 
-def test_directors_hand_over_before_they_reboot(bed: Bed) -> None:
-    wait_for_lb1(bed)
-    with api(bed) as probe, open_connection(bed) as line:
+def test_directors_hand_over_before_they_reboot(testbed: Testbed) -> None:
+    wait_for_lb1(testbed)
+    with api(testbed) as probe, open_connection(testbed) as line:
         assert line.ask() == 200
         since = time.monotonic()
-        bed.run("reboot", "--limit", "lb1", timeout=UP_SECONDS).expect(0)
+        testbed.run("reboot", "--limit", "lb1", timeout=UP_SECONDS).expect(0)
         assert line.ask() == 200
-        wait_for_lb1(bed)
+        wait_for_lb1(testbed)
         assert line.ask() == 200, "the restarted director synced the connection as standby"
-    bed.note(f"{method(bed)}: a director rebooted: no answers for {probe.silence():.2f} s")
+    testbed.note(f"{method(testbed)}: a director rebooted: no answers for {probe.silence():.2f} s")
     assert probe.silence() < HAND_OVER_SECONDS, probe.summary(since)
 
 
-def test_a_real_server_without_power(bed: Bed) -> None:
-    wait_for_lb1(bed)
-    with ExitStack() as afterwards, api(bed) as probe:
+def test_a_real_server_without_power(testbed: Testbed) -> None:
+    wait_for_lb1(testbed)
+    with ExitStack() as afterwards, api(testbed) as probe:
         since = time.monotonic()
-        afterwards.enter_context(bed.without_power("cp2"))
-        out = wait_until(lambda: len(servers(bed, "lb1")) == 2, seconds=30, what="cp2 is out of the table")
+        afterwards.enter_context(testbed.without_power("cp2"))
+        out = wait_until(lambda: len(servers(testbed, "lb1")) == 2, seconds=30, what="cp2 is out of the table")
         time.sleep(3)
         healed = time.monotonic()
         time.sleep(3)
-    bed.note(f"{method(bed)}: a real server without power is out of the table after {out:.1f} s")
+    testbed.note(f"{method(testbed)}: a real server without power is out of the table after {out:.1f} s")
     assert probe.outage(since) < DEAD_SERVER_SECONDS, probe.summary(since)
     assert not [request for request in probe.failures() if request.began > healed]
-    wait_until(lambda: len(servers(bed, "lb1")) == 3, seconds=120, what="cp2 is back in the table")
+    wait_until(lambda: len(servers(testbed, "lb1")) == 3, seconds=120, what="cp2 is back in the table")
 
 
-def test_the_drill_of_a_real_server(bed: Bed) -> None:
+def test_the_drill_of_a_real_server(testbed: Testbed) -> None:
     """The VIP drills do not run here: emulated load balancers are too slow for their budgets."""
-    wait_for_lb1(bed)
-    wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
-    require_passed(bed, "real-server-kill", options=PROBES)
+    wait_for_lb1(testbed)
+    wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+    require_passed(testbed, "real-server-kill", options=PROBES)
 
 
-def test_the_drill_fails_without_health_checks_of_real_servers(bed: Bed) -> None:
+def test_the_drill_fails_without_health_checks_of_real_servers(testbed: Testbed) -> None:
     """keepalived checks the real servers only every two hours."""
     config, reload = "/etc/kbootstrap/keepalived.conf", "systemctl reload kube-endpoint-keepalived"
 
     def settled() -> None:
-        wait_until(lambda: bed.run("status").code == 0, seconds=180, what="the cluster is healthy")
+        wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="the cluster is healthy")
 
-    with changed(bed, DIRECTORS, config, "s/delay_loop .*/delay_loop 7200/", reload, settled):
-        wait_for_lb1(bed)
-        require_failed(bed, "real-server-kill", match="no load balancer forwards to it: did not happen", options=PROBES)
+    with changed(testbed, DIRECTORS, config, "s/delay_loop .*/delay_loop 7200/", reload, settled):
+        wait_for_lb1(testbed)
+        require_failed(
+            testbed, "real-server-kill", match="no load balancer forwards to it: did not happen", options=PROBES
+        )
 
 
-def test_an_upgrade_causes_no_downtime(bed: Bed, mixed: Mixed) -> None:
+def test_an_upgrade_causes_no_downtime(testbed: Testbed, mixed: Mixed) -> None:
     """Upgrades with the first forwarding method, and rolls back with the second."""
-    wait_for_lb1(bed)
-    there = version(bed) == mixed.older
+    wait_for_lb1(testbed)
+    there = version(testbed) == mixed.older
     way = ("--to", NEWER) if there else ("--back",)
     with ExitStack() as stack:
         clients = [stack.enter_context(probing(slowly(application(mixed.outside, name, VIP)))) for name in NAMES]
-        page = str(bed.directory / f"{method(bed)}.html")
-        done = bed.run("upgrade", *way, *PROBES, "--report", page, timeout=UP_SECONDS)
-    require_unnoticed(report(bed, done, method(bed)), *EDGE_PROBES)
+        page = str(testbed.directory / f"{method(testbed)}.html")
+        done = testbed.run("upgrade", *way, *PROBES, "--report", page, timeout=UP_SECONDS)
+    require_unnoticed(report(testbed, done, method(testbed)), *EDGE_PROBES)
     done.expect(0)
-    assert versions(bed) == {NEWER if there else mixed.older}
+    assert versions(testbed) == {NEWER if there else mixed.older}
     for name, probe in zip(NAMES, clients, strict=True):
-        bed.note(f"{name}: {probe.summary(0)}")
+        testbed.note(f"{name}: {probe.summary(0)}")
         assert not probe.failures()
 
 
-def test_lvs_is_taken_out_and_the_proxies_behind_it_only_then(bed: Bed) -> None:
+def test_lvs_is_taken_out_and_the_proxies_behind_it_only_then(testbed: Testbed) -> None:
     """Replaces LVS with Nginx; the next forwarding method starts from there."""
-    wait_for_lb1(bed)
-    configure(bed, None)
-    with api(bed) as probe:
-        bed.run("up", timeout=UP_SECONDS).expect(0)
-    bed.note(f"without LVS from now: {probe.summary(0)}")
+    wait_for_lb1(testbed)
+    configure(testbed, None)
+    with api(testbed) as probe:
+        testbed.run("up", timeout=UP_SECONDS).expect(0)
+    testbed.note(f"without LVS from now: {probe.summary(0)}")
     assert probe.silence() < HAND_OVER_SECONDS
     assert not probe.failures()
-    assert bed.plan() == {}
+    assert testbed.plan() == {}

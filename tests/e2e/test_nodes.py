@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.observe import vip_holders
 from tests.e2e.probe import Probe, probing
+from tests.e2e.testbed import CHANGES, Testbed
 
 GONE_SECONDS = 5
 """Time after a power loss by which every proxy has detected it and the VIP has moved."""
@@ -23,132 +23,134 @@ MOMENTS = (20, 50, 50)
 """Number of changes after which each attempt is killed: during the etcd, control plane and node phases."""
 
 
-def voters(bed: Bed, host: str) -> list[str]:
+def voters(testbed: Testbed, host: str) -> list[str]:
     """Return the members that etcd lists; all must be started, voting members."""
-    rows = [line.split(", ") for line in bed.ssh(host, "etcdctl member list").splitlines()]
+    rows = [line.split(", ") for line in testbed.ssh(host, "etcdctl member list").splitlines()]
     assert {(state, learner) for _, state, _, _, _, learner in rows} == {("started", "false")}, rows
     return sorted(name for _, _, name, *_ in rows)
 
 
 @contextmanager
-def unnoticed(bed: Bed, but: str = "") -> Iterator[None]:
+def unnoticed(testbed: Testbed, but: str = "") -> Iterator[None]:
     """Assert that no request through the VIP fails in the block. The CA certificate is not read from host `but`."""
-    host = next(name for name in bed.control_planes if name != but)
-    probe = Probe(str(bed.spec.vip), 6443, bed.ssh(host, "cat /etc/kubernetes/pki/ca.crt"), interval=0.1)
+    host = next(name for name in testbed.control_planes if name != but)
+    probe = Probe(str(testbed.spec.vip), 6443, testbed.ssh(host, "cat /etc/kubernetes/pki/ca.crt"), interval=0.1)
     with probing(probe):
         began = time.monotonic()
         yield
-    bed.note(probe.summary(began)[:1000])
+    testbed.note(probe.summary(began)[:1000])
     assert probe.failures() == []
 
 
-def lose(bed: Bed, host: str) -> None:
+def lose(testbed: Testbed, host: str) -> None:
     """Power off a host permanently and replace it with a bare machine."""
-    bed.lab.power_off(host)
+    testbed.lab.power_off(host)
     time.sleep(GONE_SECONDS)
-    bed.lab.reinstall(host)
-    bed.lab.wait_ssh([host])
+    testbed.lab.reinstall(host)
+    testbed.lab.wait_ssh([host])
 
 
-def require_whole(bed: Bed) -> None:
+def require_whole(testbed: Testbed) -> None:
     """Assert that all hosts in the inventory are serving and `up` has nothing to do."""
-    assert voters(bed, bed.control_planes[0]) == sorted(bed.control_planes)
-    assert len(vip_holders(bed)) == 1
-    bed.run("up").expect(0, "Nothing to change")
-    bed.require_converged()
+    assert voters(testbed, testbed.control_planes[0]) == sorted(testbed.control_planes)
+    assert len(vip_holders(testbed)) == 1
+    testbed.run("up").expect(0, "Nothing to change")
+    testbed.require_converged()
 
 
 @pytest.fixture(scope="module")
-def bed(hosts_journey: Bed) -> Bed:
+def testbed(hosts_journey: Testbed) -> Testbed:
     return hosts_journey
 
 
 @pytest.mark.variant("replacement")
-def test_a_control_plane_host_is_lost_and_replaced(bed: Bed) -> None:
-    [lost] = vip_holders(bed)
-    lose(bed, lost)
-    with unnoticed(bed, but=lost):
-        refused = bed.run("up").expect(5, f"kbootstrap node replace {lost}", "nothing was changed")
+def test_a_control_plane_host_is_lost_and_replaced(testbed: Testbed) -> None:
+    [lost] = vip_holders(testbed)
+    lose(testbed, lost)
+    with unnoticed(testbed, but=lost):
+        refused = testbed.run("up").expect(5, f"kbootstrap node replace {lost}", "nothing was changed")
         assert "Traceback" not in refused.text
-        assert bed.ssh(lost, "ls /opt /etc/kubernetes /var/lib/etcd 2>/dev/null | grep -c kube || :") == "0"
-        done = bed.run("node", "replace", lost, "--yes", "--no-verify").expect()
-    bed.note(done.timing)
-    require_whole(bed)
-    bed.run("node", "replace", lost, "--yes").expect(5, "it is still part of the cluster")
+        assert testbed.ssh(lost, "ls /opt /etc/kubernetes /var/lib/etcd 2>/dev/null | grep -c kube || :") == "0"
+        done = testbed.run("node", "replace", lost, "--yes", "--no-verify").expect()
+    testbed.note(done.timing)
+    require_whole(testbed)
+    testbed.run("node", "replace", lost, "--yes").expect(5, "it is still part of the cluster")
 
 
-def left(bed: Bed, *names: str) -> Bed:
-    """Return the bed without the hosts that the command removed from the inventory."""
-    hosts = {name: host for name, host in bed.spec.hosts.items() if name not in names}
-    assert not [name for name in names if f"{name}:" in bed.inventory.read_text()]
-    return replace(bed, spec=bed.spec.model_copy(update={"hosts": hosts}))
+def left(testbed: Testbed, *names: str) -> Testbed:
+    """Return the testbed without the hosts that the command removed from the inventory."""
+    hosts = {name: host for name, host in testbed.spec.hosts.items() if name not in names}
+    assert not [name for name in names if f"{name}:" in testbed.inventory.read_text()]
+    return replace(testbed, spec=testbed.spec.model_copy(update={"hosts": hosts}))
 
 
-def change_hosts(bed: Bed, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
+def change_hosts(testbed: Testbed, changed: Callable[[dict[str, Any]], dict[str, Any]]) -> None:
     """Write these hosts to the inventory, in this order."""
-    written = yaml.safe_load(bed.inventory.read_text())
+    written = yaml.safe_load(testbed.inventory.read_text())
     written["hosts"] = changed(written["hosts"])
-    bed.inventory.write_text(yaml.safe_dump(written, sort_keys=False))
+    testbed.inventory.write_text(yaml.safe_dump(written, sort_keys=False))
 
 
-def move(bed: Bed, host: str) -> None:
+def move(testbed: Testbed, host: str) -> None:
     """Change the address of an etcd host, with the command that `plan` suggests.
 
     It sends from the new one, and the lab's SSH still finds it at the old one.
     """
-    new, old = str(bed.spec.subnet[250]), yaml.safe_load(bed.inventory.read_text())["hosts"][host]["address"]
+    new, old = str(testbed.spec.subnet[250]), yaml.safe_load(testbed.inventory.read_text())["hosts"][host]["address"]
     device = f"$(ip -oneline -4 address show to {old} | awk '{{ print $2 }}')"
     first_new = " && ".join(
-        f"ip address {verb} {address}/{bed.spec.subnet.prefixlen} dev $device"
+        f"ip address {verb} {address}/{testbed.spec.subnet.prefixlen} dev $device"
         for verb, address in (("add", new), ("del", old), ("add", old))
     )
-    bed.ssh(host, f"device={device} && sysctl -qw net.ipv4.conf.all.promote_secondaries=1 && {first_new}")
-    change_hosts(bed, lambda hosts: hosts | {host: hosts[host] | {"address": new, "ssh_address": old}})
-    bed.run("plan").expect(5, f"kbootstrap node replace {host} --force", "nothing was changed")
-    bed.run("node", "replace", host, "--force", "--yes", "--no-verify").expect()
-    require_whole(bed)
+    testbed.ssh(host, f"device={device} && sysctl -qw net.ipv4.conf.all.promote_secondaries=1 && {first_new}")
+    change_hosts(testbed, lambda hosts: hosts | {host: hosts[host] | {"address": new, "ssh_address": old}})
+    testbed.run("plan").expect(5, f"kbootstrap node replace {host} --force", "nothing was changed")
+    testbed.run("node", "replace", host, "--force", "--yes", "--no-verify").expect()
+    require_whole(testbed)
 
 
 @pytest.mark.variant("replacement")
-def test_a_killed_replacement_resumes(bed: Bed) -> None:
+def test_a_killed_replacement_resumes(testbed: Testbed) -> None:
     """Replaces the first control-plane host, which runs the cluster-wide steps."""
-    lose(bed, "cp1")
+    lose(testbed, "cp1")
     for changes in MOMENTS:
-        kill(bed, ("node", "replace", "cp1", "--yes", "--json"), changes)
-    bed.run("node", "replace", "cp1", "--yes").expect(0, "tests passed")
-    require_whole(bed)
+        kill(testbed, ("node", "replace", "cp1", "--yes", "--json"), changes)
+    testbed.run("node", "replace", "cp1", "--yes").expect(0, "tests passed")
+    require_whole(testbed)
 
 
-def kill(bed: Bed, command: Sequence[str], changes: int) -> None:
+def kill(testbed: Testbed, command: Sequence[str], changes: int) -> None:
     """Kill a command after it has made this many changes."""
     made = 0
-    with bed.start(*command) as process:
+    with testbed.start(*command) as process:
         assert process.stdout
         try:
             while made < changes and (line := process.stdout.readline()):
                 event = json.loads(line)
                 assert "event" in event, f"ended before it could be killed: {line}"
                 made += event["event"] == "ChangeMade"
-            bed.note(f"killed after {made} changes")
+            testbed.note(f"killed after {made} changes")
         finally:
             process.kill()
 
 
 @pytest.mark.variant("removal")
-def test_a_host_that_was_given_up_cannot_return_by_itself(bed: Bed) -> None:
-    with bed.without_power("w2"):
-        bed.run("node", "remove", "w2", "--gone", "--yes", "--no-verify").expect(0, "rotate")
-    wait_until(lambda: bed.ssh("w2", "systemctl is-active kubelet || :") == "active", seconds=90, what="w2 has booted")
+def test_a_host_that_was_given_up_cannot_return_by_itself(testbed: Testbed) -> None:
+    with testbed.without_power("w2"):
+        testbed.run("node", "remove", "w2", "--gone", "--yes", "--no-verify").expect(0, "rotate")
+    wait_until(
+        lambda: testbed.ssh("w2", "systemctl is-active kubelet || :") == "active", seconds=90, what="w2 has booted"
+    )
     time.sleep(REGISTRATION_SECONDS)
-    assert "node/w2" not in bed.kubectl("get nodes --output=name")
-    bed.write({})
-    bed.run("up", "--revert").expect(0, "is ready")
-    require_whole(bed)
+    assert "node/w2" not in testbed.kubectl("get nodes --output=name")
+    testbed.write({})
+    testbed.run("up", "--revert").expect(0, "is ready")
+    require_whole(testbed)
 
 
 @pytest.mark.variant("removal")
-def test_hosts_are_added_removed_and_given_up(bed: Bed) -> None:
-    five = bed.with_hosts(control_planes=5, workers=2)
+def test_hosts_are_added_removed_and_given_up(testbed: Testbed) -> None:
+    five = testbed.with_hosts(control_planes=5, workers=2)
     five.run("up").expect(0, "is ready")
     took_vip = "journalctl --unit=kube-endpoint-keepalived | grep 'Entering MASTER' || :"
     assert set(five.on_all(took_vip, ["cp4", "cp5"]).values()) == {""}, "two hosts held the VIP"

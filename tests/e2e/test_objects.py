@@ -123,17 +123,21 @@ class Shop:
     intact: str
 
     def get(self, what: str, namespace: str = "") -> dict[str, Any]:
-        return json.loads(self.cluster.bed.kubectl(f"-n {namespace or self.name} get {what} --output=json"))
+        return json.loads(self.cluster.testbed.kubectl(f"-n {namespace or self.name} get {what} --output=json"))
 
     def probe(self, namespace: str) -> AtNodes:
-        bed, port = self.cluster.bed, self.get("service/web", namespace)["spec"]["ports"][0]["nodePort"]
-        return AtNodes("", port, "", interval=0.1, hosts=tuple(str(bed.spec.hosts[name].address) for name in bed.nodes))
+        testbed, port = self.cluster.testbed, self.get("service/web", namespace)["spec"]["ports"][0]["nodePort"]
+        return AtNodes(
+            "", port, "", interval=0.1, hosts=tuple(str(testbed.spec.hosts[name].address) for name in testbed.nodes)
+        )
 
     def backup_kubectl(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        bed = self.cluster.bed
-        own = ("-i", bed.inventory, "-I", self.cluster.identity, "--to", self.intact)
-        command = [bed.program, "backup", "kubectl", *own, "--", *arguments]
-        return subprocess.run(command, env=bed._environment(), capture_output=True, text=True, timeout=300, check=False)
+        testbed = self.cluster.testbed
+        own = ("-i", testbed.inventory, "-I", self.cluster.identity, "--to", self.intact)
+        command = [testbed.program, "backup", "kubectl", *own, "--", *arguments]
+        return subprocess.run(
+            command, env=testbed._environment(), capture_output=True, text=True, timeout=300, check=False
+        )
 
 
 def wait_for_backup(cluster: Continuous) -> None:
@@ -143,24 +147,30 @@ def wait_for_backup(cluster: Continuous) -> None:
 
 def wait_for_pods(cluster: Continuous, namespace: str) -> None:
     ready = "rollout status deployment/web --timeout=120s", "wait pods --all --for=condition=Ready --timeout=120s"
-    cluster.bed.ssh("cp1", " && ".join(f"kubectl -n {namespace} {command}" for command in ready), timeout=250)
+    cluster.testbed.ssh("cp1", " && ".join(f"kubectl -n {namespace} {command}" for command in ready), timeout=250)
 
 
 @pytest.fixture(scope="module")
 def shop(continuous: Continuous) -> Iterator[Shop]:
-    bed, suffix = continuous.bed, secrets.token_hex(3)
+    testbed, suffix = continuous.testbed, secrets.token_hex(3)
     name, other = f"shop-{suffix}", f"billing-{suffix}"
-    image = bed.kubectl("-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'")
-    bed.ssh("cp1", "kubectl apply -f -", stdin=CRD.replace("GROUP", f"{name}.test"))
+    image = testbed.kubectl(
+        "-n kube-system get deployment coredns -o jsonpath='{.spec.template.spec.containers[0].image}'"
+    )
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=CRD.replace("GROUP", f"{name}.test"))
     for namespace, more in ((other, ""), (name, SHOP.replace("GROUP", f"{name}.test"))):
         manifests = (APPLICATION + SERVICE + more).replace("IMAGE", image)
-        bed.ssh("cp1", f"kubectl create namespace {namespace} && kubectl -n {namespace} apply -f -", stdin=manifests)
+        testbed.ssh(
+            "cp1", f"kubectl create namespace {namespace} && kubectl -n {namespace} apply -f -", stdin=manifests
+        )
     for namespace in (other, name):
         wait_for_pods(continuous, namespace)
     intact = datetime.now(UTC).isoformat()
     wait_for_backup(continuous)
     yield Shop(continuous, name, other, intact)
-    bed.kubectl(f"delete namespace/{name} namespace/{other} crd/catalogs.{name}.test --wait=false --ignore-not-found")
+    testbed.kubectl(
+        f"delete namespace/{name} namespace/{other} crd/catalogs.{name}.test --wait=false --ignore-not-found"
+    )
 
 
 def test_kubectl_reads_the_backup_and_cannot_write(shop: Shop) -> None:
@@ -174,9 +184,9 @@ def test_kubectl_reads_the_backup_and_cannot_write(shop: Shop) -> None:
 
 def test_a_changed_secret_is_shown_masked_and_overwritten(shop: Shop) -> None:
     cluster, original = shop.cluster, shop.get("secret/login")["data"]
-    cluster.bed.kubectl(f"""-n {shop.name} patch secret/login -p '{{"stringData": {{"password": "other"}}}}'""")
+    cluster.testbed.kubectl(f"""-n {shop.name} patch secret/login -p '{{"stringData": {{"password": "other"}}}}'""")
     diff = cluster.run("backup", "diff", "--to", shop.intact)
-    cluster.bed.note(diff.out)
+    cluster.testbed.note(diff.out)
     assert diff.code == 2, diff.text
     assert [line for line in diff.out.splitlines() if not line.startswith(" ")][:-1] == [
         f"changed Secret {shop.name}/login"
@@ -189,12 +199,12 @@ def test_a_changed_secret_is_shown_masked_and_overwritten(shop: Shop) -> None:
 
 
 def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(shop: Shop) -> None:
-    cluster, bed = shop.cluster, shop.cluster.bed
+    cluster, testbed = shop.cluster, shop.cluster.testbed
     kept = ("service/web", "deployment/web", f"catalogs.{shop.name}.test/winter")
     specs, secret = [shop.get(what)["spec"] for what in kept], shop.get("secret/login")["data"]
     others = shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"]
     with probing(shop.probe(shop.other)) as probe:
-        bed.ssh("cp1", f"kubectl delete namespace/{shop.name} crd/catalogs.{shop.name}.test", timeout=180)
+        testbed.ssh("cp1", f"kubectl delete namespace/{shop.name} crd/catalogs.{shop.name}.test", timeout=180)
         wait_for_backup(cluster)
         too_late = cluster.run("restore", "--namespace", shop.name, "--yes", "--json")
         assert too_late.code == 3, too_late.text
@@ -202,10 +212,10 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
         moment = too_late.out.partition("pass --to ")[2].partition('"')[0]
         command = ("restore", "--namespace", shop.name, "--to", moment)
         assert cluster.run(*command, "--dry-run").code == 2
-        bed.kill_after((*command, "--yes", "--identity", str(cluster.identity)), "create ReplicaSet")
+        testbed.kill_after((*command, "--yes", "--identity", str(cluster.identity)), "create ReplicaSet")
         restored = cluster.run(*command, "--yes").expect()
         wait_for_pods(cluster, shop.name)
-    bed.note(f"{restored.text}restore: {restored.seconds:.1f} s; the other application: {probe.summary(0)}")
+    testbed.note(f"{restored.text}restore: {restored.seconds:.1f} s; the other application: {probe.summary(0)}")
 
     assert not probe.failures(), probe.summary(0)
     assert shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"] == others
@@ -222,13 +232,13 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
 @pytest.fixture
 def bank(continuous: Continuous) -> Iterator[str]:
     """The namespace of a Helm release with the documented PostgreSQL, a cache, and cluster-scoped objects."""
-    bed, name = continuous.bed, f"bank-{secrets.token_hex(3)}"
+    testbed, name = continuous.testbed, f"bank-{secrets.token_hex(3)}"
 
     def send(host: str, command: str, content: bytes) -> None:
-        subprocess.run(["ssh", "-F", bed.lab.ssh_config, host, command], input=content, check=True, timeout=300)
+        subprocess.run(["ssh", "-F", testbed.lab.ssh_config, host, command], input=content, check=True, timeout=300)
 
     image = postgresql.image_archive()
-    for node in (one for one in bed.nodes if one not in bed.control_planes):
+    for node in (one for one in testbed.nodes if one not in testbed.control_planes):
         send(node, "ctr --namespace=k8s.io images import --local -", image)
     files = {
         "helm": program("helm").read_bytes(),
@@ -239,16 +249,16 @@ def bank(continuous: Continuous) -> Iterator[str]:
     install = f"{name}/{HELM} install bank {name}/chart -n {name} --create-namespace --wait"
     send("cp1", f"mkdir {name} && tar -xC {name} && {install}", layer(files))
     yield name
-    bed.ssh("cp1", f"rm -r {name}; kubectl delete ns,pc,clusterrolebinding {name} --wait=false --ignore-not-found")
+    testbed.ssh("cp1", f"rm -r {name}; kubectl delete ns,pc,clusterrolebinding {name} --wait=false --ignore-not-found")
 
 
 def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_damaged_volume(
     continuous: Continuous, bank: str
 ) -> None:
-    bed = continuous.bed
+    testbed = continuous.testbed
 
     def kubectl(arguments: str) -> str:
-        return bed.ssh("cp1", f"kubectl -n {bank} {arguments}", timeout=200)
+        return testbed.ssh("cp1", f"kubectl -n {bank} {arguments}", timeout=200)
 
     def sql(query: str) -> str:
         return kubectl(f"exec postgres-0 -- psql -Atc '{query}'")
@@ -257,10 +267,10 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     kubectl("exec postgres-0 -- sh -ec 'pgbench -i; pgbench -n -c 2 -R 50 -T 900 >/dev/null 2>&1 &'")
     wait_until(lambda: int(sql(TRANSFERS)) > 0, seconds=30, what="pgbench writes")
     before = int(sql(TRANSFERS))
-    bed.run("backup", "run").expect()
+    testbed.run("backup", "run").expect()
     after, volume = int(sql(TRANSFERS)), kubectl("get pvc/data-cache-0 -o jsonpath={.spec.volumeName}")
-    bed.ssh("cp1", f"{bank}/{HELM} uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
-    bed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
+    testbed.ssh("cp1", f"{bank}/{HELM} uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
+    testbed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
     kubectl(f"delete namespace {bank}")
     wait_for_backup(continuous)
     too_late = continuous.run("restore", "-n", bank, "--yes", "--json").expect(3, "application was removed first")
@@ -273,7 +283,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
         damaged = continuous.run(*command)
     finally:
         config.write_bytes(intact)
-    bed.note(damaged.text)
+    testbed.note(damaged.text)
     assert damaged.code != 0
     assert "stays Pending" in damaged.text
     kubectl("rollout status statefulset/postgres --timeout=180s")
@@ -281,14 +291,14 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     assert before < int(sql(TRANSFERS)) < after
     assert len(sql(TOTALS).split()) == 1
     binding = ("--object", f"clusterrolebindings.rbac.authorization.k8s.io/{bank}")
-    bed.note(continuous.run(*command).expect(0, "2 of 2 workloads ready", " ".join(binding)).text)
+    testbed.note(continuous.run(*command).expect(0, "2 of 2 workloads ready", " ".join(binding)).text)
     kubectl("exec cache-0 -- cmp /bin/sh /data/entries")
-    assert "STATUS: deployed" in bed.ssh("cp1", f"{bank}/{HELM} status bank -n {bank}")
+    assert "STATUS: deployed" in testbed.ssh("cp1", f"{bank}/{HELM} status bank -n {bank}")
 
     kubectl("scale statefulset/cache --replicas=2")
     kubectl("rollout status statefulset/cache --timeout=120s")
     overwrite = (*command, *binding, "--object", "statefulset/cache", "--overwrite")
-    bed.note(continuous.run(*overwrite).expect(0, "Skipped to avoid data loss", "claims of cache-1", "2/2").text)
+    testbed.note(continuous.run(*overwrite).expect(0, "Skipped to avoid data loss", "claims of cache-1", "2/2").text)
     kubectl(f"get clusterrolebinding/{bank} pvc/data-cache-1")
     continuous.run(*overwrite, "--allow-data-loss").expect(0, "1/1")
     kubectl("wait pvc/data-cache-1 --for=delete --timeout=60s")

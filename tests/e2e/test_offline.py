@@ -12,9 +12,9 @@ from pyrage import x25519
 
 from kbootstrap.lab.spec import standard
 from tests.debian_programs import unpacked
-from tests.e2e.bed import UP_SECONDS, Bed, with_substitutes
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.test_nodes import lose
+from tests.e2e.testbed import UP_SECONDS, Testbed, with_substitutes
 from tests.e2e.versions import NEWER
 from tests.unit.contracts.cached import program
 
@@ -46,12 +46,12 @@ http: {addr: "127.0.0.1:5999"}
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     """Bare hosts, and an admin host that runs another OS release and has their SSH keys."""
     subnet, others = IPv4Network("198.18.57.0/24"), [f"{ADMIN}=trixie"]
-    bed = beds(standard(name=f"{PREFIX}offline", subnet=subnet, workers=1, bare=1, release=others))
-    wanted = yaml.safe_load(bed.inventory.read_text())
-    keys = bed.directory / "site"
+    testbed = testbeds(standard(name=f"{PREFIX}offline", subnet=subnet, workers=1, bare=1, release=others))
+    wanted = yaml.safe_load(testbed.inventory.read_text())
+    keys = testbed.directory / "site"
     keys.mkdir()
     for name in ("identity_file", "known_hosts"):
         file = Path(wanted["ssh"][name]).expanduser()
@@ -61,7 +61,7 @@ def bed(beds: BedFactory) -> Bed:
     identity = x25519.Identity.generate()
     (keys / "backup.key").write_text(f"{identity}\n")
     (keys / "backup.key").chmod(0o600)
-    for directory in (keys, bed.directory):
+    for directory in (keys, testbed.directory):
         for name, text in OWN.items():
             (directory / name).write_text(text)
             (directory / name).chmod(0o600)
@@ -72,20 +72,20 @@ def bed(beds: BedFactory) -> Bed:
         "manifests": {"tool": "./tool.yaml"},
     }
     (keys / "inventory.yml").write_text(yaml.safe_dump(with_substitutes({**wanted, **settings})))
-    bed.change(settings)
-    assert bed.ssh(ADMIN, "command -v python3 || echo none") == "none"
-    assert bed.ssh(ADMIN, "getent hosts deb.debian.org || echo none") == "none"
-    send(bed, keys, CONTEXT)
-    return bed
+    testbed.change(settings)
+    assert testbed.ssh(ADMIN, "command -v python3 || echo none") == "none"
+    assert testbed.ssh(ADMIN, "getent hosts deb.debian.org || echo none") == "none"
+    send(testbed, keys, CONTEXT)
+    return testbed
 
 
 @contextmanager
-def published(bed: Bed) -> Iterator[None]:
+def published(testbed: Testbed) -> Iterator[None]:
     """A registry that has the image, on the machine with internet."""
-    config = bed.directory / "registry.yaml"
+    config = testbed.directory / "registry.yaml"
     config.write_text(REGISTRY)
     command = [unpacked("docker-registry") / "usr/bin/docker-registry", "serve", config]
-    with subprocess.Popen(command, cwd=bed.directory, stderr=subprocess.DEVNULL) as process:
+    with subprocess.Popen(command, cwd=testbed.directory, stderr=subprocess.DEVNULL) as process:
         try:
             push = [program("crane"), "push", program("pause"), TOOL]
             wait_until(lambda: subprocess.run(push, check=False).returncode == 0, seconds=20, what="the image is there")
@@ -94,41 +94,41 @@ def published(bed: Bed) -> Iterator[None]:
             process.terminate()
 
 
-def send(bed: Bed, source: Path, target: str) -> None:
-    subprocess.run(["scp", "-qr", "-F", str(bed.lab.ssh_config), source, f"{ADMIN}:{target}"], check=True)
+def send(testbed: Testbed, source: Path, target: str) -> None:
+    subprocess.run(["scp", "-qr", "-F", str(testbed.lab.ssh_config), source, f"{ADMIN}:{target}"], check=True)
 
 
-def there(bed: Bed, command: str) -> str:
-    return bed.ssh(ADMIN, f"cd {CONTEXT} && {command}", timeout=UP_SECONDS)
+def there(testbed: Testbed, command: str) -> str:
+    return testbed.ssh(ADMIN, f"cd {CONTEXT} && {command}", timeout=UP_SECONDS)
 
 
-def test_a_cluster_from_a_file(bed: Bed) -> None:
-    bundle = bed.directory / "first.bundle"
-    with published(bed):
-        bed.run("bundle", "create", "--out", str(bundle), "--release", "bookworm", "--release", "trixie").expect()
-    send(bed, bundle, CONTEXT)
-    there(bed, "tar -xf first.bundle install.sh && sh install.sh first.bundle")
-    assert "is ready" in there(bed, "kbootstrap up --bundle first.bundle")
-    there(bed, "kbootstrap verify")
-    bed.kubectl("rollout status deployment/tool --timeout=50s")
+def test_a_cluster_from_a_file(testbed: Testbed) -> None:
+    bundle = testbed.directory / "first.bundle"
+    with published(testbed):
+        testbed.run("bundle", "create", "--out", str(bundle), "--release", "bookworm", "--release", "trixie").expect()
+    send(testbed, bundle, CONTEXT)
+    there(testbed, "tar -xf first.bundle install.sh && sh install.sh first.bundle")
+    assert "is ready" in there(testbed, "kbootstrap up --bundle first.bundle")
+    there(testbed, "kbootstrap verify")
+    testbed.kubectl("rollout status deployment/tool --timeout=50s")
 
 
-def test_lost_data_and_a_lost_host(bed: Bed) -> None:
-    bed.kubectl("create configmap kept")
-    there(bed, "kbootstrap backup run")
-    bed.kubectl("delete configmap kept")
-    there(bed, "kbootstrap restore --identity backup.key --yes --no-verify --bundle first.bundle")
-    assert "kept" in bed.kubectl("get configmaps")
+def test_lost_data_and_a_lost_host(testbed: Testbed) -> None:
+    testbed.kubectl("create configmap kept")
+    there(testbed, "kbootstrap backup run")
+    testbed.kubectl("delete configmap kept")
+    there(testbed, "kbootstrap restore --identity backup.key --yes --no-verify --bundle first.bundle")
+    assert "kept" in testbed.kubectl("get configmaps")
 
-    lose(bed, "cp2")
-    send(bed, bed.lab.known_hosts, CONTEXT)  # the bare machine has a host key of its own
-    there(bed, "kbootstrap node replace cp2 --yes --bundle first.bundle")
+    lose(testbed, "cp2")
+    send(testbed, testbed.lab.known_hosts, CONTEXT)  # the bare machine has a host key of its own
+    there(testbed, "kbootstrap node replace cp2 --yes --bundle first.bundle")
 
 
-def test_an_upgrade_from_what_is_new(bed: Bed) -> None:
-    earlier, bundle = bed.directory / "first.bundle", bed.directory / "second.bundle"
-    bed.run("bundle", "create", "--out", str(bundle), "--since", str(earlier), "--kubernetes", NEWER).expect()
+def test_an_upgrade_from_what_is_new(testbed: Testbed) -> None:
+    earlier, bundle = testbed.directory / "first.bundle", testbed.directory / "second.bundle"
+    testbed.run("bundle", "create", "--out", str(bundle), "--since", str(earlier), "--kubernetes", NEWER).expect()
     assert bundle.stat().st_size < earlier.stat().st_size
-    send(bed, bundle, CONTEXT)
-    there(bed, f"kbootstrap upgrade --to {NEWER} --no-probes --bundle second.bundle")
-    assert NEWER in bed.kubectl("get nodes")
+    send(testbed, bundle, CONTEXT)
+    there(testbed, f"kbootstrap upgrade --to {NEWER} --no-probes --bundle second.bundle")
+    assert NEWER in testbed.kubectl("get nodes")

@@ -13,9 +13,9 @@ from collections.abc import Iterator
 import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.identity_provider import CLIENT, Provider, kubelogin_directory
+from tests.e2e.testbed import CHANGES, Testbed
 from tests.unit.contracts.cached import program
 
 NAMESPACE = f"oidc-{secrets.token_hex(3)}"
@@ -41,7 +41,7 @@ def rate_limit(qps: int) -> dict[str, object]:
 
 
 @pytest.fixture(scope="module")
-def provider(plain: Bed, tmp_path_factory: pytest.TempPathFactory) -> Provider:
+def provider(plain: Testbed, tmp_path_factory: pytest.TempPathFactory) -> Provider:
     """A provider on the lab's network, which is not running."""
     found = Provider(tmp_path_factory.mktemp("provider"), str(plain.spec.control_machine), 9556)
     with found.running():
@@ -50,7 +50,7 @@ def provider(plain: Bed, tmp_path_factory: pytest.TempPathFactory) -> Provider:
 
 
 @pytest.fixture(scope="module")
-def bed(plain: Bed, provider: Provider) -> Iterator[Bed]:
+def testbed(plain: Testbed, provider: Provider) -> Iterator[Testbed]:
     """The cluster, with an inventory that has all the settings and is not applied yet."""
     for name, text in {"audit.yaml": AUDIT_POLICY, "scheduler.yaml": SCHEDULER, "tokens": "first,robot,1\n"}.items():
         (plain.directory / name).touch(0o600)
@@ -86,14 +86,14 @@ def bed(plain: Bed, provider: Provider) -> Iterator[Bed]:
     plain.kubectl(f"delete namespace {NAMESPACE} --ignore-not-found --wait=false")
 
 
-def kubectl_as(bed: Bed, provider: Provider, user: str, kubeconfig: str, arguments: str) -> str:
+def kubectl_as(testbed: Testbed, provider: Provider, user: str, kubeconfig: str, arguments: str) -> str:
     """Run kubectl on a user's machine, log in if kubelogin asks for it, and return all output."""
-    home = bed.directory / user
+    home = testbed.directory / user
     if not home.exists():
         home.mkdir()
         (home / "kubectl").symlink_to(program("kubectl"))
     environment = {"HOME": str(home), "PATH": os.pathsep.join((str(home), str(kubelogin_directory())))}
-    command = [home / "kubectl", f"--kubeconfig={bed.directory / kubeconfig}", *arguments.split()]
+    command = [home / "kubectl", f"--kubeconfig={testbed.directory / kubeconfig}", *arguments.split()]
     lines = []
     with subprocess.Popen(
         command, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -105,79 +105,83 @@ def kubectl_as(bed: Bed, provider: Provider, user: str, kubeconfig: str, argumen
     return "".join(lines)
 
 
-def token_user(bed: Bed, token: str) -> str:
+def token_user(testbed: Testbed, token: str) -> str:
     review = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
-    output = bed.ssh("cp1", "kubectl create --filename=- --output=json", stdin=json.dumps(review))
+    output = testbed.ssh("cp1", "kubectl create --filename=- --output=json", stdin=json.dumps(review))
     return str(json.loads(output)["status"].get("user", {}).get("username", ""))
 
 
-def test_an_issuer_that_is_down_stops_neither_up_nor_the_apiservers(bed: Bed) -> None:
-    assert "first,robot" not in bed.run("plan", "--out", "saved").expect(CHANGES, "tokens.csv").text
-    bed.run("up", "--plan", "saved").expect(0, "issuer corp: logins may fail")
-    problems = json.loads(bed.run("status", "--json").expect(CheckFailed.exit_code).out)["problems"]
+def test_an_issuer_that_is_down_stops_neither_up_nor_the_apiservers(testbed: Testbed) -> None:
+    assert "first,robot" not in testbed.run("plan", "--out", "saved").expect(CHANGES, "tokens.csv").text
+    testbed.run("up", "--plan", "saved").expect(0, "issuer corp: logins may fail")
+    problems = json.loads(testbed.run("status", "--json").expect(CheckFailed.exit_code).out)["problems"]
     assert sorted(problem["where"] for problem in problems) == ["issuer bare", "issuer corp"]
     assert "cp1, cp2, cp3 cannot use" in problems[0]["what"]
-    bed.require_converged()
+    testbed.require_converged()
 
 
-def test_a_member_and_an_administrator_log_in_once_the_issuer_is_back(bed: Bed, provider: Provider) -> None:
-    bed.run("kubeconfig", "--issuer", "corp", "--tenant", "shop", "--output", "shop").expect()
-    bed.run("kubeconfig", "--issuer", "corp", "--output", "corp").expect()
+def test_a_member_and_an_administrator_log_in_once_the_issuer_is_back(testbed: Testbed, provider: Provider) -> None:
+    testbed.run("kubeconfig", "--issuer", "corp", "--tenant", "shop", "--output", "shop").expect()
+    testbed.run("kubeconfig", "--issuer", "corp", "--output", "corp").expect()
     with provider.running():
         failures = "journalctl --unit=kube-apiserver --since=-11s | grep -c 'initializing plugin' || true"
-        wait_until(lambda: {*bed.on_all(failures, bed.control_planes).values()} == {"0"}, seconds=60, what="discovery")
-        bed.run("status").expect()
-        assert "corp:ann@example.com" in kubectl_as(bed, provider, "ann", "shop", "auth whoami")
-        assert "created" in kubectl_as(bed, provider, "ann", "shop", "create configmap a --from-literal=a=audited")
-        assert "Forbidden" in kubectl_as(bed, provider, "ann", "shop", "get secrets --namespace=kube-system")
-        assert "node/w1" in kubectl_as(bed, provider, "bob", "corp", "get nodes --output=name")
-        assert kubectl_as(bed, provider, "bob", "corp", "auth can-i * *").strip() == "yes"
-    assert bed.kubectl(f"get configmap a --namespace={NAMESPACE} --output=name") == "configmap/a"
-    logged = bed.on_all("grep -h audited /var/log/kubernetes/audit/audit.log || true", bed.control_planes)
+        wait_until(
+            lambda: {*testbed.on_all(failures, testbed.control_planes).values()} == {"0"}, seconds=60, what="discovery"
+        )
+        testbed.run("status").expect()
+        assert "corp:ann@example.com" in kubectl_as(testbed, provider, "ann", "shop", "auth whoami")
+        assert "created" in kubectl_as(testbed, provider, "ann", "shop", "create configmap a --from-literal=a=audited")
+        assert "Forbidden" in kubectl_as(testbed, provider, "ann", "shop", "get secrets --namespace=kube-system")
+        assert "node/w1" in kubectl_as(testbed, provider, "bob", "corp", "get nodes --output=name")
+        assert kubectl_as(testbed, provider, "bob", "corp", "auth can-i * *").strip() == "yes"
+    assert testbed.kubectl(f"get configmap a --namespace={NAMESPACE} --output=name") == "configmap/a"
+    logged = testbed.on_all("grep -h audited /var/log/kubernetes/audit/audit.log || true", testbed.control_planes)
     assert any("corp:ann@example.com" in lines for lines in logged.values())
 
 
-def test_an_issuer_without_prefixes_cannot_claim_reserved_names(bed: Bed, provider: Provider) -> None:
-    bed.run("kubeconfig", "--issuer", "bare", "--output", "bare").expect()
+def test_an_issuer_without_prefixes_cannot_claim_reserved_names(testbed: Testbed, provider: Provider) -> None:
+    testbed.run("kubeconfig", "--issuer", "bare", "--output", "bare").expect()
     with provider.running():
-        assert re.search(r"Username +ann\n", kubectl_as(bed, provider, "ann", "bare", "auth whoami"))
+        assert re.search(r"Username +ann\n", kubectl_as(testbed, provider, "ann", "bare", "auth whoami"))
         for user in ("eve", "flannel"):
-            assert "Unauthorized" in kubectl_as(bed, provider, user, "bare", "auth whoami")
-        assert "corp:system:masters" in kubectl_as(bed, provider, "eve", "corp", "auth whoami")
+            assert "Unauthorized" in kubectl_as(testbed, provider, user, "bare", "auth whoami")
+        assert "corp:system:masters" in kubectl_as(testbed, provider, "eve", "corp", "auth whoami")
 
 
-def test_verify_passes_under_restricted(bed: Bed, provider: Provider) -> None:
+def test_verify_passes_under_restricted(testbed: Testbed, provider: Provider) -> None:
     for namespace in ("default", NAMESPACE):
         attempt = f"kubectl run a --image=a --dry-run=server --namespace={namespace} 2>&1"
-        assert 'violates PodSecurity "restricted' in bed.ssh("cp1", attempt, check=False)
+        assert 'violates PodSecurity "restricted' in testbed.ssh("cp1", attempt, check=False)
     with provider.running():
-        bed.run("verify").expect()
+        testbed.run("verify").expect()
 
 
-def test_a_setting_that_only_the_apiserver_rejects_stops_one_of_them(bed: Bed) -> None:
-    bed.change({"kube_apiserver": {"admission_plugins": rate_limit(-1)}})
-    before = bed.on_all(STARTS, bed.control_planes)
+def test_a_setting_that_only_the_apiserver_rejects_stops_one_of_them(testbed: Testbed) -> None:
+    testbed.change({"kube_apiserver": {"admission_plugins": rate_limit(-1)}})
+    before = testbed.on_all(STARTS, testbed.control_planes)
     for _ in range(2):
-        bed.run("up").expect(CommandFailed.exit_code, "qps")
-    after = bed.on_all(STARTS, bed.control_planes)
+        testbed.run("up").expect(CommandFailed.exit_code, "qps")
+    after = testbed.on_all(STARTS, testbed.control_planes)
     assert len([host for host in before if before[host] != after[host]]) == 1
-    bed.change({"kube_apiserver": {"admission_plugins": rate_limit(500)}})
-    bed.run("up").expect()
+    testbed.change({"kube_apiserver": {"admission_plugins": rate_limit(500)}})
+    testbed.run("up").expect()
 
 
-def test_a_changed_secret_file_restarts_only_its_daemon(bed: Bed) -> None:
-    assert token_user(bed, "first") == "robot"
-    (bed.directory / "tokens").write_text("second,robot,1\n")
+def test_a_changed_secret_file_restarts_only_its_daemon(testbed: Testbed) -> None:
+    assert token_user(testbed, "first") == "robot"
+    (testbed.directory / "tokens").write_text("second,robot,1\n")
     changes = [f"update {FILES}/kube-apiserver/tokens.csv", "restart kube-apiserver.service"]
-    assert bed.plan() == dict.fromkeys(bed.control_planes, changes)
-    assert "second,robot" not in bed.run("plan").text + bed.run("up").expect().text
-    assert (token_user(bed, "first"), token_user(bed, "second")) == ("", "robot")
+    assert testbed.plan() == dict.fromkeys(testbed.control_planes, changes)
+    assert "second,robot" not in testbed.run("plan").text + testbed.run("up").expect().text
+    assert (token_user(testbed, "first"), token_user(testbed, "second")) == ("", "robot")
 
 
-def test_removed_settings_leave_nothing_behind(bed: Bed) -> None:
-    bed.write({})
-    bed.run("up", "--allow-data-loss").expect()
-    left = bed.on_all(f"find {FILES} /etc/kubernetes/apiserver -type f -printf '%f\\n' | sort", bed.control_planes)
+def test_removed_settings_leave_nothing_behind(testbed: Testbed) -> None:
+    testbed.write({})
+    testbed.run("up", "--allow-data-loss").expect()
+    left = testbed.on_all(
+        f"find {FILES} /etc/kubernetes/apiserver -type f -printf '%f\\n' | sort", testbed.control_planes
+    )
     assert {*left.values()} == {"audit-policy.yaml\nauthentication.yaml"}
-    assert bed.kubectl("get clusterrolebinding kbootstrap:admin-groups --ignore-not-found") == ""
-    bed.require_converged()
+    assert testbed.kubectl("get clusterrolebinding kbootstrap:admin-groups --ignore-not-found") == ""
+    testbed.require_converged()

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 import pytest
 
 from tests.e2e import pager
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.damage import problems
 from tests.e2e.drilling import drilled
@@ -16,6 +15,7 @@ from tests.e2e.journey import IDENTITY, as_written
 from tests.e2e.observe import vip_holders
 from tests.e2e.pager import alerts, configured, wait_for
 from tests.e2e.repairs import require_reported
+from tests.e2e.testbed import CHANGES, Testbed
 
 LIMIT_SECONDS = 60
 OUTAGES = 'ALERTS{alertgroup="outages"}'
@@ -28,114 +28,118 @@ BACKUP_TARGET = "/mnt/backup"
 
 
 @pytest.fixture(scope="module")
-def bed(drills_journey: Bed) -> Iterator[Bed]:
-    bed = drills_journey
-    pager.write_files(bed)
-    pager.start(bed)
-    bed.on_all(f"mkdir -p {BACKUP_TARGET}", bed.control_planes)
+def testbed(drills_journey: Testbed) -> Iterator[Testbed]:
+    testbed = drills_journey
+    pager.write_files(testbed)
+    pager.start(testbed)
+    testbed.on_all(f"mkdir -p {BACKUP_TARGET}", testbed.control_planes)
     backup = {"schedule": "weekly", "targets": {"disk": {"type": "local", "path": BACKUP_TARGET}}}
-    bed.change({"addons": {"monitoring": pager.MONITORING}, "backup": backup})
-    bed.run("up", timeout=1200).expect(0, "is ready")
-    yield as_written(bed)
-    bed.note(f"after the last outage: {[one['what'] for one in problems(bed)]}")
-    require_reported(bed)
+    testbed.change({"addons": {"monitoring": pager.MONITORING}, "backup": backup})
+    testbed.run("up", timeout=1200).expect(0, "is ready")
+    yield as_written(testbed)
+    testbed.note(f"after the last outage: {[one['what'] for one in problems(testbed)]}")
+    require_reported(testbed)
 
 
-def wait_until_quiet(bed: Bed) -> None:
-    wait_until(lambda: bed.run("status").code == 0, seconds=300, what="the cluster is healthy")
+def wait_until_quiet(testbed: Testbed) -> None:
+    wait_until(lambda: testbed.run("status").code == 0, seconds=300, what="the cluster is healthy")
     recent = f"last_over_time({OUTAGES}[30s])"
-    wait_until(lambda: bool(pager.query(bed, f"{REPORTING} unless on () {recent}")), seconds=240, what="it is quiet")
+    wait_until(
+        lambda: bool(pager.query(testbed, f"{REPORTING} unless on () {recent}")), seconds=240, what="it is quiet"
+    )
 
 
 @contextmanager
-def stopped(bed: Bed, unit: str, hosts: list[str]) -> Iterator[None]:
-    bed.on_all(f"systemctl stop {unit}", hosts)
+def stopped(testbed: Testbed, unit: str, hosts: list[str]) -> Iterator[None]:
+    testbed.on_all(f"systemctl stop {unit}", hosts)
     try:
         yield
     finally:
-        bed.on_all(f"systemctl start --no-block {unit}", hosts)
+        testbed.on_all(f"systemctl start --no-block {unit}", hosts)
 
 
-def outages(bed: Bed, since: float) -> set[tuple[str, str]]:
-    labels = (one["labels"] for _, one in alerts(bed, since))
+def outages(testbed: Testbed, since: float) -> set[tuple[str, str]]:
+    labels = (one["labels"] for _, one in alerts(testbed, since))
     return {(one["alertname"], one.get("instance", "")) for one in labels if one["alertgroup"] == "outages"}
 
 
-def test_the_watchdog_is_fed(bed: Bed) -> None:
+def test_the_watchdog_is_fed(testbed: Testbed) -> None:
     since = time.time()
     wait_until(
-        lambda: any(page.receiver == "watchdog" and page.at > since for page in pager.pages(bed)),
+        lambda: any(page.receiver == "watchdog" and page.at > since for page in pager.pages(testbed)),
         seconds=120,
         what="the watchdog gets a request",
     )
 
 
-def test_secrets_stay_secret(bed: Bed) -> None:
-    assert pager.TOKEN not in bed.kubectl("-n monitoring get statefulsets,pods,configmaps --output=yaml")
-    chat = bed.directory / "chat.url"
+def test_secrets_stay_secret(testbed: Testbed) -> None:
+    assert pager.TOKEN not in testbed.kubectl("-n monitoring get statefulsets,pods,configmaps --output=yaml")
+    chat = testbed.directory / "chat.url"
     before = chat.read_bytes()
-    chat.write_text(pager.url(bed, "other"))
+    chat.write_text(pager.url(testbed, "other"))
     try:
-        assert pager.TOKEN not in bed.run("plan").expect(CHANGES, "alertmanager-secrets").text
+        assert pager.TOKEN not in testbed.run("plan").expect(CHANGES, "alertmanager-secrets").text
     finally:
         chat.write_bytes(before)
 
 
 @pytest.mark.variant("outage")
-def test_etcd_loses_its_quorum(bed: Bed) -> None:
-    wait_until_quiet(bed)
+def test_etcd_loses_its_quorum(testbed: Testbed) -> None:
+    wait_until_quiet(testbed)
     since = time.time()
-    with stopped(bed, "etcd", ["cp2", "cp3"]):
-        wait_for(bed, since, LIMIT_SECONDS, alertname="EtcdUnavailable")
-    wait_until_quiet(bed)
-    assert outages(bed, since) == {("EtcdUnavailable", "")}
-    [(_, resolved), *_] = [one for one in alerts(bed, since, "resolved") if one[1]["labels"]["alertgroup"] == "outages"]
+    with stopped(testbed, "etcd", ["cp2", "cp3"]):
+        wait_for(testbed, since, LIMIT_SECONDS, alertname="EtcdUnavailable")
+    wait_until_quiet(testbed)
+    assert outages(testbed, since) == {("EtcdUnavailable", "")}
+    [(_, resolved), *_] = [
+        one for one in alerts(testbed, since, "resolved") if one[1]["labels"]["alertgroup"] == "outages"
+    ]
     assert resolved["generatorURL"].startswith("http://127.0.0.1:8428/vmui/#/?g0.expr=max")
 
 
 @pytest.mark.variant("outage")
-def test_no_apiserver_runs(bed: Bed) -> None:
-    wait_until_quiet(bed)
+def test_no_apiserver_runs(testbed: Testbed) -> None:
+    wait_until_quiet(testbed)
     since = time.time()
-    with stopped(bed, "kube-apiserver", bed.control_planes):
-        wait_for(bed, since, LIMIT_SECONDS, alertname="ApiDown")
-    assert outages(bed, since) == {("ApiDown", "")}
+    with stopped(testbed, "kube-apiserver", testbed.control_planes):
+        wait_for(testbed, since, LIMIT_SECONDS, alertname="ApiDown")
+    assert outages(testbed, since) == {("ApiDown", "")}
 
 
 @pytest.mark.variant("outage")
-def test_no_host_holds_the_vip(bed: Bed) -> None:
-    wait_until_quiet(bed)
+def test_no_host_holds_the_vip(testbed: Testbed) -> None:
+    wait_until_quiet(testbed)
     since = time.time()
-    with stopped(bed, "kube-endpoint-keepalived", bed.control_planes):
-        wait_for(bed, since, LIMIT_SECONDS, alertname="ApiEndpointDown")
+    with stopped(testbed, "kube-endpoint-keepalived", testbed.control_planes):
+        wait_for(testbed, since, LIMIT_SECONDS, alertname="ApiEndpointDown")
         time.sleep(20)
-    assert outages(bed, since) == {("ApiEndpointDown", str(bed.spec.vip))}
+    assert outages(testbed, since) == {("ApiEndpointDown", str(testbed.spec.vip))}
 
 
 @pytest.mark.variant("outage")
 @pytest.mark.parametrize("victim", ["the VIP's host", "a worker with a monitoring pod"])
-def test_a_host_loses_power(bed: Bed, victim: str) -> None:
-    wait_until_quiet(bed)
-    [host] = vip_holders(bed) if "VIP" in victim else ["w2"]
+def test_a_host_loses_power(testbed: Testbed, victim: str) -> None:
+    wait_until_quiet(testbed)
+    [host] = vip_holders(testbed) if "VIP" in victim else ["w2"]
     since = time.time()
-    with bed.without_power(host):
-        wait_for(bed, since, LIMIT_SECONDS, alertname="HostSilent", instance=host)
-    assert outages(bed, since) == {("HostSilent", host)}
+    with testbed.without_power(host):
+        wait_for(testbed, since, LIMIT_SECONDS, alertname="HostSilent", instance=host)
+    assert outages(testbed, since) == {("HostSilent", host)}
 
 
 @pytest.mark.variant("outage")
-def test_a_backup_target_fails(bed: Bed) -> None:
-    wait_until_quiet(bed)
-    wait_until(lambda: bool(pager.query(bed, "kbootstrap_backup_scheduled")), seconds=400, what="it is scheduled")
+def test_a_backup_target_fails(testbed: Testbed) -> None:
+    wait_until_quiet(testbed)
+    wait_until(lambda: bool(pager.query(testbed, "kbootstrap_backup_scheduled")), seconds=400, what="it is scheduled")
     target = BACKUP_TARGET
-    bed.on_all(f"mv {target} {target}.gone && touch {target}", bed.control_planes)
+    testbed.on_all(f"mv {target} {target}.gone && touch {target}", testbed.control_planes)
     since = time.time()
     try:
-        assert bed.run("backup", "run").code != 0
-        wait_for(bed, since, 180, alertname="BackupFailed")
+        assert testbed.run("backup", "run").code != 0
+        wait_for(testbed, since, 180, alertname="BackupFailed")
     finally:
-        bed.on_all(f"rm {target} && mv {target}.gone {target}", bed.control_planes)
-        bed.run("up").expect()
+        testbed.on_all(f"rm {target} && mv {target}.gone {target}", testbed.control_planes)
+        testbed.run("up").expect()
 
 
 @pytest.mark.variant("outage")
@@ -148,40 +152,40 @@ def test_a_backup_target_fails(bed: Bed) -> None:
     ],
     ids=["partition", "power", "quorum"],
 )
-def test_a_drill_measures_its_alert(bed: Bed, drill: list[str], alert: str) -> None:
-    wait_until_quiet(bed)
-    _, [result] = drilled(bed, *drill)
+def test_a_drill_measures_its_alert(testbed: Testbed, drill: list[str], alert: str) -> None:
+    wait_until_quiet(testbed)
+    _, [result] = drilled(testbed, *drill)
     assert result["measured"], result["problems"]
     [seconds] = [one["seconds"] for one in result["measured"] if one["limit"]["what"] == f"the alert {alert}"]
-    bed.note(f"{drill[0]}: {seconds:.0f} s until {alert}")
+    testbed.note(f"{drill[0]}: {seconds:.0f} s until {alert}")
     assert 15 < seconds <= LIMIT_SECONDS
 
 
 @pytest.mark.variant("outage")
-def test_own_rules_cannot_harm_the_built_in_ones(bed: Bed) -> None:
+def test_own_rules_cannot_harm_the_built_in_ones(testbed: Testbed) -> None:
     def configure(**files: str) -> None:
         item = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "own-alerts"}, "data": files}
-        bed.ssh("cp1", "kubectl -n monitoring apply --filename=-", stdin=json.dumps(item))
-        bed.kubectl("-n monitoring delete pods -l app.kubernetes.io/name=own-alerts --wait=false")
+        testbed.ssh("cp1", "kubectl -n monitoring apply --filename=-", stdin=json.dumps(item))
+        testbed.kubectl("-n monitoring delete pods -l app.kubernetes.io/name=own-alerts --wait=false")
 
     configure(**{"alerts.yaml": "groups: []", "shop.yml": OWN_RULES})
     wait_until(
-        lambda: any(page.receiver == "chat" and "slow" in json.dumps(page.body) for page in pager.pages(bed)),
+        lambda: any(page.receiver == "chat" and "slow" in json.dumps(page.body) for page in pager.pages(testbed)),
         seconds=150,
         what="the chat gets the alert",
     )
     since = time.time()
     configure(**{"alerts.yaml": OWN_RULES.replace("expr", "exp")})
     try:
-        wait_for(bed, since, 240, alertname="OwnRulesInvalid")
-        bed.run("status").expect(7, "monitoring")
+        wait_for(testbed, since, 240, alertname="OwnRulesInvalid")
+        testbed.run("status").expect(7, "monitoring")
     finally:
         configure()
 
 
 @pytest.mark.variant("outage")
-def test_settings_that_alertmanager_refuses_leave_the_other_pod_working(bed: Bed) -> None:
-    (bed.directory / "typo.yml").write_text(pager.ALERTMANAGER.replace("group_wait", "group_wiat"))
-    with configured(bed, {"addons": {"monitoring": {"alertmanager": "typo.yml"}}, "timeouts": {"scale": 1}}):
-        bed.run("up").expect(1, "field group_wiat not found")
-        test_the_watchdog_is_fed(bed)
+def test_settings_that_alertmanager_refuses_leave_the_other_pod_working(testbed: Testbed) -> None:
+    (testbed.directory / "typo.yml").write_text(pager.ALERTMANAGER.replace("group_wait", "group_wiat"))
+    with configured(testbed, {"addons": {"monitoring": {"alertmanager": "typo.yml"}}, "timeouts": {"scale": 1}}):
+        testbed.run("up").expect(1, "field group_wiat not found")
+        test_the_watchdog_is_fed(testbed)

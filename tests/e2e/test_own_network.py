@@ -8,9 +8,9 @@ import yaml
 
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import deploy, everywhere
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.probe import probing
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.51.0/24")
@@ -19,9 +19,9 @@ OWN = "/etc/cni/net.d/20-own.conflist"
 """Sorts after flannel's configuration, so no pod uses it until `up` switches over."""
 
 
-def install(bed: Bed) -> None:
+def install(testbed: Testbed) -> None:
     """Install a routed pod network, as a user's DaemonSet would."""
-    parts = dict(zip(bed.nodes, PODS.subnets(new_prefix=24), strict=False))
+    parts = dict(zip(testbed.nodes, PODS.subnets(new_prefix=24), strict=False))
     for name, part in parts.items():
         plugin = {
             "type": "bridge",
@@ -32,16 +32,16 @@ def install(bed: Bed) -> None:
         }
         config = {"cniVersion": "1.0.0", "name": "own", "plugins": [plugin]}
         routes = [
-            f"ip route replace {other} via {bed.spec.hosts[node].address}"
+            f"ip route replace {other} via {testbed.spec.hosts[node].address}"
             for node, other in parts.items()
             if node != name
         ]
-        bed.ssh(name, f"cat >{OWN}\n" + "\n".join(routes), stdin=json.dumps(config))
+        testbed.ssh(name, f"cat >{OWN}\n" + "\n".join(routes), stdin=json.dumps(config))
 
 
-def addresses(bed: Bed) -> list[IPv4Address]:
+def addresses(testbed: Testbed) -> list[IPv4Address]:
     """Return the addresses of all pods that do not use the host network."""
-    found = json.loads(bed.kubectl("get pods --all-namespaces --output=json"))["items"]
+    found = json.loads(testbed.kubectl("get pods --all-namespaces --output=json"))["items"]
     return [IPv4Address(pod["status"]["podIP"]) for pod in found if not pod["spec"].get("hostNetwork")]
 
 
@@ -86,44 +86,46 @@ def plugin_files() -> dict[str, str]:
     }
 
 
-def test_a_new_cluster_gets_its_plugin_from_the_inventory(beds: BedFactory) -> None:
-    bed = beds(standard(name=f"{PREFIX}own-cni", subnet=IPv4Network("198.18.189.0/24"), control_planes=1, workers=1))
+def test_a_new_cluster_gets_its_plugin_from_the_inventory(testbeds: TestbedFactory) -> None:
+    testbed = testbeds(
+        standard(name=f"{PREFIX}own-cni", subnet=IPv4Network("198.18.189.0/24"), control_planes=1, workers=1)
+    )
     for name, text in plugin_files().items():
-        (bed.directory / name).parent.mkdir(parents=True, exist_ok=True)
-        (bed.directory / name).write_text(text)
+        (testbed.directory / name).parent.mkdir(parents=True, exist_ok=True)
+        (testbed.directory / name).write_text(text)
     entries = {"charts": {"own": {"chart": "chart", "namespace": "kube-system"}}, "manifests": {"own": "config.yaml"}}
-    bed.write({"network": {"cni": "onw"}, **entries})
-    assert "did you mean 'own'" in bed.run("up").text
-    bed.write({"network": {"cni": "own"}, **entries})
-    bed.run("up").expect(0, "is ready")
-    assert {address.packed[2] for address in addresses(bed)} == {11, 21}
-    bed.require_converged()
-    bed.kubectl("--namespace=kube-system delete daemonset/plugin configmap/plugin --cascade=orphan")
-    bed.run("up").expect(0, "is ready")
-    bed.kubectl("--namespace=kube-system get daemonset/plugin configmap/plugin")
-    bed.require_converged()
-    bed.run("verify").expect()
+    testbed.write({"network": {"cni": "onw"}, **entries})
+    assert "did you mean 'own'" in testbed.run("up").text
+    testbed.write({"network": {"cni": "own"}, **entries})
+    testbed.run("up").expect(0, "is ready")
+    assert {address.packed[2] for address in addresses(testbed)} == {11, 21}
+    testbed.require_converged()
+    testbed.kubectl("--namespace=kube-system delete daemonset/plugin configmap/plugin --cascade=orphan")
+    testbed.run("up").expect(0, "is ready")
+    testbed.kubectl("--namespace=kube-system get daemonset/plugin configmap/plugin")
+    testbed.require_converged()
+    testbed.run("verify").expect()
 
 
-def test_pods_leave_flannel(beds: BedFactory) -> None:
-    bed = beds(standard(name=f"{PREFIX}own-net", subnet=SUBNET))
-    bed.run("up").expect()
-    deploy(bed)
-    bed.write({"network": {"cni": "none"}})
-    bed.run("up").expect(5, "former_cni: flannel")
-    install(bed)
-    bed.write({"network": {"cni": "none", "former_cni": "flannel"}})
-    with probing(everywhere(bed)) as probe:
+def test_pods_leave_flannel(testbeds: TestbedFactory) -> None:
+    testbed = testbeds(standard(name=f"{PREFIX}own-net", subnet=SUBNET))
+    testbed.run("up").expect()
+    deploy(testbed)
+    testbed.write({"network": {"cni": "none"}})
+    testbed.run("up").expect(5, "former_cni: flannel")
+    install(testbed)
+    testbed.write({"network": {"cni": "none", "former_cni": "flannel"}})
+    with probing(everywhere(testbed)) as probe:
         began = time.monotonic()
-        bed.run("up").expect(0, "is ready")
-        bed.run("status").expect()
-    bed.note(probe.summary(began))
+        testbed.run("up").expect(0, "is ready")
+        testbed.run("status").expect()
+    testbed.note(probe.summary(began))
     assert not probe.failures(), probe.summary(began)
-    assert all(address in PODS for address in addresses(bed))
-    bed.require_converged()
-    bed.write({"network": {"cni": "none"}})
-    bed.run("up").expect(0, "is ready")
-    left = bed.on_all("ls -d /sys/class/net/flannel.1 /sys/class/net/cni0 2>/dev/null || true", bed.nodes)
+    assert all(address in PODS for address in addresses(testbed))
+    testbed.require_converged()
+    testbed.write({"network": {"cni": "none"}})
+    testbed.run("up").expect(0, "is ready")
+    left = testbed.on_all("ls -d /sys/class/net/flannel.1 /sys/class/net/cni0 2>/dev/null || true", testbed.nodes)
     assert set(left.values()) == {""}
-    bed.require_converged()
-    bed.run("verify").expect()
+    testbed.require_converged()
+    testbed.run("verify").expect()

@@ -9,8 +9,8 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import Shared
+from tests.e2e.testbed import Testbed
 
 OPEN_SECONDS = 120
 PAGES = ("dashboards", "alerts", "own-alerts", "logs")
@@ -18,10 +18,10 @@ PAGES = ("dashboards", "alerts", "own-alerts", "logs")
 
 
 @contextmanager
-def opened(bed: Bed, *arguments: str) -> Iterator[dict[str, str]]:
+def opened(testbed: Testbed, *arguments: str) -> Iterator[dict[str, str]]:
     """Runs `open` and yields its `url`, `node` and `token`; Ctrl-C must then end it with exit code 0."""
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on that it ignores SIGINT
-    with bed.start("open", *arguments, "--json") as process:
+    with testbed.start("open", *arguments, "--json") as process:
         assert process.stdout
         try:
             assert select.select([process.stdout], [], [], OPEN_SECONDS)[0], "`open` prints nothing"
@@ -40,9 +40,9 @@ def fetch(url: str) -> str:
 
 
 @pytest.fixture(scope="module")
-def bed(shared_cluster: Shared) -> Iterator[Bed]:
+def testbed(shared_cluster: Shared) -> Iterator[Testbed]:
     shared_cluster.make()
-    shared = shared_cluster.bed
+    shared = shared_cluster.testbed
     shared.write({"addons": {"local-path": {}, "monitoring": {}, "logs": {}}})
     try:
         shared.run("up").expect()
@@ -53,21 +53,23 @@ def bed(shared_cluster: Shared) -> Iterator[Bed]:
 
 
 @pytest.mark.parametrize("name", PAGES)
-def test_a_page_opens(bed: Bed, name: str) -> None:
-    with opened(bed, name) as page:
+def test_a_page_opens(testbed: Testbed, name: str) -> None:
+    with opened(testbed, name) as page:
         assert "<html" in fetch(page["url"]).lower()
 
 
-def test_pages_open_without_the_api_and_with_a_dead_pod(bed: Bed) -> None:
+def test_pages_open_without_the_api_and_with_a_dead_pod(testbed: Testbed) -> None:
     """Without the API, the Services keep the pods of the dead host."""
-    nodes = bed.kubectl("-n monitoring get pods -l app.kubernetes.io/name=monitoring -o jsonpath={..nodeName}").split()
-    victim = next(node for node in nodes if node not in bed.control_planes)
-    bed.on_all("systemctl stop kube-apiserver", bed.control_planes)
+    nodes = testbed.kubectl(
+        "-n monitoring get pods -l app.kubernetes.io/name=monitoring -o jsonpath={..nodeName}"
+    ).split()
+    victim = next(node for node in nodes if node not in testbed.control_planes)
+    testbed.on_all("systemctl stop kube-apiserver", testbed.control_planes)
     try:
-        with bed.without_power(victim):
+        with testbed.without_power(victim):
             for name in PAGES:
-                with opened(bed, name) as page:
+                with opened(testbed, name) as page:
                     assert all("<html" in fetch(page["url"]).lower() for _ in range(5))
     finally:
-        bed.on_all("systemctl start kube-apiserver", bed.control_planes)
-        bed.run("up").expect()
+        testbed.on_all("systemctl start kube-apiserver", testbed.control_planes)
+        testbed.run("up").expect()

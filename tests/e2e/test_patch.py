@@ -17,10 +17,10 @@ import pytest
 
 from kbootstrap.workflows.guards.turns import UNFINISHED
 from tests.e2e.applications import NAMES, AtNodes
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.observe import vip_holders
 from tests.e2e.probe import Probe, probing
+from tests.e2e.testbed import CHANGES, Testbed
 from tests.e2e.versions import lab_release
 from tests.unit.steps.dpkg_world import PackageWorld
 
@@ -46,17 +46,17 @@ HOOKS = {
 class Balanced(AtNodes):
     """A load balancer's requests to the application: at each node that no hook has taken out, and never retried."""
 
-    bed: Bed | None = None
+    testbed: Testbed | None = None
 
     def ask(self) -> None:
-        assert self.bed
-        serving = (name for name in self.bed.nodes if not (self.bed.directory / f"out-{name}").exists())
-        self.hosts = tuple(str(self.bed.spec.hosts[name].address) for name in serving)
+        assert self.testbed
+        serving = (name for name in self.testbed.nodes if not (self.testbed.directory / f"out-{name}").exists())
+        self.hosts = tuple(str(self.testbed.spec.hosts[name].address) for name in serving)
         AtNodes.ask(self)
 
 
 @pytest.fixture
-def bed(hosts_journey: Bed) -> Iterator[Bed]:
+def testbed(hosts_journey: Testbed) -> Iterator[Testbed]:
     (hosts_journey.directory / "hooks").write_text("")
     hosts_journey.write({"hooks": HOOKS})
     yield hosts_journey
@@ -64,8 +64,8 @@ def bed(hosts_journey: Bed) -> Iterator[Bed]:
     hosts_journey.on_all(f"rm -f {UNFINISHED}")
 
 
-def hooks(bed: Bed) -> list[str]:
-    return (bed.directory / "hooks").read_text().splitlines()
+def hooks(testbed: Testbed) -> list[str]:
+    return (testbed.directory / "hooks").read_text().splitlines()
 
 
 def download(directory: Path, *packages: str) -> list[Path]:
@@ -73,66 +73,72 @@ def download(directory: Path, *packages: str) -> list[Path]:
     return sorted(directory.glob("*.deb"))
 
 
-def install(bed: Bed, host: str, files: list[Path]) -> None:
+def install(testbed: Testbed, host: str, files: list[Path]) -> None:
     for number, file in enumerate(files):
-        bed.ssh(host, f"base64 -d >/var/tmp/e2e-{number}.deb", stdin=base64.b64encode(file.read_bytes()).decode())
-    bed.ssh(
+        testbed.ssh(host, f"base64 -d >/var/tmp/e2e-{number}.deb", stdin=base64.b64encode(file.read_bytes()).decode())
+    testbed.ssh(
         host,
         "dpkg --force-unsafe-io --skip-same-version --install /var/tmp/e2e-*.deb && rm /var/tmp/e2e-*.deb",
         timeout=120,
     )
 
 
-def test_a_failing_or_hanging_hook_stops_the_run(bed: Bed) -> None:
-    booted = bed.on_all(BOOT_ID)
-    bed.write({"hooks": {"before_host": [{"run": "sleep 60", "timeout_seconds": 2}]}, "upgrades": {"max_failures": 1}})
-    outcome = bed.run("reboot", "--limit", "worker")
-    bed.note(outcome.text)
+def test_a_failing_or_hanging_hook_stops_the_run(testbed: Testbed) -> None:
+    booted = testbed.on_all(BOOT_ID)
+    testbed.write(
+        {"hooks": {"before_host": [{"run": "sleep 60", "timeout_seconds": 2}]}, "upgrades": {"max_failures": 1}}
+    )
+    outcome = testbed.run("reboot", "--limit", "worker")
+    testbed.note(outcome.text)
     outcome.expect(1, "hooks.before_host[0] failed")
-    assert bed.on_all(f"ls {UNFINISHED} 2>/dev/null | wc -l", ["w1", "w2"]) == {"w1": "1", "w2": "0"}
-    bed.run("resume", "--abandon", "--yes").expect()
-    assert bed.on_all(BOOT_ID) == booted
+    assert testbed.on_all(f"ls {UNFINISHED} 2>/dev/null | wc -l", ["w1", "w2"]) == {"w1": "1", "w2": "0"}
+    testbed.run("resume", "--abandon", "--yes").expect()
+    assert testbed.on_all(BOOT_ID) == booted
 
 
 @pytest.mark.variant("updates")
-def test_updates_of_nginx_and_libc_fail_no_request(bed: Bed, tmp_path: Path) -> None:
+def test_updates_of_nginx_and_libc_fail_no_request(testbed: Testbed, tmp_path: Path) -> None:
     """The hosts go back to the versions of the release's main suite. They have no sources, as if air-gapped."""
-    outdated = [host for host in bed.nodes if bed.spec.release(host) is None]
+    outdated = [host for host in testbed.nodes if testbed.spec.release(host) is None]
     old = download(tmp_path, *(f"{name}/{freedesktop_os_release()['VERSION_CODENAME']}" for name in OUTDATED))
     for host in outdated:
-        install(bed, host, [file for file in old if host in bed.control_planes or "nginx" not in file.name])
-    before, booted = bed.on_all(VERSIONS), bed.on_all(BOOT_ID, outdated)
-    planned = json.loads(bed.run("patch", "--plan", "--json").expect(CHANGES).out)["updates"]
+        install(testbed, host, [file for file in old if host in testbed.control_planes or "nginx" not in file.name])
+    before, booted = testbed.on_all(VERSIONS), testbed.on_all(BOOT_ID, outdated)
+    planned = json.loads(testbed.run("patch", "--plan", "--json").expect(CHANGES).out)["updates"]
     for host in outdated:
-        wanted = {"libc6", "nginx"} if host in bed.control_planes else {"libc6"}
+        wanted = {"libc6", "nginx"} if host in testbed.control_planes else {"libc6"}
         assert wanted <= {one["name"] for one in planned[host]["packages"] if one["security"]}
-    bed.note(f"updates of cp1: {planned['cp1']}")
-    api = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), interval=0.1, timeout=5)
-    application = Balanced("", NAMES["shop"], "", interval=0.1, timeout=5, bed=bed)
+    testbed.note(f"updates of cp1: {planned['cp1']}")
+    api = Probe(
+        str(testbed.spec.vip), 6443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"), interval=0.1, timeout=5
+    )
+    application = Balanced("", NAMES["shop"], "", interval=0.1, timeout=5, testbed=testbed)
     with probing(api), probing(application):
         began = time.monotonic()
-        bed.note(bed.run("patch", "--security-only", "--no-reboot", "--limit", "cp3").expect(0, "deferred").text)
-        assert bed.on_all(BOOT_ID, outdated) == booted
-        status = json.loads(bed.run("status", "--json").expect().out)["status"]
+        testbed.note(
+            testbed.run("patch", "--security-only", "--no-reboot", "--limit", "cp3").expect(0, "deferred").text
+        )
+        assert testbed.on_all(BOOT_ID, outdated) == booted
+        status = json.loads(testbed.run("status", "--json").expect().out)["status"]
         assert "kube-endpoint-nginx" in status["reboot_reasons"]["cp3"][-1]
-        bed.note(bed.run("patch").expect().text)
+        testbed.note(testbed.run("patch").expect().text)
     for probe in (api, application):
-        bed.note(probe.summary(began))
+        testbed.note(probe.summary(began))
     assert not api.failures() and not application.failures()
-    order = [line.split()[1] for line in hooks(bed)[::2]]
-    assert hooks(bed) == [f"{when} {host}" for host in order for when in ("before", "after")]
+    order = [line.split()[1] for line in hooks(testbed)[::2]]
+    assert hooks(testbed) == [f"{when} {host}" for host in order for when in ("before", "after")]
     assert sorted(order) == sorted([*(host for host in planned if planned[host]["packages"]), "cp3"])
-    for host, versions in bed.on_all(VERSIONS, outdated).items():
+    for host, versions in testbed.on_all(VERSIONS, outdated).items():
         assert not set(versions.splitlines()) & set(before[host].splitlines())
-    assert not set(bed.on_all(BOOT_ID).values()) & set(booted.values())
-    assert {word for text in bed.on_all(PACKAGE_UNITS).values() for word in text.split()} <= {
+    assert not set(testbed.on_all(BOOT_ID).values()) & set(booted.values())
+    assert {word for text in testbed.on_all(PACKAGE_UNITS).values() for word in text.split()} <= {
         "inactive",
         "disabled",
         "not-found",
     }
-    bed.run("patch").expect(0, "Nothing to change")
-    assert "reboot needed" not in bed.run("status").expect().text
-    bed.require_converged()
+    testbed.run("patch").expect(0, "Nothing to change")
+    assert "reboot needed" not in testbed.run("status").expect().text
+    testbed.require_converged()
 
 
 class Proxy(SimpleHTTPRequestHandler):
@@ -146,61 +152,67 @@ class Proxy(SimpleHTTPRequestHandler):
 
 
 @contextmanager
-def source_behind_proxy(bed: Bed, host: str, repository: Path) -> Iterator[None]:
+def source_behind_proxy(testbed: Testbed, host: str, repository: Path) -> Iterator[None]:
     """Give a host a package source that only the inventory's HTTP proxy can reach."""
-    address = str(bed.spec.control_machine)
+    address = str(testbed.spec.control_machine)
     with ThreadingHTTPServer((address, 0), partial(Proxy, directory=str(repository))) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        bed.change({"proxy": {"http": f"http://{address}:{server.server_port}"}, "artifacts": {"packages": "host"}})
-        bed.ssh(host, f"echo 'deb [trusted=yes] http://packages.invalid e2e-security main' >{SOURCE}")
+        testbed.change({"proxy": {"http": f"http://{address}:{server.server_port}"}, "artifacts": {"packages": "host"}})
+        testbed.ssh(host, f"echo 'deb [trusted=yes] http://packages.invalid e2e-security main' >{SOURCE}")
         try:
             yield
         finally:
             server.shutdown()
-            bed.ssh(
+            testbed.ssh(
                 host, f"rm -f {SOURCE} /var/lib/apt/lists/packages.invalid*; dpkg --purge e2e-slow e2e-held e2e-driver"
             )
 
 
 @pytest.mark.variant("updates")
-def test_a_killed_run_is_completed_without_a_needless_reboot(bed: Bed, tmp_path: Path) -> None:
+def test_a_killed_run_is_completed_without_a_needless_reboot(testbed: Testbed, tmp_path: Path) -> None:
     """The VIP's holder gets the real keepalived under a higher version, from its own source."""
-    [host], world = vip_holders(bed), PackageWorld(tmp_path / "world")
-    version = bed.ssh(host, "dpkg-query --show --showformat='${Version}' keepalived")
+    [host], world = vip_holders(testbed), PackageWorld(tmp_path / "world")
+    version = testbed.ssh(host, "dpkg-query --show --showformat='${Version}' keepalived")
     [real] = download(tmp_path, "keepalived")
     repack = f"dpkg-deb -R {real} k && sed -i 's/^Version: .*/Version: {version}+1/' k/DEBIAN/control && dpkg-deb -b k"
     subprocess.run(repack, shell=True, cwd=tmp_path, check=True, capture_output=True)
-    install(bed, host, [world.package("e2e-slow"), world.package("e2e-held")])
+    install(testbed, host, [world.package("e2e-slow"), world.package("e2e-held")])
     slow = world.package("e2e-slow", version=2, script="touch /run/e2e-slow; sleep 15")
     world.publish("e2e-security", tmp_path / "k.deb", slow, world.package("e2e-held", version=2))
-    booted = bed.ssh(host, f"apt-mark hold e2e-held >/dev/null; rm -f /run/e2e-slow; {BOOT_ID}")
-    with source_behind_proxy(bed, host, world.root / "repository"):
-        bed.note(
-            bed.run("patch", "--plan", "--limit", host).expect(CHANGES, "e2e-slow 1 -> 2 (security)", "e2e-held").text
+    booted = testbed.ssh(host, f"apt-mark hold e2e-held >/dev/null; rm -f /run/e2e-slow; {BOOT_ID}")
+    with source_behind_proxy(testbed, host, world.root / "repository"):
+        testbed.note(
+            testbed.run("patch", "--plan", "--limit", host)
+            .expect(CHANGES, "e2e-slow 1 -> 2 (security)", "e2e-held")
+            .text
         )
-        with bed.start("patch", "--limit", host) as process:
+        with testbed.start("patch", "--limit", host) as process:
             try:
-                wait_until(lambda: bool(bed.ssh(host, "ls /run/e2e-slow", check=False)), seconds=150, what="dpkg runs")
+                wait_until(
+                    lambda: bool(testbed.ssh(host, "ls /run/e2e-slow", check=False)), seconds=150, what="dpkg runs"
+                )
             finally:
                 process.kill()
-        bed.note(
-            bed.run("status").expect(7, f"`patch --limit {host}`", "`kbootstrap resume` continues it", "held back").text
+        testbed.note(
+            testbed.run("status")
+            .expect(7, f"`patch --limit {host}`", "`kbootstrap resume` continues it", "held back")
+            .text
         )
-        bed.note(bed.run("patch", "--limit", host).expect().text)
-        assert bed.ssh(host, "dpkg-query --show e2e-held e2e-slow").split() == ["e2e-held", "1", "e2e-slow", "2"]
-    assert hooks(bed) == [f"before {host}", f"before {host}", f"after {host}"]
-    assert bed.ssh(host, BOOT_ID) == booted
-    assert bed.ssh(host, PACKAGE_UNITS).split() == ["inactive", "inactive", "disabled", "disabled"]
-    bed.write({})
-    bed.run("status").expect(0, "healthy")
-    bed.require_converged()
+        testbed.note(testbed.run("patch", "--limit", host).expect().text)
+        assert testbed.ssh(host, "dpkg-query --show e2e-held e2e-slow").split() == ["e2e-held", "1", "e2e-slow", "2"]
+    assert hooks(testbed) == [f"before {host}", f"before {host}", f"after {host}"]
+    assert testbed.ssh(host, BOOT_ID) == booted
+    assert testbed.ssh(host, PACKAGE_UNITS).split() == ["inactive", "inactive", "disabled", "disabled"]
+    testbed.write({})
+    testbed.run("status").expect(0, "healthy")
+    testbed.require_converged()
 
 
-def test_upgrade_runs_the_hooks_that_a_killed_run_owes(bed: Bed) -> None:
-    bed.ssh("w2", f"touch {UNFINISHED}")
-    bed.run("upgrade", "--no-probes", "--no-verify").expect()
-    assert hooks(bed) == ["before w2", "after w2"]
-    assert bed.ssh("w2", f"ls {UNFINISHED}", check=False) == ""
+def test_upgrade_runs_the_hooks_that_a_killed_run_owes(testbed: Testbed) -> None:
+    testbed.ssh("w2", f"touch {UNFINISHED}")
+    testbed.run("upgrade", "--no-probes", "--no-verify").expect()
+    assert hooks(testbed) == ["before w2", "after w2"]
+    assert testbed.ssh("w2", f"ls {UNFINISHED}", check=False) == ""
 
 
 DRIVER = "/var/lib/e2e-driver"
@@ -225,22 +237,22 @@ spec:
 
 
 @pytest.mark.variant("updates")
-def test_an_update_that_breaks_an_application_reaches_no_second_host(bed: Bed, tmp_path: Path) -> None:
+def test_an_update_that_breaks_an_application_reaches_no_second_host(testbed: Testbed, tmp_path: Path) -> None:
     world, workers, patch = PackageWorld(tmp_path), ["w1", "w2"], ("patch", "--limit", "worker")
     available = "kubectl rollout status deployment/fragile --timeout=180s"
     for host in workers:
-        install(bed, host, [world.package("e2e-driver", script=f"touch {DRIVER}")])
+        install(testbed, host, [world.package("e2e-driver", script=f"touch {DRIVER}")])
     breaks = f"[ -e {DRIVER}.fixed ] || rm {DRIVER}"
     world.publish("e2e-security", world.package("e2e-driver", version=2, script=breaks))
-    bed.ssh("cp1", f"kubectl create --filename=- && {available}", stdin=FRAGILE, timeout=190)
+    testbed.ssh("cp1", f"kubectl create --filename=- && {available}", stdin=FRAGILE, timeout=190)
     repository = world.root / "repository"
-    with source_behind_proxy(bed, "w1", repository), source_behind_proxy(bed, "w2", repository):
-        bed.change({"timeouts": {"scale": 1}})  # the gate's timeout elapses in full
-        for outcome in (bed.run(*patch), bed.run(*patch)):
+    with source_behind_proxy(testbed, "w1", repository), source_behind_proxy(testbed, "w2", repository):
+        testbed.change({"timeouts": {"scale": 1}})  # the gate's timeout elapses in full
+        for outcome in (testbed.run(*patch), testbed.run(*patch)):
             assert (outcome.code != 0, "fragile" in outcome.text) == (True, True), outcome.text
-        assert bed.kubectl("get deployment fragile --output=jsonpath={.status.readyReplicas}") == "1"
-        bed.on_all(f"touch {DRIVER} {DRIVER}.fixed", workers)
-        bed.ssh("cp1", f"kubectl delete pods --field-selector=status.phase=Pending && {available}", timeout=190)
-        bed.run(*patch).expect()
-        assert set(bed.on_all("dpkg-query --show e2e-driver | cut -f2", workers).values()) == {"2"}
-    bed.kubectl("delete deployment fragile")
+        assert testbed.kubectl("get deployment fragile --output=jsonpath={.status.readyReplicas}") == "1"
+        testbed.on_all(f"touch {DRIVER} {DRIVER}.fixed", workers)
+        testbed.ssh("cp1", f"kubectl delete pods --field-selector=status.phase=Pending && {available}", timeout=190)
+        testbed.run(*patch).expect()
+        assert set(testbed.on_all("dpkg-query --show e2e-driver | cut -f2", workers).values()) == {"2"}
+    testbed.kubectl("delete deployment fragile")

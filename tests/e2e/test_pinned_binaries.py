@@ -9,10 +9,10 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.model.validation.target_checks import BACKENDS
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.releases import RELEASE_HOSTS, with_release
 from tests.e2e.test_registry import COPIED_SECONDS, PASSWORD, crane, push, registry
+from tests.e2e.testbed import Testbed
 from tests.unit.contracts.cached import program
 
 TAG = "/var/lib/kube-registry/images/docker/registry/v2/repositories/{}/_manifests/tags/1/current/link"
@@ -21,59 +21,59 @@ COPIES = "kube-registry-copies.service"
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     """A cluster of the last release that installed the distribution's packages, with an image and a backup."""
     spec = standard(name=f"{PREFIX}pin", subnet=IPv4Network("198.18.193.0/24"), options=RELEASE_HOSTS, workers=0)
-    bed, key = beds(spec), pyrage.x25519.Identity.generate()
+    testbed, key = testbeds(spec), pyrage.x25519.Identity.generate()
     for name, text in {"ci": PASSWORD, "backup.key": key}.items():
-        (bed.directory / name).touch(0o600)
-        (bed.directory / name).write_text(f"{text}\n")
+        (testbed.directory / name).touch(0o600)
+        (testbed.directory / name).write_text(f"{text}\n")
     backup = {"recipients": [str(key.to_public())], "targets": {"disk": {"type": "local", "path": "/srv"}}}
-    bed.change({"registry": {"users": {"ci": {"file": "./ci"}}}, "backup": backup})
-    released = with_release(bed, "eadd81e")
+    testbed.change({"registry": {"users": {"ci": {"file": "./ci"}}}, "backup": backup})
+    released = with_release(testbed, "eadd81e")
     released.run("up").expect(0, "is ready")
-    push(bed, "before:1")
+    push(testbed, "before:1")
     released.run("backup", "run").expect()
-    require_replicated(bed, "before")
-    assert bed.ssh("cp1", RUNNING).split() == ["/usr/bin/docker-registry", "/usr/bin/syncthing"]
-    return bed
+    require_replicated(testbed, "before")
+    assert testbed.ssh("cp1", RUNNING).split() == ["/usr/bin/docker-registry", "/usr/bin/syncthing"]
+    return testbed
 
 
-def require_replicated(bed: Bed, image: str) -> None:
+def require_replicated(testbed: Testbed, image: str) -> None:
     stored = f"cat {TAG.format(image)} 2>/dev/null || true"
-    wait_until(lambda: all(bed.on_all(stored).values()), seconds=COPIED_SECONDS, what=f"{image} is on every host")
+    wait_until(lambda: all(testbed.on_all(stored).values()), seconds=COPIED_SECONDS, what=f"{image} is on every host")
 
 
-def test_up_moves_it_over_even_after_a_killed_run(bed: Bed) -> None:
-    bed.kill_after(["up"], "restart kube-registry.service")
-    bed.run("up").expect(0, "is ready")
-    for output in bed.on_all(RUNNING).values():
+def test_up_moves_it_over_even_after_a_killed_run(testbed: Testbed) -> None:
+    testbed.kill_after(["up"], "restart kube-registry.service")
+    testbed.run("up").expect(0, "is ready")
+    for output in testbed.on_all(RUNNING).values():
         assert [path.split("/")[3] for path in output.split()] == ["distribution", "syncthing"]
-    bed.run("up").expect(0, "Nothing to change")
+    testbed.run("up").expect(0, "Nothing to change")
 
 
-def test_images_are_kept_and_replicated(bed: Bed) -> None:
-    assert "UNAUTHORIZED" in crane(bed, "ls", f"{registry(bed)}/before", password="guess")
-    assert "up to date" in bed.ssh("cp2", f"crictl pull {registry(bed)}/before:1")
-    push(bed, "after:1")
-    require_replicated(bed, "after")
-    bed.run("registry", "clean").expect()
-    assert "PASS" in crane(bed, "validate", "--remote", f"{registry(bed)}/before:1")
+def test_images_are_kept_and_replicated(testbed: Testbed) -> None:
+    assert "UNAUTHORIZED" in crane(testbed, "ls", f"{registry(testbed)}/before", password="guess")
+    assert "up to date" in testbed.ssh("cp2", f"crictl pull {registry(testbed)}/before:1")
+    push(testbed, "after:1")
+    require_replicated(testbed, "after")
+    testbed.run("registry", "clean").expect()
+    assert "PASS" in crane(testbed, "validate", "--remote", f"{registry(testbed)}/before:1")
 
 
-def test_backups_work_without_the_packages(bed: Bed) -> None:
-    assert "docker-registry" in bed.ssh("cp1", "cat /etc/systemd/system-preset/50-kbootstrap.preset")
-    bed.on_all("dpkg --purge age rclone syncthing docker-registry", timeout=120)
-    bed.run("backup", "run").expect()
-    bed.run("backup", "verify").expect()
-    bed.run("backup", "rehearse", "latest", "--identity", "backup.key").expect(0, "proven")
+def test_backups_work_without_the_packages(testbed: Testbed) -> None:
+    assert "docker-registry" in testbed.ssh("cp1", "cat /etc/systemd/system-preset/50-kbootstrap.preset")
+    testbed.on_all("dpkg --purge age rclone syncthing docker-registry", timeout=120)
+    testbed.run("backup", "run").expect()
+    testbed.run("backup", "verify").expect()
+    testbed.run("backup", "rehearse", "latest", "--identity", "backup.key").expect(0, "proven")
 
 
-def test_up_names_a_host_that_gets_no_copies(bed: Bed) -> None:
+def test_up_names_a_host_that_gets_no_copies(testbed: Testbed) -> None:
     rules = "type filter hook input priority 0; tcp dport 22000 drop; tcp sport 22000 drop;"
-    bed.ssh("cp3", "nft -f -", stdin=f"table inet blocked {{\nchain input {{ {rules} }}\n}}\n")
-    bed.ssh("cp1", f"systemctl restart {COPIES}")
-    bed.run("up").expect(7, "images are not replicated to: cp3", "22000")
+    testbed.ssh("cp3", "nft -f -", stdin=f"table inet blocked {{\nchain input {{ {rules} }}\n}}\n")
+    testbed.ssh("cp1", f"systemctl restart {COPIES}")
+    testbed.run("up").expect(7, "images are not replicated to: cp3", "22000")
 
 
 def test_the_inventory_knows_the_backends_of_the_pinned_rclone() -> None:

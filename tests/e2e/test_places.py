@@ -12,13 +12,13 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.bed import PROGRAM, Bed
-from tests.e2e.conftest import PREFIX, BedFactory, Shared
+from tests.e2e.conftest import PREFIX, Shared, TestbedFactory
 from tests.e2e.observe import pods, running_units
 from tests.e2e.places.allowlist import not_allowed
 from tests.e2e.places.images import layer
 from tests.e2e.places.internet import Internet, stand_in
 from tests.e2e.places.sites import PASSWORD, USER
+from tests.e2e.testbed import PROGRAM, Testbed
 from tests.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.40.0/24")
@@ -35,19 +35,19 @@ collect_wheels([sysconfig.get_python_version()], ["amd64"], pathlib.Path.cwd())
 
 
 @pytest.fixture
-def bare(shared_cluster: Shared) -> Iterator[Bed]:
+def bare(shared_cluster: Shared) -> Iterator[Testbed]:
     """Five different hosts."""
     yield shared_cluster.bare()
     shared_cluster.remove()
 
 
 @pytest.fixture
-def single(beds: BedFactory) -> Iterator[Bed]:
+def single(testbeds: TestbedFactory) -> Iterator[Testbed]:
     """One host, with the packages of an ordinary server."""
     options = Options(packages=("ca-certificates", "curl", "dbus"))
-    bed = beds(standard(name=f"{PREFIX}net", subnet=SUBNET, options=options, control_planes=1, workers=0))
-    yield bed
-    bed.lab.down()
+    testbed = testbeds(standard(name=f"{PREFIX}net", subnet=SUBNET, options=options, control_planes=1, workers=0))
+    yield testbed
+    testbed.lab.down()
 
 
 @pytest.fixture(scope="module")
@@ -60,25 +60,29 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return work / "wheels"
 
 
-def create_bundle(bed: Bed, wheels: Path) -> None:
+def create_bundle(testbed: Testbed, wheels: Path) -> None:
     pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
-    replace(bed, environment={**bed.environment, **pip}).run("bundle", "create", "--out", "all.bundle").expect()
+    replace(testbed, environment={**testbed.environment, **pip}).run("bundle", "create", "--out", "all.bundle").expect()
 
 
-def configured(bed: Bed, internet: Internet, **settings: Any) -> Bed:
-    """Return the bed with more settings, on a new control machine that has only the stand-in."""
-    (bed.directory / "password").touch(0o600)
-    (bed.directory / "password").write_text(PASSWORD)
-    bed = replace(bed, settings={**bed.settings, **settings}, environment={**bed.environment, **internet.environment()})
-    bed.write({})
-    return bed
+def configured(testbed: Testbed, internet: Internet, **settings: Any) -> Testbed:
+    """Return the testbed with more settings, on a new control machine that has only the stand-in."""
+    (testbed.directory / "password").touch(0o600)
+    (testbed.directory / "password").write_text(PASSWORD)
+    testbed = replace(
+        testbed,
+        settings={**testbed.settings, **settings},
+        environment={**testbed.environment, **internet.environment()},
+    )
+    testbed.write({})
+    return testbed
 
 
-def backups(bed: Bed) -> dict[str, Any]:
+def backups(testbed: Testbed) -> dict[str, Any]:
     """Create a key, and return the settings for backups that IDENTITY decrypts."""
     key = pyrage.x25519.Identity.generate()
-    (bed.directory / "age.txt").touch(0o600)
-    (bed.directory / "age.txt").write_text(f"{key}\n")
+    (testbed.directory / "age.txt").touch(0o600)
+    (testbed.directory / "age.txt").write_text(f"{key}\n")
     return {"recipients": [str(key.to_public())]}
 
 
@@ -97,18 +101,18 @@ def workloads(internet: Internet) -> dict[str, Any]:
     }
 
 
-def require_workloads(bed: Bed) -> None:
-    bed.kubectl("get configmaps shop-http shop-oci notes")
-    bed.kubectl("--namespace=local-path-storage rollout status deployment/local-path-provisioner --timeout=50s")
+def require_workloads(testbed: Testbed) -> None:
+    testbed.kubectl("get configmaps shop-http shop-oci notes")
+    testbed.kubectl("--namespace=local-path-storage rollout status deployment/local-path-provisioner --timeout=50s")
 
 
-def up_without_leaks(bed: Bed) -> None:
-    outcome = bed.run("up").expect(0, "is ready")
-    logs = "".join(path.read_text(errors="replace") for path in bed.directory.glob("state/**/*") if path.is_file())
+def up_without_leaks(testbed: Testbed) -> None:
+    outcome = testbed.run("up").expect(0, "is ready")
+    logs = "".join(path.read_text(errors="replace") for path in testbed.directory.glob("state/**/*") if path.is_file())
     assert PASSWORD not in outcome.text + logs
 
 
-def test_a_cluster_behind_a_proxy(bare: Bed) -> None:
+def test_a_cluster_behind_a_proxy(bare: Testbed) -> None:
     with stand_in(bare.spec.control_machine) as internet:
         registries = {
             "registry.k8s.io": {"mirrors": [f"https://{internet.endpoint}"]},
@@ -116,7 +120,7 @@ def test_a_cluster_behind_a_proxy(bare: Bed) -> None:
             **mirror_login(internet),
         }
         login = {"username": USER, "password": {"file": "password"}}
-        bed = configured(
+        testbed = configured(
             bare,
             internet,
             proxy={"http": f"http://{internet.endpoint}", "no_proxy": [internet.address], **login},
@@ -125,59 +129,59 @@ def test_a_cluster_behind_a_proxy(bare: Bed) -> None:
         )
         # Without a login, the environment's proxy refuses whatever ignores that of the inventory.
         refusing = dict.fromkeys(("HTTPS_PROXY", "https_proxy"), f"http://{internet.endpoint}")
-        bed = replace(bed, environment={**bed.environment, **refusing})
-        up_without_leaks(bed)
+        testbed = replace(testbed, environment={**testbed.environment, **refusing})
+        up_without_leaks(testbed)
         assert "cdn.dl.k8s.io" in internet.hosts_asked(internet.address)
-        assert bed.ready_nodes() == bed.nodes
+        assert testbed.ready_nodes() == testbed.nodes
 
-        units, containers = running_units(bed), pods(bed)
-        bed.run("up").expect(0, "Nothing to change")
-        assert (running_units(bed), pods(bed)) == (units, containers)
-        bed.run("verify").expect()
+        units, containers = running_units(testbed), pods(testbed)
+        testbed.run("up").expect(0, "Nothing to change")
+        assert (running_units(testbed), pods(testbed)) == (units, containers)
+        testbed.run("verify").expect()
 
         shell = layer({"bin/busybox": Path("/bin/busybox").read_bytes()})
         internet.server.sites.images.add_image("ghcr.io/example/shell:1", [shell], {"User": "nonroot"})
-        bed.kubectl("run shell --image=ghcr.io/example/shell:1 --restart=Never -- /bin/busybox id -un")
-        bed.kubectl("wait pod/shell --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
-        assert bed.kubectl("logs shell") == "nonroot"
+        testbed.kubectl("run shell --image=ghcr.io/example/shell:1 --restart=Never -- /bin/busybox id -un")
+        testbed.kubectl("wait pod/shell --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
+        assert testbed.kubectl("logs shell") == "nonroot"
         assert "pkg-containers.githubusercontent.com" in internet.hosts_asked()
 
 
-def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(single: Bed) -> None:
+def test_hosts_pull_over_a_slow_link_and_later_need_neither_it_nor_the_cache(single: Testbed) -> None:
     with stand_in(single.spec.control_machine, 443) as internet:
         internet.connect_hosts(single)
-        bed = configured(single, internet, backup=backups(single), addons={"local-path": {}})
+        testbed = configured(single, internet, backup=backups(single), addons={"local-path": {}})
         internet.server.delay = SLOW_SECONDS
-        assert any(title.startswith(f"pull image {COREDNS}") for title in bed.plan()["cp1"])
+        assert any(title.startswith(f"pull image {COREDNS}") for title in testbed.plan()["cp1"])
         internet.server.delay = 0  # the plan has downloaded the files, and probed the registries from the host
-        bed.run("up").expect(0, "is ready")
-        bed.note(internet.summary())
-        assert {"cdn.registry.k8s.io", "auth.docker.io"} <= internet.hosts_asked(bed.spec.hosts["cp1"].address)
+        testbed.run("up").expect(0, "is ready")
+        testbed.note(internet.summary())
+        assert {"cdn.registry.k8s.io", "auth.docker.io"} <= internet.hosts_asked(testbed.spec.hosts["cp1"].address)
         assert "auth.docker.io" not in internet.hosts_asked(internet.address)
         assert not not_allowed(internet.hosts_asked())
 
         internet.stop()
-        configured(bed, internet).require_converged()
+        configured(testbed, internet).require_converged()
         assert not internet.server.requests
 
-        bed = configured(bed.with_workers(1), internet)
-        bed.run("up").expect(0, "is ready")
-        bed.require_converged()
-        assert len(set(bed.on_all(f"crictl images --quiet {COREDNS}").values())) == 1
+        testbed = configured(testbed.with_workers(1), internet)
+        testbed.run("up").expect(0, "is ready")
+        testbed.require_converged()
+        assert len(set(testbed.on_all(f"crictl images --quiet {COREDNS}").values())) == 1
 
-        bed.ssh("w1", f"ctr --namespace=k8s.io images remove {PAUSE}")
-        configured(bed, internet).run("up").expect(0, "is ready")
-        assert PAUSE in bed.ssh("w1", "ctr --namespace=k8s.io images list --quiet").split()
+        testbed.ssh("w1", f"ctr --namespace=k8s.io images remove {PAUSE}")
+        configured(testbed, internet).run("up").expect(0, "is ready")
+        assert PAUSE in testbed.ssh("w1", "ctr --namespace=k8s.io images list --quiet").split()
 
-        bed.kubectl("create configmap kept")
-        bed.run("backup", "run").expect()
-        bed.kubectl("delete configmap kept")
-        configured(bed, internet).run("backup", "rehearse", "latest", IDENTITY).expect(0, "proven")
-        configured(bed, internet).run("restore", IDENTITY, "--yes").expect(0, "restored in")
-        bed.kubectl("get configmap kept")
+        testbed.kubectl("create configmap kept")
+        testbed.run("backup", "run").expect()
+        testbed.kubectl("delete configmap kept")
+        configured(testbed, internet).run("backup", "rehearse", "latest", IDENTITY).expect(0, "proven")
+        configured(testbed, internet).run("restore", IDENTITY, "--yes").expect(0, "restored in")
+        testbed.kubectl("get configmap kept")
 
 
-def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Bed, wheels: Path) -> None:
+def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Testbed, wheels: Path) -> None:
     with stand_in() as internet:
         create_bundle(configured(single, internet, **workloads(internet)), wheels)
         single.note(internet.summary())
@@ -185,20 +189,22 @@ def test_the_allowlist_covers_a_bundle_with_an_addon_and_charts(single: Bed, whe
         assert not_allowed(internet.hosts_asked()) == {"charts.example"}
 
 
-def test_an_addon_and_charts_through_mirrors_alone(single: Bed, wheels: Path) -> None:
+def test_an_addon_and_charts_through_mirrors_alone(single: Testbed, wheels: Path) -> None:
     with stand_in(single.spec.control_machine) as internet:
         registries = {"_default": {"mirrors": [f"https://{internet.endpoint}"]}, **mirror_login(internet)}
         mirrors = {"artifacts": {"mirror": internet.mirror}, "containerd": {"registries": registries}}
-        bed = configured(single, internet, backup=backups(single), **mirrors, **workloads(internet))
-        up_without_leaks(bed)
-        require_workloads(bed)
-        create_bundle(configured(bed, internet), wheels)
-        bed.note(internet.summary())
-        assert internet.hosts_asked() == internet.hosts_asked(bed.spec.hosts["cp1"].address) == {internet.address}
+        testbed = configured(single, internet, backup=backups(single), **mirrors, **workloads(internet))
+        up_without_leaks(testbed)
+        require_workloads(testbed)
+        create_bundle(configured(testbed, internet), wheels)
+        testbed.note(internet.summary())
+        assert internet.hosts_asked() == internet.hosts_asked(testbed.spec.hosts["cp1"].address) == {internet.address}
 
         internet.stop()
-        bed.require_converged()
+        testbed.require_converged()
         assert not internet.server.requests
-        bed.run("backup", "run").expect()
-        configured(bed, internet).run("restore", IDENTITY, "--yes").expect(0, "restored in", "stay as etcd has them")
-        require_workloads(bed)
+        testbed.run("backup", "run").expect()
+        configured(testbed, internet).run("restore", IDENTITY, "--yes").expect(
+            0, "restored in", "stay as etcd has them"
+        )
+        require_workloads(testbed)

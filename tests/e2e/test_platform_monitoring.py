@@ -6,50 +6,52 @@ import time
 import pytest
 
 from tests.e2e import pager, platform
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import BedFactory, wait_until
+from tests.e2e.conftest import TestbedFactory, wait_until
 from tests.e2e.pager import configured, wait_for
+from tests.e2e.testbed import Testbed
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    made = beds(*platform.hosts())
+def testbed(testbeds: TestbedFactory) -> Testbed:
+    made = testbeds(*platform.hosts())
     platform.install(made)
     return made
 
 
-def test_a_stalled_journal_upload_is_restarted(bed: Bed) -> None:
+def test_a_stalled_journal_upload_is_restarted(testbed: Testbed) -> None:
     def processes() -> dict[str, str]:
-        return bed.on_all("systemctl show --property=MainPID --value journal-upload", ["w1", "w2"])
+        return testbed.on_all("systemctl show --property=MainPID --value journal-upload", ["w1", "w2"])
 
     wait_until(lambda: "0" not in processes().values(), seconds=60, what="the uploads run")
     before = processes()
-    bed.ssh("w1", f"kill -STOP {before['w1']}")
+    testbed.ssh("w1", f"kill -STOP {before['w1']}")
     wait_until(lambda: processes()["w1"] not in ("0", before["w1"]), seconds=100, what="it is restarted")
     assert processes()["w2"] == before["w2"]
 
 
-def test_volumes_and_ingresses_have_metrics(bed: Bed) -> None:
-    ask = f"curl --silent --output /dev/null --header 'Host: shop.example.com' http://{bed.spec.hosts['w1'].address}:30008/"
-    bed.ssh("cp1", ask)
+def test_volumes_and_ingresses_have_metrics(testbed: Testbed) -> None:
+    ask = f"curl --silent --output /dev/null --header 'Host: shop.example.com' http://{testbed.spec.hosts['w1'].address}:30008/"
+    testbed.ssh("cp1", ask)
     for expression in (
         "kubelet_volume_stats_available_bytes",
         'traefik_router_requests_total{ingress=~"shop-web-.*"}',
     ):
-        wait_until(lambda: bool(pager.query(bed, expression)), seconds=120, what=expression)  # noqa: B023
+        wait_until(lambda: bool(pager.query(testbed, expression)), seconds=120, what=expression)  # noqa: B023
 
 
-def test_settings_for_free_space_and_a_proxy(bed: Bed) -> None:
+def test_settings_for_free_space_and_a_proxy(testbed: Testbed) -> None:
     """No disk has that much space. The pager's name does not resolve, and the pager itself is the proxy."""
     routes = pager.ALERTMANAGER.replace("url_file: /secrets/pager", "url: 'http://pager.example.com/pager'")
-    (bed.directory / "proxied.yml").write_text(f"global: {{http_config: {{proxy_from_environment: true}}}}\n{routes}")
+    (testbed.directory / "proxied.yml").write_text(
+        f"global: {{http_config: {{proxy_from_environment: true}}}}\n{routes}"
+    )
     full = {"min_free_gb": 100_000}
     settings = {
-        "proxy": {"http": f"http://{bed.spec.hosts['w1'].address}:9999"},
+        "proxy": {"http": f"http://{testbed.spec.hosts['w1'].address}:9999"},
         "addons": {"monitoring": {**full, "alertmanager": "proxied.yml"}, "logs": full},
     }
-    with configured(bed, settings):
-        bed.run("up").expect()
-        wait_for(bed, time.time(), 480, alertname="MetricsNotStored")
-        metrics = bed.kubectl("get --raw /api/v1/namespaces/logs/services/logs:9428/proxy/metrics")
+    with configured(testbed, settings):
+        testbed.run("up").expect()
+        wait_for(testbed, time.time(), 480, alertname="MetricsNotStored")
+        metrics = testbed.kubectl("get --raw /api/v1/namespaces/logs/services/logs:9428/proxy/metrics")
         assert re.search(r"^vl_storage_is_read_only\S* 1$", metrics, re.MULTILINE)

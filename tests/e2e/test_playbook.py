@@ -2,7 +2,7 @@
 
 import json
 
-from tests.e2e.bed import CHANGES, Bed
+from tests.e2e.testbed import CHANGES, Testbed
 
 PLAYBOOK = """\
 name: sysadmin
@@ -35,7 +35,7 @@ rm -f /etc/sysctl.d/91-sysadmin-*.conf /var/lib/kbootstrap/stamps/agent.service
 systemctl daemon-reload"""
 
 
-def test_a_playbook_is_planned_run_and_then_has_nothing_to_do(shared: Bed) -> None:
+def test_a_playbook_is_planned_run_and_then_has_nothing_to_do(shared: Testbed) -> None:
     playbook = shared.directory / "sysadmin.yml"
     playbook.write_text(PLAYBOOK)
     (shared.directory / "agent.conf.j2").write_text("name={{ host.name }}\ncluster={{ cluster.name }}\n")
@@ -61,14 +61,14 @@ def test_a_playbook_is_planned_run_and_then_has_nothing_to_do(shared: Bed) -> No
         shared.on_all(REMOVE)
 
 
-def test_a_mistake_in_a_playbook_is_shown_with_its_line(shared: Bed) -> None:
+def test_a_mistake_in_a_playbook_is_shown_with_its_line(shared: Testbed) -> None:
     playbook = shared.directory / "wrong.yml"
     playbook.write_text(PLAYBOOK.replace("serial: 1", "seriel: 1"))
     refused = shared.run("playbook", "run", str(playbook)).expect(3, "wrong.yml:11:", "seriel")
     assert "Traceback" not in refused.text
 
 
-def test_a_failed_step_reports_its_host_and_output(shared: Bed) -> None:
+def test_a_failed_step_reports_its_host_and_output(shared: Testbed) -> None:
     playbook = shared.directory / "failing.yml"
     step = "command: {title: frobnicate, run: 'echo no such luck >&2; exit 3', unless: 'false'}"
     playbook.write_text(f"name: failing\nphases:\n  - phase: only\n    hosts: w1\n    steps:\n      - {step}\n")

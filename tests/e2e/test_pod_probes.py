@@ -12,32 +12,34 @@ from kbootstrap.probes.kinds import POD_DNS
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import drilled
+from tests.e2e.testbed import Testbed
 
 
 @pytest.fixture(scope="module")
-def bed(drills_journey: Bed) -> Bed:
+def testbed(drills_journey: Testbed) -> Testbed:
     return drills_journey
 
 
-def test_a_pod_barely_notices_a_hung_apiserver(bed: Bed) -> None:
-    original = bed.inventory.read_text()
+def test_a_pod_barely_notices_a_hung_apiserver(testbed: Testbed) -> None:
+    original = testbed.inventory.read_text()
     urls = {"live": "https://kubernetes.default.svc/livez", "typo": "http://missing.default.svc"}
-    bed.change({"drills": {"urls": {name: {"url": url, "budget_seconds": 15} for name, url in urls.items()}}})
+    testbed.change({"drills": {"urls": {name: {"url": url, "budget_seconds": 15} for name, url in urls.items()}}})
     try:
-        outcome, [result] = drilled(bed, "apiserver-hang", options=("--probe-rate", "5"))
+        outcome, [result] = drilled(testbed, "apiserver-hang", options=("--probe-rate", "5"))
     finally:
-        bed.inventory.write_text(original)
+        testbed.inventory.write_text(original)
     outcome.expect(0, "url.typo is not probed", "no such name")
     measured = {one["limit"]["what"] for one in result["measured"]}
     assert measured == {"requests", "apiserver is restarted", *TITLES.values(), "url.live", STAY_READY}
-    assert set(bed.on_all("grep -sl 'LISTENER[S]' /proc/[0-9]*/cmdline || true").values()) == {""}
+    assert set(testbed.on_all("grep -sl 'LISTENER[S]' /proc/[0-9]*/cmdline || true").values()) == {""}
 
 
-def test_a_dead_worker_leaves_its_service_and_dns_keeps_working(bed: Bed) -> None:
-    [result] = failover.measure_cluster("fast", load_inventory(bed.inventory), 1, bed.note, ["worker-power-off"])
+def test_a_dead_worker_leaves_its_service_and_dns_keeps_working(testbed: Testbed) -> None:
+    [result] = failover.measure_cluster(
+        "fast", load_inventory(testbed.inventory), 1, testbed.note, ["worker-power-off"]
+    )
     dns, service, api = (result.seconds[title] for title in TITLES.values())
     assert dns is not None and dns <= 2, result
     assert api is not None and api <= 5, result
@@ -46,16 +48,16 @@ def test_a_dead_worker_leaves_its_service_and_dns_keeps_working(bed: Bed) -> Non
     assert not [finding for finding in result.findings if "are allowed" in finding]
 
 
-def test_dns_keeps_working_while_the_nodes_own_pods_are_replaced_broken_and_deleted(bed: Bed) -> None:
-    cluster, settings = load_inventory(bed.inventory), ProbeSettings(rate=5, pod=PodPace())
+def test_dns_keeps_working_while_the_nodes_own_pods_are_replaced_broken_and_deleted(testbed: Testbed) -> None:
+    cluster, settings = load_inventory(testbed.inventory), ProbeSettings(rate=5, pod=PodPace())
     local = "--namespace=kube-system daemonset/coredns-local"
     with connect_hosts(cluster) as connections, probe_cluster(cluster, connections, ignore, settings) as recording:
-        bed.ssh("cp1", f"kubectl rollout restart {local} && kubectl rollout status {local}", timeout=120)
+        testbed.ssh("cp1", f"kubectl rollout restart {local} && kubectl rollout status {local}", timeout=120)
         for command in (f"set image {local} coredns=registry.invalid/none", f"delete {local}"):
-            bed.kubectl(command)
+            testbed.kubectl(command)
             time.sleep(8)
         [dns] = (track for track in recording.pod_tracks() if track.name == POD_DNS)
-    assert "dns-not-local" in bed.run("status").text
-    bed.run("up").expect(0, "is ready")
-    wait_until(lambda: "dns-not-local" not in bed.run("status").text, seconds=60, what="each node has its DNS pod")
+    assert "dns-not-local" in testbed.run("status").text
+    testbed.run("up").expect(0, "is ready")
+    wait_until(lambda: "dns-not-local" not in testbed.run("status").text, seconds=60, what="each node has its DNS pod")
     assert (dns.requests > 15, list(dns.failures)) == (True, [])

@@ -6,9 +6,9 @@ import struct
 import time
 from ipaddress import IPv4Address, IPv4Network
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.probe import InTurn, probing
+from tests.e2e.testbed import Testbed
 
 OLD, NEW = IPv4Network("10.244.0.0/16"), IPv4Network("10.200.0.0/16")
 PORT = 30053
@@ -87,15 +87,15 @@ class Names(InTurn):
         return "" if socket.inet_aton("10.96.0.1") in answer else f"received {answer[:20]!r}"
 
 
-def ranges(bed: Bed) -> dict[str, IPv4Network]:
+def ranges(testbed: Testbed) -> dict[str, IPv4Network]:
     """Return each node's pod CIDR."""
-    nodes = json.loads(bed.kubectl("get nodes --output=json"))["items"]
+    nodes = json.loads(testbed.kubectl("get nodes --output=json"))["items"]
     return {node["metadata"]["name"]: IPv4Network(node["spec"]["podCIDR"]) for node in nodes}
 
 
-def pods_outside_cidr(bed: Bed) -> list[str]:
+def pods_outside_cidr(testbed: Testbed) -> list[str]:
     """Return the pods whose addresses are outside their node's pod CIDR."""
-    parts, pods = ranges(bed), json.loads(bed.kubectl("get pods --all-namespaces --output=json"))["items"]
+    parts, pods = ranges(testbed), json.loads(testbed.kubectl("get pods --all-namespaces --output=json"))["items"]
     return [
         f"{pod['metadata']['name']} on {pod['spec'].get('nodeName')}: {pod['status'].get('podIP')}"
         for pod in pods
@@ -104,45 +104,45 @@ def pods_outside_cidr(bed: Bed) -> list[str]:
     ]
 
 
-def test_nodes_migrate_while_applications_keep_serving(addons_journey: Bed) -> None:
-    bed = addons_journey
-    image = bed.kubectl("-n kube-system get deployment coredns --output=jsonpath='{..image}'")
-    bed.ssh("cp1", "kubectl apply -f -", stdin=APPLICATION.replace("IMAGE", image).replace("PORT", str(PORT)))
-    bed.kubectl("label node w1 theirs=yes")
-    bed.kubectl("annotate node w1 theirs=yes")
-    bed.kubectl("taint node w1 theirs=yes:PreferNoSchedule")
-    bed.ssh("cp1", "kubectl rollout status deployment/relay --timeout=120s", timeout=130)
-    assert set(ranges(bed)) == set(bed.nodes)
-    bed.write({"network": {"pods": str(NEW)}})
-    bed.run("up").expect(5, f"former_pods: [{OLD}]", "nothing was done")
+def test_nodes_migrate_while_applications_keep_serving(addons_journey: Testbed) -> None:
+    testbed = addons_journey
+    image = testbed.kubectl("-n kube-system get deployment coredns --output=jsonpath='{..image}'")
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=APPLICATION.replace("IMAGE", image).replace("PORT", str(PORT)))
+    testbed.kubectl("label node w1 theirs=yes")
+    testbed.kubectl("annotate node w1 theirs=yes")
+    testbed.kubectl("taint node w1 theirs=yes:PreferNoSchedule")
+    testbed.ssh("cp1", "kubectl rollout status deployment/relay --timeout=120s", timeout=130)
+    assert set(ranges(testbed)) == set(testbed.nodes)
+    testbed.write({"network": {"pods": str(NEW)}})
+    testbed.run("up").expect(5, f"former_pods: [{OLD}]", "nothing was done")
 
-    bed.write({"network": {"pods": str(NEW), "former_pods": [str(OLD)]}})
-    probe = Names("", PORT, "", hosts=tuple(str(host.address) for host in bed.spec.hosts.values()), interval=0.1)
+    testbed.write({"network": {"pods": str(NEW), "former_pods": [str(OLD)]}})
+    probe = Names("", PORT, "", hosts=tuple(str(host.address) for host in testbed.spec.hosts.values()), interval=0.1)
     began = time.monotonic()
     with probing(probe):
-        kill_on_the_way(bed)
-        half = {name for name, part in ranges(bed).items() if part.subnet_of(NEW)}
-        bed.run("up").expect(0, "is ready")
+        kill_on_the_way(testbed)
+        half = {name for name, part in ranges(testbed).items() if part.subnet_of(NEW)}
+        testbed.run("up").expect(0, "is ready")
         time.sleep(2)
-    bed.note(f"killed when {sorted(half)} had moved: {probe.summary(began)}")
-    assert all(part.subnet_of(NEW) for part in ranges(bed).values())
-    wait_until(lambda: not pods_outside_cidr(bed), seconds=60, what="pods have addresses of their nodes")
-    node = json.loads(bed.kubectl("get node w1 --output=json"))
+    testbed.note(f"killed when {sorted(half)} had moved: {probe.summary(began)}")
+    assert all(part.subnet_of(NEW) for part in ranges(testbed).values())
+    wait_until(lambda: not pods_outside_cidr(testbed), seconds=60, what="pods have addresses of their nodes")
+    node = json.loads(testbed.kubectl("get node w1 --output=json"))
     assert node["metadata"]["labels"]["theirs"] == node["metadata"]["annotations"]["theirs"] == "yes"
     assert "theirs" in {taint["key"] for taint in node["spec"]["taints"]}
     assert not probe.failures(), probe.summary(began)
-    assert bed.plan() == {}
-    assert "remove `network.former_pods` from" in bed.run("plan").expect(0).text
-    bed.run("verify").expect()
+    assert testbed.plan() == {}
+    assert "remove `network.former_pods` from" in testbed.run("plan").expect(0).text
+    testbed.run("verify").expect()
 
-    bed.write({"network": {"pods": str(NEW)}})
-    bed.run("up").expect(0, "is ready")
-    bed.require_converged()
+    testbed.write({"network": {"pods": str(NEW)}})
+    testbed.run("up").expect(0, "is ready")
+    testbed.require_converged()
 
 
-def kill_on_the_way(bed: Bed) -> None:
+def kill_on_the_way(testbed: Testbed) -> None:
     """Run `up` and kill it while the second node migrates."""
-    with bed.start("up", "--json") as process:
+    with testbed.start("up", "--json") as process:
         assert process.stdout
         try:
             moving = 0

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import lab_release
 
 AGNHOST = lab_release().image_reference("agnhost")
@@ -17,37 +17,37 @@ HOLDS_SECONDS = 30
 
 
 @pytest.fixture
-def teams(addons_journey: Bed) -> Iterator[Bed]:
+def teams(addons_journey: Testbed) -> Iterator[Testbed]:
     """A pod in each namespace that serves and can send requests."""
-    bed = addons_journey
-    bed.write({"addons": {"network-policies": {}}, "tenants": TENANTS})
+    testbed = addons_journey
+    testbed.write({"addons": {"network-policies": {}}, "tenants": TENANTS})
     try:
-        assert "can reach those of others" not in bed.run("up").expect().text
-        bed.run("verify").expect(0, "tests passed")
+        assert "can reach those of others" not in testbed.run("up").expect().text
+        testbed.run("verify").expect(0, "tests passed")
         for namespace in NAMESPACES:
-            bed.kubectl(f"-n {namespace} run web --image={AGNHOST} --image-pull-policy=Never -- netexec")
+            testbed.kubectl(f"-n {namespace} run web --image={AGNHOST} --image-pull-policy=Never -- netexec")
         for namespace in NAMESPACES:
-            bed.kubectl(f"-n {namespace} wait --for=condition=Ready pod/web --timeout=9s")
-        yield bed
+            testbed.kubectl(f"-n {namespace} wait --for=condition=Ready pod/web --timeout=9s")
+        yield testbed
     finally:
-        bed.write({})
-        bed.run("up").expect()
-        bed.kubectl("delete pod web --ignore-not-found --grace-period=1")
-        bed.kubectl("delete namespace shop shop-test billing --ignore-not-found --wait=false")
+        testbed.write({})
+        testbed.run("up").expect()
+        testbed.kubectl("delete pod web --ignore-not-found --grace-period=1")
+        testbed.kubectl("delete namespace shop shop-test billing --ignore-not-found --wait=false")
 
 
-def reached(bed: Bed, source: str) -> list[str]:
+def reached(testbed: Testbed, source: str) -> list[str]:
     """The namespaces whose pods a pod can reach, and `dns` if it can resolve a name."""
     addresses = {
-        name: bed.kubectl(f"-n {name} get pod web --output=jsonpath={{.status.podIP}}:8080") for name in NAMESPACES
+        name: testbed.kubectl(f"-n {name} get pod web --output=jsonpath={{.status.podIP}}:8080") for name in NAMESPACES
     }
     addresses["dns"] = "kubernetes.default.svc:443"
     connect = f"kubectl -n {source} exec web -- /agnhost connect --timeout=2s"
     tries = "\n".join(f"{connect} {address} >/dev/null 2>&1 && echo {name}" for name, address in addresses.items())
-    return bed.ssh("cp1", f"{tries}\ntrue").split()
+    return testbed.ssh("cp1", f"{tries}\ntrue").split()
 
 
-def test_tenants_do_not_reach_each_other(teams: Bed) -> None:
+def test_tenants_do_not_reach_each_other(teams: Testbed) -> None:
     others = {"billing": ["billing", "default", "dns"], "shop": ["shop", "shop-test", "default", "dns"]}
     for team, allowed in others.items():
         wait_until(lambda: reached(teams, team) == allowed, seconds=HOLDS_SECONDS, what=f"{team} reaches {allowed}")  # noqa: B023

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_policies import AGNHOST, HOLDS_SECONDS
+from tests.e2e.testbed import Testbed
 
 SHOP, PRODUCTION, STAGING = "recipes-shop", "recipes-production", "recipes-staging"
 CLIENTS = {
@@ -125,7 +125,7 @@ RECIPES: Mapping[str, tuple[str, Connections]] = {
 class Shop:
     """The server `web`, and each client on each worker: traffic within a node and between nodes takes other paths."""
 
-    bed: Bed
+    testbed: Testbed
     workers: list[str]
     targets: Mapping[str, str]
 
@@ -138,7 +138,7 @@ class Shop:
             for number, (client, target, worker) in enumerate(attempts)
         ]
         results: dict[tuple[str, str], set[str]] = {}
-        for line in self.bed.ssh(self.bed.control_planes[0], "\n".join((*script, "wait"))).splitlines():
+        for line in self.testbed.ssh(self.testbed.control_planes[0], "\n".join((*script, "wait"))).splitlines():
             number, _, output = line.partition(" ")
             client, target, _ = attempts[int(number)]
             results.setdefault((client, target), set()).add(RESULTS.get(output.partition(":")[0], output))
@@ -158,8 +158,8 @@ class Shop:
             assert found == wanted
 
 
-def create(bed: Bed, *objects: Mapping[str, Any]) -> None:
-    bed.ssh(bed.control_planes[0], "kubectl create --filename=-", stdin="\n".join(map(json.dumps, objects)))
+def create(testbed: Testbed, *objects: Mapping[str, Any]) -> None:
+    testbed.ssh(testbed.control_planes[0], "kubectl create --filename=-", stdin="\n".join(map(json.dumps, objects)))
 
 
 def pod(namespace: str, name: str, role: str, node: str, *commands: str) -> dict[str, Any]:
@@ -181,36 +181,36 @@ def pod(namespace: str, name: str, role: str, node: str, *commands: str) -> dict
     }
 
 
-def targets(bed: Bed) -> dict[str, str]:
-    web = bed.kubectl(f"-n {SHOP} get pod web -o jsonpath={{.status.podIP}}")
-    dns = bed.kubectl("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}")
+def targets(testbed: Testbed) -> dict[str, str]:
+    web = testbed.kubectl(f"-n {SHOP} get pod web -o jsonpath={{.status.podIP}}")
+    dns = testbed.kubectl("-n kube-system get service kube-dns -o jsonpath={.spec.clusterIP}")
     apiserver = "'{.endpoints[0].addresses[0]}:{.ports[0].port}'"
     return {
         "web": f"{web}:8080",
         "web's port 5000": f"{web}:5000",
-        "web's Service": bed.kubectl(f"-n {SHOP} get service web -o jsonpath={{.spec.clusterIP}}:80"),
+        "web's Service": testbed.kubectl(f"-n {SHOP} get service web -o jsonpath={{.spec.clusterIP}}:80"),
         "web by name": "web:80",
         "DNS over TCP": f"{dns}:53",
         "DNS metrics": f"{dns}:9153",
         # A control-plane host stands in for the internet: no pod has its address.
-        "outside": bed.kubectl(f"-n default get endpointslice kubernetes -o jsonpath={apiserver}"),
+        "outside": testbed.kubectl(f"-n default get endpointslice kubernetes -o jsonpath={apiserver}"),
     }
 
 
 @pytest.fixture(scope="module")
-def shop(addons_journey: Bed) -> Iterator[Shop]:
-    bed, namespaces = addons_journey, (SHOP, PRODUCTION, STAGING)
-    workers = [node for node in bed.nodes if node not in bed.control_planes]
-    bed.write({"addons": {"network-policies": {}}})
-    bed.run("up").expect()
-    if not all(bed.on_all(f"crictl inspecti {AGNHOST} 2>/dev/null || true", workers).values()):
-        bed.run("verify", "--live-only").expect()  # it brings the image
+def shop(addons_journey: Testbed) -> Iterator[Shop]:
+    testbed, namespaces = addons_journey, (SHOP, PRODUCTION, STAGING)
+    workers = [node for node in testbed.nodes if node not in testbed.control_planes]
+    testbed.write({"addons": {"network-policies": {}}})
+    testbed.run("up").expect()
+    if not all(testbed.on_all(f"crictl inspecti {AGNHOST} 2>/dev/null || true", workers).values()):
+        testbed.run("verify", "--live-only").expect()  # it brings the image
     try:
         for namespace in namespaces:
-            bed.kubectl(f"create namespace {namespace}")
-            bed.kubectl(f"-n {namespace} wait --for=create serviceaccount/default")
+            testbed.kubectl(f"create namespace {namespace}")
+            testbed.kubectl(f"-n {namespace} wait --for=create serviceaccount/default")
         create(
-            bed,
+            testbed,
             pod(SHOP, "web", "web", workers[0], "netexec", "netexec --http-port=5000 --udp-port=5000"),
             *(
                 pod(namespace, f"{client}-{worker}", role, worker, "pause")
@@ -218,16 +218,16 @@ def shop(addons_journey: Bed) -> Iterator[Shop]:
                 for worker in workers
             ),
         )
-        bed.kubectl(f"-n {SHOP} expose pod web --port=80 --target-port=8080")
+        testbed.kubectl(f"-n {SHOP} expose pod web --port=80 --target-port=8080")
         for namespace in namespaces:
-            bed.ssh(
-                bed.control_planes[0], f"kubectl -n {namespace} wait --for=condition=Ready pods --all --timeout=50s"
+            testbed.ssh(
+                testbed.control_planes[0], f"kubectl -n {namespace} wait --for=condition=Ready pods --all --timeout=50s"
             )
-        yield Shop(bed, workers, targets(bed))
+        yield Shop(testbed, workers, targets(testbed))
     finally:
-        bed.kubectl(f"delete namespace {' '.join(namespaces)} --ignore-not-found --wait=false")
-        bed.write({})
-        bed.run("up").expect()
+        testbed.kubectl(f"delete namespace {' '.join(namespaces)} --ignore-not-found --wait=false")
+        testbed.write({})
+        testbed.run("up").expect()
 
 
 @pytest.mark.parametrize("recipe", RECIPES)
@@ -235,8 +235,8 @@ def test_recipe(shop: Shop, recipe: str) -> None:
     spec, wanted = RECIPES[recipe]
     shop.expect({connection: OPEN for connection, result in wanted.items() if result != OPEN})  # without the policy
     kind = {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy"}
-    create(shop.bed, {**kind, "metadata": {"namespace": SHOP, "name": "recipe"}, "spec": yaml.safe_load(spec)})
+    create(shop.testbed, {**kind, "metadata": {"namespace": SHOP, "name": "recipe"}, "spec": yaml.safe_load(spec)})
     try:
         shop.expect(wanted)
     finally:
-        shop.bed.kubectl(f"-n {SHOP} delete networkpolicy recipe")
+        shop.testbed.kubectl(f"-n {SHOP} delete networkpolicy recipe")

@@ -11,8 +11,8 @@ import pytest
 
 from kbootstrap.components.node.flannel import OFFLOAD_RULE
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.testbed import Testbed
 from tests.unit.contracts.test_kernel import LXC, UNDO_LXC
 
 SUBNET = IPv4Network("198.18.163.0/24")
@@ -51,8 +51,8 @@ systemctl enable --quiet --now rewrite-hosts
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Bed:
-    made = beds(standard(name=f"{PREFIX}prov", subnet=SUBNET, workers=1, options=Options(interfaces=2)))
+def testbed(testbeds: TestbedFactory, tmp_path_factory: pytest.TempPathFactory) -> Testbed:
+    made = testbeds(standard(name=f"{PREFIX}prov", subnet=SUBNET, workers=1, options=Options(interfaces=2)))
     made.ssh("w1", f"{CLOUD_INIT}{VMXNET3}")
     directory = tmp_path_factory.mktemp("udev")
     subprocess.run(["apt-get", "download", "udev"], cwd=directory, check=True, capture_output=True)
@@ -60,57 +60,57 @@ def bed(beds: BedFactory, tmp_path_factory: pytest.TempPathFactory) -> Bed:
     return made
 
 
-def holders(bed: Bed) -> dict[str, str]:
+def holders(testbed: Testbed) -> dict[str, str]:
     """The interface that has the second network's VIP, by host."""
-    found = bed.on_all(f"ip -4 -o address show to {SECOND_VIP} | awk '{{ print $2 }}'", bed.control_planes)
+    found = testbed.on_all(f"ip -4 -o address show to {SECOND_VIP} | awk '{{ print $2 }}'", testbed.control_planes)
     return {host: interface for host, interface in found.items() if interface}
 
 
-def test_preflight_names_what_an_lxc_container_denies(bed: Bed) -> None:
-    bed.ssh("w1", LXC)
-    bed.change({"kube_proxy": None})
+def test_preflight_names_what_an_lxc_container_denies(testbed: Testbed) -> None:
+    testbed.ssh("w1", LXC)
+    testbed.change({"kube_proxy": None})
     try:
-        found = bed.run("plan").expect(
+        found = testbed.run("plan").expect(
             PREFLIGHT_FAILED, "w1: cannot open /dev/kmsg", "sysctl -w vm.overcommit_memory=1", "maxPerCore: 0"
         )
     finally:
-        bed.ssh("w1", UNDO_LXC)
-        bed.write({})
+        testbed.ssh("w1", UNDO_LXC)
+        testbed.write({})
     assert found.text.count("cannot open") == found.text.count("has read-only") == 1
 
 
-def test_the_hint_for_slash_32_addresses_leads_to_a_cluster(bed: Bed) -> None:
-    bed.on_all(SLASH_32)
-    bed.run("up").expect(PREFLIGHT_FAILED, "/32 addresses", "with cluster: {endpoint: {mode: local}}")
-    bed.change({"cluster": {"endpoint": None}})
-    bed.change({"cluster": {"endpoint": {"mode": "local"}}})
-    bed.run("up").expect(0, "is ready")
+def test_the_hint_for_slash_32_addresses_leads_to_a_cluster(testbed: Testbed) -> None:
+    testbed.on_all(SLASH_32)
+    testbed.run("up").expect(PREFLIGHT_FAILED, "/32 addresses", "with cluster: {endpoint: {mode: local}}")
+    testbed.change({"cluster": {"endpoint": None}})
+    testbed.change({"cluster": {"endpoint": {"mode": "local"}}})
+    testbed.run("up").expect(0, "is ready")
 
 
-def test_checksum_offload_stays_off_with_vmxnet3(bed: Bed) -> None:
-    assert bed.ssh("w1", OFFLOAD) == "off"
-    bed.ssh("w1", "ethtool -K flannel.1 tx-checksum-ip-generic on")
-    assert bed.plan() == {"w1": ["turn off checksum offload on flannel.1, for vmxnet3"]}
-    bed.ssh("w1", "ip link delete flannel.1")
-    wait_until(lambda: bed.ssh("w1", OFFLOAD) == "off", seconds=30, what="flannel.1 is back, without offload")
-    assert bed.ssh("cp1", f"{OFFLOAD}; [ ! -e {OFFLOAD_RULE} ]") == "on"
+def test_checksum_offload_stays_off_with_vmxnet3(testbed: Testbed) -> None:
+    assert testbed.ssh("w1", OFFLOAD) == "off"
+    testbed.ssh("w1", "ethtool -K flannel.1 tx-checksum-ip-generic on")
+    assert testbed.plan() == {"w1": ["turn off checksum offload on flannel.1, for vmxnet3"]}
+    testbed.ssh("w1", "ip link delete flannel.1")
+    wait_until(lambda: testbed.ssh("w1", OFFLOAD) == "off", seconds=30, what="flannel.1 is back, without offload")
+    assert testbed.ssh("cp1", f"{OFFLOAD}; [ ! -e {OFFLOAD_RULE} ]") == "on"
 
 
-def test_host_names_survive_a_boot_with_cloud_init(bed: Bed) -> None:
-    bed.ssh("w1", "echo '127.0.0.1 until-the-next-boot' >>/etc/hosts; sync")
-    with bed.without_power("w1"):
+def test_host_names_survive_a_boot_with_cloud_init(testbed: Testbed) -> None:
+    testbed.ssh("w1", "echo '127.0.0.1 until-the-next-boot' >>/etc/hosts; sync")
+    with testbed.without_power("w1"):
         pass
-    names = bed.ssh("w1", "cat /etc/hosts").split()
+    names = testbed.ssh("w1", "cat /etc/hosts").split()
     assert ("cp1" in names, "until-the-next-boot" in names) == (True, False)
-    wait_until(lambda: bed.plan() == {}, seconds=60, what="the plan is empty")
+    wait_until(lambda: testbed.plan() == {}, seconds=60, what="the plan is empty")
 
 
-def test_a_vip_in_the_subnet_of_a_second_interface(bed: Bed) -> None:
-    bed.change({"cluster": {"endpoint": {"mode": "vip", "vip": SECOND_VIP}}, "keepalived": {"interface": "eth1"}})
-    bed.run("up").expect(0, "is ready")
-    assert list(holders(bed).values()) == ["eth1"]
-    bed.change({"keepalived": None, "network": {"hosts": [str(SUBNET), f"{SECOND_VIP}/32"]}})
-    bed.require_converged()
+def test_a_vip_in_the_subnet_of_a_second_interface(testbed: Testbed) -> None:
+    testbed.change({"cluster": {"endpoint": {"mode": "vip", "vip": SECOND_VIP}}, "keepalived": {"interface": "eth1"}})
+    testbed.run("up").expect(0, "is ready")
+    assert list(holders(testbed).values()) == ["eth1"]
+    testbed.change({"keepalived": None, "network": {"hosts": [str(SUBNET), f"{SECOND_VIP}/32"]}})
+    testbed.require_converged()
 
 
 @pytest.mark.parametrize(
@@ -120,20 +120,20 @@ def test_a_vip_in_the_subnet_of_a_second_interface(bed: Bed) -> None:
         ("ip link set eth1 down", "ip link set eth1 up"),
     ],
 )
-def test_that_vip_fails_over(bed: Bed, fault: str, repair: str) -> None:
-    [first] = holders(bed)
-    bed.ssh(first, fault)
+def test_that_vip_fails_over(testbed: Testbed, fault: str, repair: str) -> None:
+    [first] = holders(testbed)
+    testbed.ssh(first, fault)
     try:
         request = f"curl -sf -m 1 --cacert /etc/kubernetes/pki/ca.crt https://{SECOND_VIP}:6443/readyz"
-        took = wait_until(lambda: bed.ssh("w1", request, check=False) == "ok", seconds=20, what="the VIP responds")
-        [(second, interface)] = holders(bed).items()
+        took = wait_until(lambda: testbed.ssh("w1", request, check=False) == "ok", seconds=20, what="the VIP responds")
+        [(second, interface)] = holders(testbed).items()
     finally:
-        bed.ssh(first, repair)
+        testbed.ssh(first, repair)
     assert (second != first, interface) == (True, "eth1")
-    bed.note(f"the API responded again after {took:.1f} s")
+    testbed.note(f"the API responded again after {took:.1f} s")
 
 
-def test_reset_restores_the_template_and_removes_the_rule(bed: Bed) -> None:
-    bed.run("reset", "--yes").expect(0)
-    assert "kbootstrap" not in bed.ssh("w1", f"cat {TEMPLATE} /etc/hosts; ls {OFFLOAD_RULE.parent}")
-    assert holders(bed) == {}
+def test_reset_restores_the_template_and_removes_the_rule(testbed: Testbed) -> None:
+    testbed.run("reset", "--yes").expect(0)
+    assert "kbootstrap" not in testbed.ssh("w1", f"cat {TEMPLATE} /etc/hosts; ls {OFFLOAD_RULE.parent}")
+    assert holders(testbed) == {}

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.bed import Bed
+from tests.e2e.testbed import Testbed
 
 HOSTS = ("cp1", "w1")
 THEIRS = "/etc/containerd/certs.d/theirs.example"
@@ -26,13 +26,13 @@ metadata: {name: old, namespace: kube-system, labels: {app.kubernetes.io/managed
 """
 
 
-def state(bed: Bed) -> dict[str, str]:
+def state(testbed: Testbed) -> dict[str, str]:
     """Return the state that this test's settings could change."""
-    return {**bed.on_all(_ON_HOST, list(HOSTS)), "nodes": bed.kubectl(_OF_NODES)}
+    return {**testbed.on_all(_ON_HOST, list(HOSTS)), "nodes": testbed.kubectl(_OF_NODES)}
 
 
 @pytest.fixture
-def theirs(shared: Bed) -> Iterator[None]:
+def theirs(shared: Testbed) -> Iterator[None]:
     """A label, a taint and a registry that kbootstrap does not manage."""
     shared.ssh("w1", f"mkdir {THEIRS}; echo 'server = \"https://theirs.example\"' >{THEIRS}/hosts.toml")
     shared.kubectl("label node w1 theirs=x")
@@ -43,7 +43,7 @@ def theirs(shared: Bed) -> Iterator[None]:
     shared.kubectl("taint node w1 theirs-")
 
 
-def test_what_leaves_the_inventory_leaves_the_cluster(shared: Bed, theirs: None) -> None:
+def test_what_leaves_the_inventory_leaves_the_cluster(shared: Testbed, theirs: None) -> None:
     before = state(shared)
     (shared.directory / "password").touch(mode=0o600)
     (shared.directory / "password").write_text("s3cret\n")
@@ -77,7 +77,7 @@ def test_what_leaves_the_inventory_leaves_the_cluster(shared: Bed, theirs: None)
     shared.run("verify", "--hosts-only").expect()
 
 
-def test_an_object_of_an_earlier_release_is_deleted(shared: Bed) -> None:
+def test_an_object_of_an_earlier_release_is_deleted(shared: Testbed) -> None:
     shared.ssh("cp1", f"printf '%s' '{OLD}' | tee -a /etc/kubernetes/addons/rbac.yaml | kubectl apply --filename=-")
     assert shared.plan() == {"cp1": ["apply rbac"]}
     shared.run("up").expect()

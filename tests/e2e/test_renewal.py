@@ -26,12 +26,12 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.workflows.certificates.renew import Renew
 from kbootstrap.workflows.runner import Operator, run_operation
-from tests.e2e.bed import SLOWDOWN, Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.observe import running_units
 from tests.e2e.operations import install_kbootstrap
 from tests.e2e.probe import probing
 from tests.e2e.test_certs import BROKEN, CAS, USERS, _reader, certificates
+from tests.e2e.testbed import SLOWDOWN, Testbed
 
 HOST, AWAY = "w2", "cp3"
 MINUTES = 12
@@ -48,7 +48,7 @@ DRIFT = "/etc/kubernetes/apiserver/audit-policy.yaml"
 
 
 @pytest.fixture
-def bed(keys_journey: Bed) -> Iterator[Bed]:
+def testbed(keys_journey: Testbed) -> Iterator[Testbed]:
     """The cluster with certificates that last minutes, which no inventory can specify."""
     install_kbootstrap(keys_journey, HOST)
     keys_journey.write(WITHOUT_TIMERS)
@@ -62,63 +62,69 @@ def bed(keys_journey: Bed) -> Iterator[Bed]:
     keys_journey.run("certs", "schedule", "--host", HOST, "--off").expect(0, "No renewal is scheduled")
 
 
-def served(bed: Bed, host: str, port: int) -> str:
+def served(testbed: Testbed, host: str, port: int) -> str:
     """The expiry of the certificate that a daemon presents."""
-    address = f"{bed.spec.hosts[host].address}:{port}"
-    return bed.ssh(host, f"openssl s_client -connect {address} </dev/null 2>/dev/null | openssl x509 -noout -enddate")
+    address = f"{testbed.spec.hosts[host].address}:{port}"
+    return testbed.ssh(
+        host, f"openssl s_client -connect {address} </dev/null 2>/dev/null | openssl x509 -noout -enddate"
+    )
 
 
-def test_a_timer_renews_only_certificates_even_with_a_host_away(bed: Bed) -> None:
-    unit, others = f"kbootstrap-certs-{bed.spec.name}", [host for host in bed.spec.hosts if host != AWAY]
-    bed.run("status").expect(BROKEN, "expires in 0 days", "nothing renews those of")
-    bed.ssh("cp1", f"echo '# by hand' >>{DRIFT}")
-    reader, units = _reader(bed), running_units(bed)
-    ports = {port: served(bed, "cp1", port) for port in (2379, 2380, 6443, 10250)}
-    bed.change({"kubelet": {"config": {"maxPods": 77}}, "kube_apiserver": {"extra_sans": ["edited.example"]}})
-    bed.ssh(HOST, f"cat >{bed.inventory}", stdin=bed.inventory.read_text())
-    bed.write(WITHOUT_TIMERS)
+def test_a_timer_renews_only_certificates_even_with_a_host_away(testbed: Testbed) -> None:
+    unit, others = f"kbootstrap-certs-{testbed.spec.name}", [host for host in testbed.spec.hosts if host != AWAY]
+    testbed.run("status").expect(BROKEN, "expires in 0 days", "nothing renews those of")
+    testbed.ssh("cp1", f"echo '# by hand' >>{DRIFT}")
+    reader, units = _reader(testbed), running_units(testbed)
+    ports = {port: served(testbed, "cp1", port) for port in (2379, 2380, 6443, 10250)}
+    testbed.change({"kubelet": {"config": {"maxPods": 77}}, "kube_apiserver": {"extra_sans": ["edited.example"]}})
+    testbed.ssh(HOST, f"cat >{testbed.inventory}", stdin=testbed.inventory.read_text())
+    testbed.write(WITHOUT_TIMERS)
 
-    with bed.without_power(AWAY):
-        when = bed.ssh(HOST, "date --date='+45 seconds' +'%F %T'")
-        assert unit in bed.run("certs", "schedule", "--host", HOST, "--on-calendar", when).expect().out
+    with testbed.without_power(AWAY):
+        when = testbed.ssh(HOST, "date --date='+45 seconds' +'%F %T'")
+        assert unit in testbed.run("certs", "schedule", "--host", HOST, "--on-calendar", when).expect().out
         with probing(reader) as probe:
             failed = f"systemctl is-failed {unit}.service"
-            took = wait_until(lambda: bed.ssh(HOST, failed, check=False) == "failed", seconds=300, what="the run ends")
-        log = bed.ssh(HOST, f"journalctl --no-pager --output=cat --unit={unit} --since=-6min")
-        bed.note(f"ended after {took:.0f} s\n{probe.summary(probe.requests[0].began)}\n{log[-1500:]}")
+            took = wait_until(
+                lambda: testbed.ssh(HOST, failed, check=False) == "failed", seconds=300, what="the run ends"
+            )
+        log = testbed.ssh(HOST, f"journalctl --no-pager --output=cat --unit={unit} --since=-6min")
+        testbed.note(f"ended after {took:.0f} s\n{probe.summary(probe.requests[0].began)}\n{log[-1500:]}")
         assert f"the certificates of {AWAY} could not be checked" in log
-        assert min(one["days_left"] for one in certificates(bed, UNREACHABLE)) == 364
-        assert f"Certificate renewal of {bed.spec.name} failed" in bed.ssh(HOST, "journalctl --priority=err -n 50")
-    bed.run("status").expect(BROKEN, "the last scheduled renewal", f"{AWAY} could not be checked")
+        assert min(one["days_left"] for one in certificates(testbed, UNREACHABLE)) == 364
+        assert f"Certificate renewal of {testbed.spec.name} failed" in testbed.ssh(
+            HOST, "journalctl --priority=err -n 50"
+        )
+    testbed.run("status").expect(BROKEN, "the last scheduled renewal", f"{AWAY} could not be checked")
 
-    after = running_units(bed)
+    after = running_units(testbed)
     restarted = {line.split("Id=")[1].split(".")[0] for host in others for line in units[host] ^ after[host]}
     assert restarted == set(USERS.split()) - {"etcd"}
-    assert [port for port, before in ports.items() if served(bed, "cp1", port) == before] == []
-    assert bed.ssh("cp1", f"tail -n 1 {DRIFT}") == "# by hand"
+    assert [port for port, before in ports.items() if served(testbed, "cp1", port) == before] == []
+    assert testbed.ssh("cp1", f"tail -n 1 {DRIFT}") == "# by hand"
 
-    bed.ssh(HOST, f"systemctl start {unit}.service", timeout=300)
-    assert min(one["days_left"] for one in certificates(bed)) == 364
-    assert json.loads(bed.run("status", "--json").out)["status"]["renewal"]["error"] == ""
-    assert bed.plan() == {"cp1": [f"update {DRIFT}", "restart kube-apiserver.service"]}
+    testbed.ssh(HOST, f"systemctl start {unit}.service", timeout=300)
+    assert min(one["days_left"] for one in certificates(testbed)) == 364
+    assert json.loads(testbed.run("status", "--json").out)["status"]["renewal"]["error"] == ""
+    assert testbed.plan() == {"cp1": [f"update {DRIFT}", "restart kube-apiserver.service"]}
     assert probe.failures() == []
 
 
 @pytest.fixture(scope="module")
-def daily(beds: BedFactory) -> Bed:
+def daily(testbeds: TestbedFactory) -> Testbed:
     """A cluster with a dedicated etcd host, whose certificates last a day."""
     spec = standard(name=f"{PREFIX}renew", subnet=IPv4Network("198.18.104.0/24"), control_planes=2, workers=1, etcd=1)
-    bed = beds(spec, {"certificates": {"days": 1, "renew_before_days": 0}})
-    bed.run("up").expect(0, "not protected yet", "kbootstrap takes none", "it has one member")
-    return bed
+    testbed = testbeds(spec, {"certificates": {"days": 1, "renew_before_days": 0}})
+    testbed.run("up").expect(0, "not protected yet", "kbootstrap takes none", "it has one member")
+    return testbed
 
 
-def expire_in(bed: Bed, seconds: int) -> datetime:
+def expire_in(testbed: Testbed, seconds: int) -> datetime:
     """Let a day pass but for these seconds: the daemons get the certificates that they would have then."""
-    pairs = [[bed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in CAS]
+    pairs = [[testbed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in CAS]
     signers = {parse_certificate(certificate).subject: CA(certificate, key) for certificate, key in pairs}
-    listed = [one for one in certificates(bed) if one["path"].removesuffix(".crt") not in CAS]
-    contents = bed.on_all("tar -cPf - /etc/kubernetes $(ls -d /var/lib/kubelet/pki) | base64")
+    listed = [one for one in certificates(testbed) if one["path"].removesuffix(".crt") not in CAS]
+    contents = testbed.on_all("tar -cPf - /etc/kubernetes $(ls -d /var/lib/kubelet/pki) | base64")
     end = datetime.now(UTC) + timedelta(seconds=seconds)
 
     def replace_on(host: str) -> None:
@@ -132,13 +138,13 @@ def expire_in(bed: Bed, seconds: int) -> datetime:
             new, _ = issue_certificate(signers[old.issuer], old.spec, end - timedelta(days=1), 1, key)
             new = files[path].replace(base64.b64encode(has.certificate), base64.b64encode(new)) if has.key else new
             script += f"echo {base64.b64encode(new).decode()} | base64 -d >{path}\n"
-        for phase in json.loads(bed.ssh(host, f"cat {CREDENTIALS}")).values():
+        for phase in json.loads(testbed.ssh(host, f"cat {CREDENTIALS}")).values():
             for unit, inputs, *_ in phase["units"]:
                 script += f"({inputs_digest(inputs)}) >{STAMPS / unit}\nsystemctl --no-block restart {unit}\n"
-        bed.ssh(host, "sh -eu", stdin=script)
+        testbed.ssh(host, "sh -eu", stdin=script)
 
     with ThreadPoolExecutor() as pool:
-        list(pool.map(replace_on, bed.spec.hosts))
+        list(pool.map(replace_on, testbed.spec.hosts))
     return end
 
 
@@ -146,45 +152,45 @@ def sleep_until(moment: datetime) -> None:
     time.sleep(max(0.0, (moment - datetime.now(UTC)).total_seconds() + 2))
 
 
-def test_a_cluster_outlives_its_certificates_unattended(daily: Bed) -> None:
+def test_a_cluster_outlives_its_certificates_unattended(daily: Testbed) -> None:
     """The worker's timer is late, as after a long power cut: it runs when its certificates have expired."""
-    bed, servers = daily, ("cp1", "cp2", "etcd1")
-    bed.on_all(f"systemctl stop {TIMER}")
-    end = expire_in(bed, 150 * SLOWDOWN)
+    testbed, servers = daily, ("cp1", "cp2", "etcd1")
+    testbed.on_all(f"systemctl stop {TIMER}")
+    end = expire_in(testbed, 150 * SLOWDOWN)
     ready = "sleep 1; systemctl list-jobs --no-legend | grep -q kube- || kubectl get --raw /readyz || :"
-    wait_until(lambda: set(bed.on_all(ready, servers[:2]).values()) == {"ok"}, seconds=90, what="the API is back")
+    wait_until(lambda: set(testbed.on_all(ready, servers[:2]).values()) == {"ok"}, seconds=90, what="the API is back")
     show = "systemctl show --property=InvocationID etcd kube-apiserver"
-    started = bed.on_all(show, servers)
-    bed.on_all(FAST_TIMER, servers)
+    started = testbed.on_all(show, servers)
+    testbed.on_all(FAST_TIMER, servers)
     sleep_until(end)
     log = f"journalctl --no-pager --output=short --unit={SERVICE} | grep -v systemd | uniq -f5 | tail -n 25"
-    bed.note("\n".join(bed.on_all(log, servers).values()))
-    assert {one["host"] for one in certificates(bed, BROKEN) if one["faults"]} == {"w1"}
-    bed.ssh("w1", FAST_TIMER)
+    testbed.note("\n".join(testbed.on_all(log, servers).values()))
+    assert {one["host"] for one in certificates(testbed, BROKEN) if one["faults"]} == {"w1"}
+    testbed.ssh("w1", FAST_TIMER)
     done = f"journalctl --unit={SERVICE} | grep 'restarted flanneld' || :"
-    wait_until(lambda: bool(bed.ssh("w1", done)), seconds=120, what="the worker has restarted its daemons")
-    wait_until(lambda: bed.run("status").code == 0, seconds=120, what="the cluster is healthy")
-    bed.note(bed.ssh("w1", log))
-    assert bed.on_all(show, servers) == started
+    wait_until(lambda: bool(testbed.ssh("w1", done)), seconds=120, what="the worker has restarted its daemons")
+    wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+    testbed.note(testbed.ssh("w1", log))
+    assert testbed.on_all(show, servers) == started
     for host, port in (("etcd1", 2379), ("etcd1", 2380), ("cp1", 6443), ("cp2", 6443), ("w1", 10250)):
-        expiry = datetime.strptime(served(bed, host, port), "notAfter=%b %d %H:%M:%S %Y GMT").replace(tzinfo=UTC)
+        expiry = datetime.strptime(served(testbed, host, port), "notAfter=%b %d %H:%M:%S %Y GMT").replace(tzinfo=UTC)
         assert expiry > end + timedelta(hours=20)
-    bed.require_converged()
+    testbed.require_converged()
     # When client-go finds a new certificate, it closes its connections, also the one that it is opening.
     kubelet = "kubectl get --raw /api/v1/nodes/w1/proxy/healthz || :"
-    wait_until(lambda: bed.ssh("cp1", kubelet) == "ok", seconds=20, what="the apiserver reaches the kubelet")
+    wait_until(lambda: testbed.ssh("cp1", kubelet) == "ok", seconds=20, what="the apiserver reaches the kubelet")
 
-    anonymous = f"curl -sk -o /dev/null -w '%{{http_code}}' https://{bed.spec.hosts['cp1'].address}:6443{OFFERS}"
-    assert bed.ssh("w1", anonymous) == "403"
+    anonymous = f"curl -sk -o /dev/null -w '%{{http_code}}' https://{testbed.spec.hosts['cp1'].address}:6443{OFFERS}"
+    assert testbed.ssh("w1", anonymous) == "403"
 
 
-def test_without_the_timers_it_expires_and_status_says_so_first(daily: Bed) -> None:
-    bed = daily
-    bed.change(WITHOUT_TIMERS)
-    bed.run("up").expect()
-    assert set(bed.on_all(f"ls -d {SCRIPT} {TIMER_STATE} /etc/systemd/system/{TIMER} || :").values()) == {""}
-    sleep_until(expire_in(bed, 10))
-    problems = json.loads(bed.run("status", "--json").expect(BROKEN).out)["problems"]
-    bed.note("\n".join(f"{one['where']}: {one['what']}" for one in problems))
+def test_without_the_timers_it_expires_and_status_says_so_first(daily: Testbed) -> None:
+    testbed = daily
+    testbed.change(WITHOUT_TIMERS)
+    testbed.run("up").expect()
+    assert set(testbed.on_all(f"ls -d {SCRIPT} {TIMER_STATE} /etc/systemd/system/{TIMER} || :").values()) == {""}
+    sleep_until(expire_in(testbed, 10))
+    problems = json.loads(testbed.run("status", "--json").expect(BROKEN).out)["problems"]
+    testbed.note("\n".join(f"{one['where']}: {one['what']}" for one in problems))
     assert [one["code"] for one in problems[:4]] == ["certificate-expiring"] * 4
     assert "endpoint-down" in [one["code"] for one in problems]

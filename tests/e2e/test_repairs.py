@@ -10,9 +10,9 @@ from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
-from tests.e2e.bed import Bed
 from tests.e2e.damage import UNHEALTHY, Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
+from tests.e2e.testbed import Testbed
 
 HOST_PORT = (
     '[{"op":"add","path":"/spec/template/spec/containers/0/ports","value":[{"containerPort":8080,"hostPort":8089}]},'
@@ -120,7 +120,7 @@ CASES = {
 
 
 @pytest.fixture(scope="module")
-def bed(repairs_journey: Bed) -> Iterator[Bed]:
+def testbed(repairs_journey: Testbed) -> Iterator[Testbed]:
     """The cluster, with the application as one pod on w1 that has a hostPort."""
 
     def roll_out(change: str, replicas: int) -> None:
@@ -135,144 +135,144 @@ def bed(repairs_journey: Bed) -> Iterator[Bed]:
 
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.variant("damage", draw=3)
-def test_the_advice_repairs(bed: Bed, case: str) -> None:
-    CASES[case].run(bed)
-    host_port = f"http://{bed.spec.hosts['w1'].address}:8089/health"
-    bed.ssh("w1", f"curl --fail --silent --retry 20 --retry-all-errors {host_port}")
+def test_the_advice_repairs(testbed: Testbed, case: str) -> None:
+    CASES[case].run(testbed)
+    host_port = f"http://{testbed.spec.hosts['w1'].address}:8089/health"
+    testbed.ssh("w1", f"curl --fail --silent --retry 20 --retry-all-errors {host_port}")
 
 
 @pytest.mark.variant("other")
-def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(bed: Bed) -> None:
+def test_coredns_gets_valid_tokens_after_its_service_account_was_deleted(testbed: Testbed) -> None:
     pods = "-n kube-system get pods --selector=k8s-app=kube-dns --output=name"
-    before = set(bed.kubectl(pods).split())
-    Case(Damage("cp1", f"{DNS} delete serviceaccount coredns"), ("serviceaccounts/coredns",), UP).run(bed)
-    assert len(set(bed.kubectl(pods).split()) - before) == len(before)
+    before = set(testbed.kubectl(pods).split())
+    Case(Damage("cp1", f"{DNS} delete serviceaccount coredns"), ("serviceaccounts/coredns",), UP).run(testbed)
+    assert len(set(testbed.kubectl(pods).split()) - before) == len(before)
 
 
 @pytest.mark.variant("other")
-def test_pods_keep_their_network_when_the_cni_configuration_is_restored(bed: Bed) -> None:
+def test_pods_keep_their_network_when_the_cni_configuration_is_restored(testbed: Testbed) -> None:
     state = "cat /sys/class/net/cni0/ifindex; ls /var/lib/cni/networks/cbr0"
-    before = bed.ssh("w1", state)
-    Case(Damage("w1", "rm /etc/cni/net.d/10-flannel.conflist"), ("no pod can start",), UP).run(bed)
-    assert bed.ssh("w1", state) == before
+    before = testbed.ssh("w1", state)
+    Case(Damage("w1", "rm /etc/cni/net.d/10-flannel.conflist"), ("no pod can start",), UP).run(testbed)
+    assert testbed.ssh("w1", state) == before
 
 
 @pytest.mark.variant("other")
-def test_a_worker_that_was_deleted_from_the_inventory(bed: Bed) -> None:
-    bed.change({"hosts": {"w2": None}})
+def test_a_worker_that_was_deleted_from_the_inventory(testbed: Testbed) -> None:
+    testbed.change({"hosts": {"w2": None}})
     try:
-        bed.run("up").expect(UNHEALTHY, "w2: is a node in the cluster, but not in the inventory", "add w2 back to")
+        testbed.run("up").expect(UNHEALTHY, "w2: is a node in the cluster, but not in the inventory", "add w2 back to")
     finally:
-        bed.write({})
-    bed.run("up").expect()
+        testbed.write({})
+    testbed.run("up").expect()
 
 
 @pytest.mark.variant("other")
-def test_a_cordon_by_hand_fails_neither_up_nor_verify(bed: Bed) -> None:
-    bed.kubectl("cordon w2")
+def test_a_cordon_by_hand_fails_neither_up_nor_verify(testbed: Testbed) -> None:
+    testbed.kubectl("cordon w2")
     try:
-        bed.run("up").expect()
-        bed.run("verify", "--verbose").expect(0, "a user has cordoned it")
+        testbed.run("up").expect()
+        testbed.run("verify", "--verbose").expect(0, "a user has cordoned it")
     finally:
-        bed.kubectl("uncordon w2")
+        testbed.kubectl("uncordon w2")
 
 
 @pytest.mark.variant("other")
-def test_a_run_that_was_killed(bed: Bed) -> None:
-    bed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
-    bed.kill_after(["up"], "ChangeMade")
-    require_repaired(bed, "kbootstrap resume", require_reported(bed, "is unfinished"))
+def test_a_run_that_was_killed(testbed: Testbed) -> None:
+    testbed.ssh("w1", "rm /var/lib/kube-proxy/config.yaml")
+    testbed.kill_after(["up"], "ChangeMade")
+    require_repaired(testbed, "kbootstrap resume", require_reported(testbed, "is unfinished"))
 
 
 @pytest.mark.variant("other")
-def test_a_reboot_that_was_killed(bed: Bed) -> None:
+def test_a_reboot_that_was_killed(testbed: Testbed) -> None:
     boot_id = "cat /proc/sys/kernel/random/boot_id"
-    before = bed.on_all(boot_id, bed.nodes)
-    bed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
-    require_reported(bed, "`reboot --limit w2`", "`kbootstrap resume` continues it")
-    bed.run("resume").expect()
-    require_reported(bed)
-    assert [host for host, now in bed.on_all(boot_id, bed.nodes).items() if now != before[host]] == ["w2"]
+    before = testbed.on_all(boot_id, testbed.nodes)
+    testbed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
+    require_reported(testbed, "`reboot --limit w2`", "`kbootstrap resume` continues it")
+    testbed.run("resume").expect()
+    require_reported(testbed)
+    assert [host for host, now in testbed.on_all(boot_id, testbed.nodes).items() if now != before[host]] == ["w2"]
 
 
 @pytest.mark.variant("other")
-def test_certificates_that_expire_soon(bed: Bed) -> None:
+def test_certificates_that_expire_soon(testbed: Testbed) -> None:
     pki = "/etc/kubernetes/pki"
-    ca = CA(*(bed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))
-    spec = parse_certificate(bed.ssh("cp1", f"cat {pki}/apiserver.crt").encode()).spec
+    ca = CA(*(testbed.ssh("cp1", f"cat {pki}/ca.{part}").encode() for part in ("crt", "key")))
+    spec = parse_certificate(testbed.ssh("cp1", f"cat {pki}/apiserver.crt").encode()).spec
     old = issue_certificate(ca, spec, datetime.now(UTC) - timedelta(days=355), 365)
     for part, pem in zip(("crt", "key"), old, strict=True):
-        bed.ssh("cp1", f"cat >{pki}/apiserver.{part}", stdin=pem.decode())
-    bed.ssh("cp1", f"rm {BASELINE}")  # so that the files do not count as drift
-    require_repaired(bed, "kbootstrap certs renew", require_reported(bed, "apiserver.crt expires in"))
+        testbed.ssh("cp1", f"cat >{pki}/apiserver.{part}", stdin=pem.decode())
+    testbed.ssh("cp1", f"rm {BASELINE}")  # so that the files do not count as drift
+    require_repaired(testbed, "kbootstrap certs renew", require_reported(testbed, "apiserver.crt expires in"))
 
 
 @pytest.mark.variant("other")
-def test_a_node_that_was_deleted_and_registered_by_hand(bed: Bed) -> None:
-    bed.kubectl("delete node w1")
-    bed.ssh("w1", "systemctl restart kubelet")
-    require_repaired(bed, UP, require_reported(bed, "w1: flannel uses the pod CIDR"))
+def test_a_node_that_was_deleted_and_registered_by_hand(testbed: Testbed) -> None:
+    testbed.kubectl("delete node w1")
+    testbed.ssh("w1", "systemctl restart kubelet")
+    require_repaired(testbed, UP, require_reported(testbed, "w1: flannel uses the pod CIDR"))
 
 
 @pytest.mark.variant("other")
-def test_up_fails_over_a_daemon_that_crashes(bed: Bed) -> None:
+def test_up_fails_over_a_daemon_that_crashes(testbed: Testbed) -> None:
     """A drop-in is not kbootstrap's to remove, so only the final check can notice."""
     drop_in = "/etc/systemd/system/kube-proxy.service.d"
-    bed.ssh("w1", f"mkdir {drop_in} && printf '[Service]\\nRuntimeMaxSec=8\\n' >{drop_in}/x.conf")
-    bed.ssh("w1", "systemctl daemon-reload && systemctl restart kube-proxy && sleep 50", timeout=90)
+    testbed.ssh("w1", f"mkdir {drop_in} && printf '[Service]\\nRuntimeMaxSec=8\\n' >{drop_in}/x.conf")
+    testbed.ssh("w1", "systemctl daemon-reload && systemctl restart kube-proxy && sleep 50", timeout=90)
     try:
-        assert "is ready" not in bed.run("up").expect(UNHEALTHY, "w1", "kube-proxy").text
+        assert "is ready" not in testbed.run("up").expect(UNHEALTHY, "w1", "kube-proxy").text
     finally:
-        bed.ssh("w1", f"rm -r {drop_in} && systemctl daemon-reload && systemctl restart kube-proxy")
-    bed.run("up").expect(0, "is ready")
+        testbed.ssh("w1", f"rm -r {drop_in} && systemctl daemon-reload && systemctl restart kube-proxy")
+    testbed.run("up").expect(0, "is ready")
 
 
 @pytest.mark.variant("other")
-def test_up_fails_while_the_tunnel_is_blocked(bed: Bed) -> None:
+def test_up_fails_while_the_tunnel_is_blocked(testbed: Testbed) -> None:
     case = blocked("w1 w2", "input", "udp dport 8472")
-    case.damage.do(bed)
+    case.damage.do(testbed)
     try:
-        assert "is ready" not in (outcome := bed.run("up")).text
+        assert "is ready" not in (outcome := testbed.run("up")).text
         assert (outcome.code != 0, "8472" in outcome.text) == (True, True), outcome.text
-        require_reported(bed, "cannot reach the CoreDNS pods", "open UDP port 8472")
+        require_reported(testbed, "cannot reach the CoreDNS pods", "open UDP port 8472")
     finally:
-        case.by_hand.do(bed)
-    bed.run("up").expect(0, "is ready")
+        case.by_hand.do(testbed)
+    testbed.run("up").expect(0, "is ready")
 
 
 @pytest.mark.variant("other")
-def test_backups_that_are_missing_or_overdue(bed: Bed) -> None:
-    everywhere = " ".join(bed.control_planes)
+def test_backups_that_are_missing_or_overdue(testbed: Testbed) -> None:
+    everywhere = " ".join(testbed.control_planes)
     deleted = Damage(everywhere, "rm -rf /var/lib/kbootstrap/backups/*")
-    bed.change({"backup": None})
-    bed.run("up").expect()
-    deleted.do(bed)
-    bed.write({"backup": {"continuous": False}})
-    bed.run("up").expect(0, "created backup")
-    Case(deleted, ("there is none yet",), "kbootstrap backup run").run(bed)
-    bed.change({"backup": {"schedule": "*:*:0/20"}})
-    bed.run("up").expect()
-    Case(Damage(everywhere, "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(bed)
-    bed.write({})
-    bed.run("up").expect()
+    testbed.change({"backup": None})
+    testbed.run("up").expect()
+    deleted.do(testbed)
+    testbed.write({"backup": {"continuous": False}})
+    testbed.run("up").expect(0, "created backup")
+    Case(deleted, ("there is none yet",), "kbootstrap backup run").run(testbed)
+    testbed.change({"backup": {"schedule": "*:*:0/20"}})
+    testbed.run("up").expect()
+    Case(Damage(everywhere, "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(testbed)
+    testbed.write({})
+    testbed.run("up").expect()
 
 
-def test_a_typo_in_a_manifest_does_not_block_a_repair(bed: Bed) -> None:
-    (bed.directory / "typo.yaml").write_text("kind: [")
-    bed.change({"manifests": {"typo": "typo.yaml"}})
+def test_a_typo_in_a_manifest_does_not_block_a_repair(testbed: Testbed) -> None:
+    (testbed.directory / "typo.yaml").write_text("kind: [")
+    testbed.change({"manifests": {"typo": "typo.yaml"}})
     try:
-        bed.ssh("w2", "systemctl stop kubelet")
-        bed.run("status").expect(UNHEALTHY, "kubelet")
-        bed.run("up").expect(UNHEALTHY, "partly-applied")
-        assert bed.ssh("w2", "systemctl is-active kubelet") == "active"
-        bed.run("up").expect(3, "typo.yaml")
-        bed.kubectl("get configmap/shop namespace/local-path-storage")
+        testbed.ssh("w2", "systemctl stop kubelet")
+        testbed.run("status").expect(UNHEALTHY, "kubelet")
+        testbed.run("up").expect(UNHEALTHY, "partly-applied")
+        assert testbed.ssh("w2", "systemctl is-active kubelet") == "active"
+        testbed.run("up").expect(3, "typo.yaml")
+        testbed.kubectl("get configmap/shop namespace/local-path-storage")
     finally:
-        bed.write({})
-    bed.run("up").expect()
+        testbed.write({})
+    testbed.run("up").expect()
 
 
 @pytest.mark.variant("other")
-def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
-    bed.run("verify").expect()
-    bed.require_converged()
+def test_the_cluster_is_verified_after_all_that(testbed: Testbed) -> None:
+    testbed.run("verify").expect()
+    testbed.require_converged()

@@ -5,10 +5,10 @@ import re
 import pytest
 
 from tests.e2e import damage
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import REPAIRS_SUBNET as SUBNET
 from tests.e2e.damage import Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
+from tests.e2e.testbed import Testbed
 
 ALL, CP1, CP3 = "cp1 cp2 cp3", SUBNET[11], SUBNET[13]
 REPLACE = "kbootstrap node replace cp3 --force"
@@ -96,54 +96,54 @@ REPLACEMENTS = {
 
 
 @pytest.fixture(scope="module")
-def bed(repairs_journey: Bed) -> Bed:
+def testbed(repairs_journey: Testbed) -> Testbed:
     return repairs_journey
 
 
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.variant("damage", draw=3)
-def test_the_advice_repairs(bed: Bed, case: str) -> None:
-    CASES[case].run(bed)
+def test_the_advice_repairs(testbed: Testbed, case: str) -> None:
+    CASES[case].run(testbed)
 
 
 @pytest.mark.parametrize("case", REPLACEMENTS)
 @pytest.mark.variant("member")
-def test_a_member_is_replaced(bed: Bed, case: str) -> None:
-    REPLACEMENTS[case].run(bed)
-    bed.run("verify").expect()
+def test_a_member_is_replaced(testbed: Testbed, case: str) -> None:
+    REPLACEMENTS[case].run(testbed)
+    testbed.run("verify").expect()
 
 
 @pytest.mark.variant("damage", draw=3)
-def test_a_member_that_is_cut_off_falls_behind(bed: Bed) -> None:
+def test_a_member_that_is_cut_off_falls_behind(testbed: Testbed) -> None:
     case = blocked("cp3", "input", "tcp sport 2380 drop; tcp dport 2380")  # members dial each other
-    case.damage.do(bed)
+    case.damage.do(testbed)
     try:
-        require_reported(bed, "cp3: its etcd member is cut off", OPEN_PEER_PORT)
-        bed.ssh("cp1", POST + """ --data '{"key": "eA=="}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]'""")
-        require_reported(bed, "entries behind")
+        require_reported(testbed, "cp3: its etcd member is cut off", OPEN_PEER_PORT)
+        testbed.ssh("cp1", POST + """ --data '{"key": "eA=="}' 'https://127.0.0.1:2379/v3/kv/put?[1-1100]'""")
+        require_reported(testbed, "entries behind")
     finally:
-        case.by_hand.do(bed)
-    require_reported(bed)
+        case.by_hand.do(testbed)
+    require_reported(testbed)
 
 
 @pytest.mark.variant("damage", draw=3)
-def test_a_database_that_grows_to_its_quota(bed: Bed) -> None:
+def test_a_database_that_grows_to_its_quota(testbed: Testbed) -> None:
     put = "head -c 1000000 /dev/urandom | etcdctl --command-timeout=60s put /filler/$n"
     size = "$(etcdctl endpoint status --write-out=fields | sed -n 's/^\"DBSize\" : //p')"
-    bed.ssh("cp1", f"for n in $(seq 60); do [ {size} -gt 56000000 ] || {put}; done", timeout=300)
-    require_reported(bed, "its etcd database uses", "quota_bytes")
+    testbed.ssh("cp1", f"for n in $(seq 60); do [ {size} -gt 56000000 ] || {put}; done", timeout=300)
+    require_reported(testbed, "its etcd database uses", "quota_bytes")
     revision = "$(etcdctl del /filler/ --prefix --write-out=fields | sed -n 's/^\"Revision\" : //p')"
-    bed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
-    require_reported(bed, "kbootstrap etcd defrag")
-    assert set(damage.follow_advice(bed)) == {"kbootstrap etcd defrag"}
+    testbed.ssh("cp1", f"etcdctl --command-timeout=60s compaction --physical {revision}")
+    require_reported(testbed, "kbootstrap etcd defrag")
+    assert set(damage.follow_advice(testbed)) == {"kbootstrap etcd defrag"}
 
-    bed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
-    [quota, *_] = re.findall(r"quota_bytes: (\d+)", str(require_reported(bed, "alarm:NOSPACE")))
-    bed.change({"etcd": {"quota_bytes": int(quota)}})
-    require_repaired(bed, UP, require_reported(bed, "disarms the alarm"))
+    testbed.ssh("cp1", f"for n in $(seq 100); do {put} || break; done", timeout=300)
+    [quota, *_] = re.findall(r"quota_bytes: (\d+)", str(require_reported(testbed, "alarm:NOSPACE")))
+    testbed.change({"etcd": {"quota_bytes": int(quota)}})
+    require_repaired(testbed, UP, require_reported(testbed, "disarms the alarm"))
 
 
 @pytest.mark.variant("damage", draw=3)
-def test_the_cluster_is_verified_after_all_that(bed: Bed) -> None:
-    bed.run("verify").expect()
-    bed.require_converged()
+def test_the_cluster_is_verified_after_all_that(testbed: Testbed) -> None:
+    testbed.run("verify").expect()
+    testbed.require_converged()

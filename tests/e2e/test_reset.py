@@ -1,18 +1,18 @@
 """`reset` removes everything and leaves bare hosts, on which test_places.py can create a cluster."""
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import Shared
 from tests.e2e.observe import installed_state
+from tests.e2e.testbed import Testbed
 
 
-def test_reset_requires_confirmation(shared: Bed) -> None:
+def test_reset_requires_confirmation(shared: Testbed) -> None:
     outcome = shared.run("reset")
     assert outcome.code != 0
     assert "Traceback" not in outcome.text
     shared.require_converged()
 
 
-def test_reset_leaves_the_hosts_as_they_were(shared: Bed, shared_cluster: Shared) -> None:
+def test_reset_leaves_the_hosts_as_they_were(shared: Testbed, shared_cluster: Shared) -> None:
     assert installed_state(shared) != shared_cluster.found
     try:
         shared.run("reset", "--yes").expect()

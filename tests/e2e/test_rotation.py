@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.journey import IDENTITY
 from tests.e2e.rotating import PKI, deploy, require_worthless, steal, without_failed_requests
+from tests.e2e.testbed import CHANGES, Testbed
 
 SECONDS = 1800
 SEED = (
@@ -21,43 +21,43 @@ UNHEALTHY, REFUSED = 7, 5
 
 
 @pytest.fixture(scope="module")
-def bed(keys_journey: Bed) -> Bed:
+def testbed(keys_journey: Testbed) -> Testbed:
     deploy(keys_journey)
     return keys_journey
 
 
 @pytest.mark.variant("rotation")
-def test_all_keys_are_replaced_and_an_older_backup_is_restored(bed: Bed) -> None:
-    bed.change({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
-    stolen = steal(bed)
-    bed.run("rotate", "all", "--plan").expect(CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca")
-    bed.run("rotate", "all").expect(130, "Type the cluster's name")
-    bed.run("up").expect()
+def test_all_keys_are_replaced_and_an_older_backup_is_restored(testbed: Testbed) -> None:
+    testbed.change({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
+    stolen = steal(testbed)
+    testbed.run("rotate", "all", "--plan").expect(CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca")
+    testbed.run("rotate", "all").expect(130, "Type the cluster's name")
+    testbed.run("up").expect()
 
-    with without_failed_requests(bed):
-        done = bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(
+    with without_failed_requests(testbed):
+        done = testbed.run("rotate", "all", "--yes", timeout=SECONDS).expect(
             0, "no longer accepted", "after the rotation is in backup"
         )
-    bed.note(done.timing)
-    require_worthless(bed, stolen)
-    bed.require_converged()
-    bed.run("status").expect()
-    bed.run("certs", "check").expect()
-    bed.run("verify", "--hosts-only").expect()
-    runs = json.loads(bed.run("history", "--json").out)["runs"]
+    testbed.note(done.timing)
+    require_worthless(testbed, stolen)
+    testbed.require_converged()
+    testbed.run("status").expect()
+    testbed.run("certs", "check").expect()
+    testbed.run("verify", "--hosts-only").expect()
+    runs = json.loads(testbed.run("history", "--json").out)["runs"]
     assert [run["outcome"] for run in runs if run["command"] == "rotate all"][-1:] == ["ok"]
 
     before = done.text.partition("before the rotation is in backup ")[2].split()[0]
-    restored = bed.run("restore", before, "--identity", IDENTITY, "--yes", timeout=SECONDS)
+    restored = testbed.run("restore", before, "--identity", IDENTITY, "--yes", timeout=SECONDS)
     restored.expect(0, "stay in use", "rotate encryption")
     assert set(stolen.responses().values()) <= {401, "no connection"}
-    bed.run("rotate", "encryption", "--yes", timeout=SECONDS).expect()
-    require_worthless(bed, stolen)
+    testbed.run("rotate", "encryption", "--yes", timeout=SECONDS).expect()
+    require_worthless(testbed, stolen)
 
 
-def kill_rotation(bed: Bed, stage: int, restarts: int, seconds: float) -> None:
+def kill_rotation(testbed: Testbed, stage: int, restarts: int, seconds: float) -> None:
     """Run `rotate all`, and kill it some restarts and seconds after it has reached a stage."""
-    with bed.start("rotate", "all", "--yes", "--json") as process:
+    with testbed.start("rotate", "all", "--yes", "--json") as process:
         assert process.stdout
         assert process.stderr
         reached, lines = False, []
@@ -68,35 +68,35 @@ def kill_rotation(bed: Bed, stage: int, restarts: int, seconds: float) -> None:
             if reached and restarts <= 0:
                 time.sleep(seconds)
                 process.kill()
-                bed.note(f"killed {seconds:.1f} s after {line.strip()}")
+                testbed.note(f"killed {seconds:.1f} s after {line.strip()}")
                 return
         raise AssertionError(f"ended before it was killed:\n{''.join(lines[-8:])}{process.stderr.read()}")
 
 
 @pytest.mark.variant("rotation")
-def test_a_rotation_is_killed_in_each_stage(bed: Bed) -> None:
-    chance, stolen = random.Random(SEED), steal(bed)
-    bed.note(f"seed {SEED}")
+def test_a_rotation_is_killed_in_each_stage(testbed: Testbed) -> None:
+    chance, stolen = random.Random(SEED), steal(testbed)
+    testbed.note(f"seed {SEED}")
 
     def kill(stage: int, times: int) -> None:
         for _ in range(1 if os.environ.get("SEED") else times):
-            kill_rotation(bed, stage, chance.randrange(7), chance.uniform(0, 8))
+            kill_rotation(testbed, stage, chance.randrange(7), chance.uniform(0, 8))
 
-    with without_failed_requests(bed):
+    with without_failed_requests(testbed):
         kill(1, 3)
-        bed.run("status").expect(UNHEALTHY, "`rotate all`", "`kbootstrap resume` continues it")
-        bed.run("rotate", "ca", "--yes").expect(
+        testbed.run("status").expect(UNHEALTHY, "`rotate all`", "`kbootstrap resume` continues it")
+        testbed.run("rotate", "ca", "--yes").expect(
             REFUSED, "`rotate all` has not finished", "`kbootstrap resume` continues it"
         )
         kill(2, 4)
-        bed.run("up", timeout=SECONDS).expect(0, "is unfinished")
-        paused = bed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
+        testbed.run("up", timeout=SECONDS).expect(0, "is unfinished")
+        paused = testbed.run("rotate", "all", "--pause", "--yes", timeout=SECONDS)
         paused.expect(0, "Paused", "Secret rotating/legacy", "kubeconfigs")
         assert set(stolen.responses().values()) == {200}
-        bed.run("status").expect(UNHEALTHY, "is paused")
+        testbed.run("status").expect(UNHEALTHY, "is paused")
         kill(3, 3)
-        bed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "Resumes the rotation", "no longer accepted")
-    require_worthless(bed, stolen)
-    bed.require_converged()
-    bed.run("status").expect()
-    assert "PRIVATE" not in bed.ssh("cp1", f"cat {PKI}/rotation.json")
+        testbed.run("rotate", "all", "--yes", timeout=SECONDS).expect(0, "Resumes the rotation", "no longer accepted")
+    require_worthless(testbed, stolen)
+    testbed.require_converged()
+    testbed.run("status").expect()
+    assert "PRIVATE" not in testbed.ssh("cp1", f"cat {PKI}/rotation.json")

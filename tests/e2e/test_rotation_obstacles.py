@@ -11,13 +11,13 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import create_ca
 from tests.company_pki import Company
-from tests.e2e.bed import CHANGES, Bed
-from tests.e2e.conftest import PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.journey import KEY
 from tests.e2e.rotating import PKI
 from tests.e2e.test_certs import LONG_AGO, USERS, _expiring
 from tests.e2e.test_registry import PASSWORD, pull, push, registry
 from tests.e2e.test_rotation import SECONDS
+from tests.e2e.testbed import CHANGES, Testbed
 
 INVALID, STOPPED = 3, 7
 MANY = 10_000
@@ -49,96 +49,100 @@ BINDING = {
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    bed = beds(
+def testbed(testbeds: TestbedFactory) -> Testbed:
+    testbed = testbeds(
         standard(name=f"{PREFIX}rotate", subnet=IPv4Network("198.18.161.0/24"), workers=1, etcd=1, control_planes=2)
     )
     for name, text in {"ci": PASSWORD, "key.txt": KEY}.items():
-        (bed.directory / name).write_text(f"{text}\n")
-        (bed.directory / name).chmod(0o600)
+        (testbed.directory / name).write_text(f"{text}\n")
+        (testbed.directory / name).chmod(0o600)
     settings = {
         "registry": {"users": {"ci": {"file": "./ci"}}},
         "addons": {"metrics-server": {}},
         "backup": {"recipients": [str(KEY.to_public())], "continuous": True},
         "kube_apiserver": {"shutdown_delay_seconds": 1},
     }
-    bed.change(settings)
-    bed.run("up").expect()
-    return bed
+    testbed.change(settings)
+    testbed.run("up").expect()
+    return testbed
 
 
-def rotate(bed: Bed, *arguments: str):
-    return bed.run("rotate", *arguments, "--yes", timeout=SECONDS)
+def rotate(testbed: Testbed, *arguments: str):
+    return testbed.run("rotate", *arguments, "--yes", timeout=SECONDS)
 
 
-def require_serving(bed: Bed, image: str) -> None:
+def require_serving(testbed: Testbed, image: str) -> None:
     """Fail unless the registry replicates and serves a new image, and metrics-server has fresh metrics."""
-    push(bed, f"{image}:1")
+    push(testbed, f"{image}:1")
     stored = f"ls -d /var/lib/kube-registry/images/docker/registry/v2/repositories/{image}/_manifests/tags/1"
-    for name in bed.control_planes:
-        wait_until(lambda name=name: bed.ssh(name, stored, check=False), seconds=90, what="the image is copied")
-    pull(bed, f"{registry(bed)}/{image}:1")
+    for name in testbed.control_planes:
+        wait_until(lambda name=name: testbed.ssh(name, stored, check=False), seconds=90, what="the image is copied")
+    pull(testbed, f"{registry(testbed)}/{image}:1")
     began = f"{datetime.now(UTC):%FT%TZ}"
     times = "kubectl get nodes.metrics.k8s.io w1 --output=jsonpath={.timestamp}"
-    wait_until(lambda: bed.ssh("cp1", times, check=False) > began, seconds=120, what="metrics are collected")
+    wait_until(lambda: testbed.ssh("cp1", times, check=False) > began, seconds=120, what="metrics are collected")
 
 
-def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(bed: Bed) -> None:
-    bed.kubectl("create secret generic frozen --from-literal=value=ice")
-    bed.ssh("cp1", "kubectl create -f -", stdin=json.dumps(FROZEN) + json.dumps(BINDING))
-    bed.ssh("cp1", "sh", stdin=with_credentials(CREATE_SECRETS), timeout=600, check=False)  # curl does not retry
-    bed.kubectl("create secret generic busy")
-    secrets = bed.ssh("cp1", COUNT_SECRETS, timeout=120)
+def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(testbed: Testbed) -> None:
+    testbed.kubectl("create secret generic frozen --from-literal=value=ice")
+    testbed.ssh("cp1", "kubectl create -f -", stdin=json.dumps(FROZEN) + json.dumps(BINDING))
+    testbed.ssh("cp1", "sh", stdin=with_credentials(CREATE_SECRETS), timeout=600, check=False)  # curl does not retry
+    testbed.kubectl("create secret generic busy")
+    secrets = testbed.ssh("cp1", COUNT_SECRETS, timeout=120)
     assert int(secrets) > MANY * 0.9
-    bed.ssh("cp1", f"systemd-run --unit=busy sh -c '{KEEP_CHANGING}'")
-    stopped = rotate(bed, "all").expect(STOPPED, "old encryption key is kept, because 1 of", "secrets/default/frozen")
-    bed.ssh("cp1", "systemctl stop busy")
-    bed.kubectl("delete validatingadmissionpolicy frozen")
-    rotate(bed, "all").expect(0, "Resumes", "export-keys")
-    assert bed.ssh("cp1", COUNT_SECRETS, timeout=120) == secrets
-    require_serving(bed, "first")
-    bed.require_converged()
+    testbed.ssh("cp1", f"systemd-run --unit=busy sh -c '{KEEP_CHANGING}'")
+    stopped = rotate(testbed, "all").expect(
+        STOPPED, "old encryption key is kept, because 1 of", "secrets/default/frozen"
+    )
+    testbed.ssh("cp1", "systemctl stop busy")
+    testbed.kubectl("delete validatingadmissionpolicy frozen")
+    rotate(testbed, "all").expect(0, "Resumes", "export-keys")
+    assert testbed.ssh("cp1", COUNT_SECRETS, timeout=120) == secrets
+    require_serving(testbed, "first")
+    testbed.require_converged()
 
     before = stopped.text.partition("before the rotation is in backup ")[2].split()[0]
-    identity = ("--identity", str(bed.directory / "key.txt"))
-    bed.run("backup", "export-keys", "--output", str(bed.directory / "keys"), *identity).expect()
-    (export,) = (bed.directory / "keys").glob("*.age")
-    bed.run("backup", "rehearse", before, "--keys", str(export), *identity).expect()
-    bed.run("restore", before, *identity, "--yes", timeout=SECONDS).expect(0, "comes back")
-    assert bed.kubectl("get secret frozen --output=jsonpath={.data.value}") == "aWNl"
-    bed.kubectl("delete validatingadmissionpolicy frozen")
+    identity = ("--identity", str(testbed.directory / "key.txt"))
+    testbed.run("backup", "export-keys", "--output", str(testbed.directory / "keys"), *identity).expect()
+    (export,) = (testbed.directory / "keys").glob("*.age")
+    testbed.run("backup", "rehearse", before, "--keys", str(export), *identity).expect()
+    testbed.run("restore", before, *identity, "--yes", timeout=SECONDS).expect(0, "comes back")
+    assert testbed.kubectl("get secret frozen --output=jsonpath={.data.value}") == "aWNl"
+    testbed.kubectl("delete validatingadmissionpolicy frozen")
 
 
-def test_the_move_to_a_company_ca_waits_for_pods(bed: Bed, tmp_path) -> None:
+def test_the_move_to_a_company_ca_waits_for_pods(testbed: Testbed, tmp_path) -> None:
     company = Company(tmp_path, ("rsa:2048",))
     company.issue("root", None)
     company.issue("cluster", "root")
-    bed.change({"certificates": {"ca": {"certificate": f"{tmp_path}/cluster.crt", "key": f"{tmp_path}/cluster.key"}}})
-    bed.run("rotate", "ca", "--plan").expect(CHANGES, "until these pods have restarted", "kube-system/coredns")
-    hint = rotate(bed, "ca").expect(STOPPED, "kube-system/coredns").text.partition("restart them (`")[2]
-    bed.ssh("cp1", hint.partition("`")[0])
-    replaced = lambda: "until these pods" not in bed.run("rotate", "ca", "--plan").text  # noqa: E731
+    testbed.change(
+        {"certificates": {"ca": {"certificate": f"{tmp_path}/cluster.crt", "key": f"{tmp_path}/cluster.key"}}}
+    )
+    testbed.run("rotate", "ca", "--plan").expect(CHANGES, "until these pods have restarted", "kube-system/coredns")
+    hint = rotate(testbed, "ca").expect(STOPPED, "kube-system/coredns").text.partition("restart them (`")[2]
+    testbed.ssh("cp1", hint.partition("`")[0])
+    replaced = lambda: "until these pods" not in testbed.run("rotate", "ca", "--plan").text  # noqa: E731
     wait_until(replaced, seconds=180, what="the pods are replaced")
-    rotate(bed, "ca").expect()
-    assert parse_certificate(bed.ssh("cp1", f"cat {PKI}/apiserver.crt").encode()).issuer.startswith("CN=cluster,")
-    (bed.directory / "ca.crt").write_bytes(company.read("root.crt"))
-    require_serving(bed, "second")
-    rotate(bed, "all").expect(INVALID, "certificates.ca is the CA that the cluster already uses")
-    bed.change({"certificates": {"ca": None}})
+    rotate(testbed, "ca").expect()
+    assert parse_certificate(testbed.ssh("cp1", f"cat {PKI}/apiserver.crt").encode()).issuer.startswith("CN=cluster,")
+    (testbed.directory / "ca.crt").write_bytes(company.read("root.crt"))
+    require_serving(testbed, "second")
+    rotate(testbed, "all").expect(INVALID, "certificates.ca is the CA that the cluster already uses")
+    testbed.change({"certificates": {"ca": None}})
 
 
-def test_expired_cas_are_replaced(bed: Bed) -> None:
-    scripts = _expiring(bed)
+def test_expired_cas_are_replaced(testbed: Testbed) -> None:
+    scripts = _expiring(testbed)
     for stem in ("etcd/ca", "front-proxy-ca"):
-        certificate, key = (bed.ssh("cp1", f"cat {PKI}/{stem}.{kind}").encode() for kind in ("crt", "key"))
+        certificate, key = (testbed.ssh("cp1", f"cat {PKI}/{stem}.{kind}").encode() for kind in ("crt", "key"))
         name = parse_certificate(certificate).spec.common_name
-        expired = create_ca(name, bed.spec.name, LONG_AGO, 365, key).certificate.decode()
+        expired = create_ca(name, testbed.spec.name, LONG_AGO, 365, key).certificate.decode()
         for host in scripts:
             scripts[host] += f"[ ! -e {PKI}/{stem}.crt ] || printf %s '{expired}' >{PKI}/{stem}.crt\n"
     for host, script in scripts.items():
-        bed.ssh(host, "sh -eu", stdin=script)
-    bed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
-    bed.run("up").expect(5, "`kbootstrap rotate all --no-backup`")
-    rotate(bed, "all", "--no-backup", "--force").expect()
-    bed.run("certs", "check").expect()
-    bed.require_converged()
+        testbed.ssh(host, "sh -eu", stdin=script)
+    testbed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
+    testbed.run("up").expect(5, "`kbootstrap rotate all --no-backup`")
+    rotate(testbed, "all", "--no-backup", "--force").expect()
+    testbed.run("certs", "check").expect()
+    testbed.require_converged()

@@ -1,8 +1,8 @@
 """An application scales up under load, and scales down afterward."""
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_policies import AGNHOST
+from tests.e2e.testbed import Testbed
 
 HTTP_PORT = 30008
 LEAST, MOST = 2, 5
@@ -51,28 +51,28 @@ spec:
 MADE = "horizontalpodautoscaler/shop ingress/shop service/shop deployment/shop"
 
 
-def test_load_brings_pods_and_its_end_takes_them_away(addons_journey: Bed) -> None:
-    bed = addons_journey
-    bed.write({"addons": {"metrics-server": {}, "traefik": {}}})
-    url = f"http://{bed.spec.vip}:{HTTP_PORT}/hostname?[1-10000000]"
+def test_load_brings_pods_and_its_end_takes_them_away(addons_journey: Testbed) -> None:
+    testbed = addons_journey
+    testbed.write({"addons": {"metrics-server": {}, "traefik": {}}})
+    url = f"http://{testbed.spec.vip}:{HTTP_PORT}/hostname?[1-10000000]"
     users = f"curl --silent --output /dev/null --parallel --parallel-max 20 --header 'Host: shop.example.com' '{url}'"
     try:
-        bed.run("up").expect()
-        bed.run("verify", "--live-only").expect()  # which brings the image
-        bed.ssh("cp1", "kubectl apply --filename=-", stdin=SHOP)
-        wait_until(lambda: pods(bed) == LEAST, seconds=SCALED_SECONDS, what=f"there are {LEAST} pods")
-        bed.ssh("w1", f"systemd-run --quiet --unit=users {users}")
-        more = wait_until(lambda: pods(bed) == MOST, seconds=SCALED_SECONDS, what=f"there are {MOST} pods")
-        bed.ssh("w1", "systemctl stop users")
-        fewer = wait_until(lambda: pods(bed) == LEAST, seconds=SCALED_SECONDS, what=f"there are {LEAST} pods again")
-        bed.note(f"from {LEAST} to {MOST} pods after {more:.0f} s of load, and back {fewer:.0f} s after its end")
+        testbed.run("up").expect()
+        testbed.run("verify", "--live-only").expect()  # which brings the image
+        testbed.ssh("cp1", "kubectl apply --filename=-", stdin=SHOP)
+        wait_until(lambda: pods(testbed) == LEAST, seconds=SCALED_SECONDS, what=f"there are {LEAST} pods")
+        testbed.ssh("w1", f"systemd-run --quiet --unit=users {users}")
+        more = wait_until(lambda: pods(testbed) == MOST, seconds=SCALED_SECONDS, what=f"there are {MOST} pods")
+        testbed.ssh("w1", "systemctl stop users")
+        fewer = wait_until(lambda: pods(testbed) == LEAST, seconds=SCALED_SECONDS, what=f"there are {LEAST} pods again")
+        testbed.note(f"from {LEAST} to {MOST} pods after {more:.0f} s of load, and back {fewer:.0f} s after its end")
     finally:
-        bed.ssh("w1", "systemctl stop users 2>/dev/null || true")
-        bed.kubectl(f"delete --ignore-not-found {MADE}")
-        bed.write({})
-        bed.run("up", "--allow-data-loss").expect()
+        testbed.ssh("w1", "systemctl stop users 2>/dev/null || true")
+        testbed.kubectl(f"delete --ignore-not-found {MADE}")
+        testbed.write({})
+        testbed.run("up", "--allow-data-loss").expect()
 
 
-def pods(bed: Bed) -> int:
+def pods(testbed: Testbed) -> int:
     """Return the number of serving pods."""
-    return int(bed.kubectl("get deployment shop --output=jsonpath={.status.readyReplicas}") or 0)
+    return int(testbed.kubectl("get deployment shop --output=jsonpath={.status.readyReplicas}") or 0)

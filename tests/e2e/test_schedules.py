@@ -11,10 +11,10 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.lab.spec import standard
 from kbootstrap.workflows.planning.artifacts import TEST_IMAGE
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import DRILLS_SUBNET, PREFIX, BedFactory, wait_until
+from tests.e2e.conftest import DRILLS_SUBNET, PREFIX, TestbedFactory, wait_until
 from tests.e2e.journey import DRILL_SETTINGS, IDENTITY, KEY
 from tests.e2e.operations import COMMAND, install_kbootstrap
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import lab_release
 
 HOST = "w2"
@@ -25,9 +25,9 @@ SECONDS = 300
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
+def testbed(testbeds: TestbedFactory) -> Testbed:
     settings = {**DRILL_SETTINGS, "backup": {"recipients": [str(KEY.to_public())]}, "hosts": {HOST: None}}
-    made = beds(standard(name=f"{PREFIX}timers", subnet=DRILLS_SUBNET), settings)
+    made = testbeds(standard(name=f"{PREFIX}timers", subnet=DRILLS_SUBNET), settings)
     (made.directory / IDENTITY).write_text(f"{KEY}\n")
     made.run("up").expect()
     install_kbootstrap(made, HOST, made.directory / IDENTITY, *artifacts())
@@ -43,61 +43,63 @@ def artifacts() -> list[Path]:
     return [cache.root / "index.json", *(artifact.path for artifact in found.values())]
 
 
-def there(bed: Bed, line: str, *, check: bool = True) -> str:
+def there(testbed: Testbed, line: str, *, check: bool = True) -> str:
     """Run a command on the operations host and return its output."""
-    return bed.ssh(HOST, f"{COMMAND} {line} --inventory {bed.inventory}", check=check, timeout=SECONDS)
+    return testbed.ssh(HOST, f"{COMMAND} {line} --inventory {testbed.inventory}", check=check, timeout=SECONDS)
 
 
-def soon(bed: Bed) -> str:
+def soon(testbed: Testbed) -> str:
     """Return a schedule that fires once, within the next minute. A second run would hide the first one's result."""
-    return bed.ssh(HOST, "date --date='+30 seconds' +'*-*-* *:%M:59'").strip()
+    return testbed.ssh(HOST, "date --date='+30 seconds' +'*-*-* *:%M:59'").strip()
 
 
-def result(bed: Bed, unit: str) -> str:
+def result(testbed: Testbed, unit: str) -> str:
     """Return the result of the service's last run; empty if it has not run yet."""
-    shown = bed.ssh(HOST, f"systemctl show --property=Result,ExecMainExitTimestampMonotonic --value {unit}.service")
+    shown = testbed.ssh(HOST, f"systemctl show --property=Result,ExecMainExitTimestampMonotonic --value {unit}.service")
     how, ended = shown.splitlines()
     return how if ended != "0" else ""
 
 
-def fired(bed: Bed, unit: str) -> str:
+def fired(testbed: Testbed, unit: str) -> str:
     """Wait for the timer to run the service, and return the result."""
-    took = wait_until(lambda: bool(result(bed, unit)), seconds=SECONDS, what=f"{unit} has run")
-    bed.note(f"{unit} had run after {took:.0f} s: {result(bed, unit)}")
-    return result(bed, unit)
+    took = wait_until(lambda: bool(result(testbed, unit)), seconds=SECONDS, what=f"{unit} has run")
+    testbed.note(f"{unit} had run after {took:.0f} s: {result(testbed, unit)}")
+    return result(testbed, unit)
 
 
-def test_a_scheduled_rehearsal(bed: Bed) -> None:
-    unit = f"kbootstrap-rehearse-{bed.spec.name}"
-    bed.run("backup", "run").expect()
-    order = f"backup rehearse --identity {bed.directory / IDENTITY} --on cp1 --schedule"
-    assert unit in there(bed, f"{order} '{soon(bed)}'")
-    assert fired(bed, unit) == "success", bed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
-    assert "no rehearsals" in there(bed, f"{order} off")
-    assert bed.ssh(HOST, "ls /etc/systemd/system/kbootstrap-rehearse-* 2>/dev/null || true") == ""
-    listed = json.loads(bed.run("backup", "list", "--json").expect().out)
+def test_a_scheduled_rehearsal(testbed: Testbed) -> None:
+    unit = f"kbootstrap-rehearse-{testbed.spec.name}"
+    testbed.run("backup", "run").expect()
+    order = f"backup rehearse --identity {testbed.directory / IDENTITY} --on cp1 --schedule"
+    assert unit in there(testbed, f"{order} '{soon(testbed)}'")
+    assert fired(testbed, unit) == "success", testbed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
+    assert "no rehearsals" in there(testbed, f"{order} off")
+    assert testbed.ssh(HOST, "ls /etc/systemd/system/kbootstrap-rehearse-* 2>/dev/null || true") == ""
+    listed = json.loads(testbed.run("backup", "list", "--json").expect().out)
     assert [backup["rehearsed"]["ok"] for backup in listed["backups"]] == [True], listed
 
 
-def test_a_failed_rehearsal_is_reported(bed: Bed, tmp_path: Path) -> None:
+def test_a_failed_rehearsal_is_reported(testbed: Testbed, tmp_path: Path) -> None:
     """Uses an invalid key."""
-    unit = f"kbootstrap-rehearse-{bed.spec.name}"
-    bed.ssh(HOST, "mkdir -p /root/keys && cat >/root/keys/none.txt && chmod 600 /root/keys/none.txt", stdin="nothing\n")
+    unit = f"kbootstrap-rehearse-{testbed.spec.name}"
+    testbed.ssh(
+        HOST, "mkdir -p /root/keys && cat >/root/keys/none.txt && chmod 600 /root/keys/none.txt", stdin="nothing\n"
+    )
     order = "backup rehearse --identity /root/keys/none.txt --on cp1 --schedule"
-    there(bed, f"{order} '{soon(bed)}'")
-    assert fired(bed, unit) == "exit-code"
-    there(bed, f"{order} off")
-    assert "failed" in bed.ssh(HOST, "journalctl --no-pager --priority=err --output=cat")
+    there(testbed, f"{order} '{soon(testbed)}'")
+    assert fired(testbed, unit) == "exit-code"
+    there(testbed, f"{order} off")
+    assert "failed" in testbed.ssh(HOST, "journalctl --no-pager --priority=err --output=cat")
 
 
-def test_scheduled_drills(bed: Bed) -> None:
-    unit = f"kbootstrap-drill-{bed.spec.name}"
+def test_scheduled_drills(testbed: Testbed) -> None:
+    unit = f"kbootstrap-drill-{testbed.spec.name}"
     others = [word for drill in DRILLS if drill.name != DRILL for word in ("--without", drill.name)]
-    login = f"root@{bed.spec.hosts[HOST].address}"
-    when = ("--on-calendar", soon(bed), "--metrics", "/root/drills.prom")
-    assert unit in bed.run("drill", "schedule", "--host", login, *when, *others).expect().out
-    assert fired(bed, unit) == "success", bed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
-    bed.run("drill", "schedule", "--host", login, "--off").expect(0, "No drills are scheduled")
-    assert f'drill="{DRILL}"' in bed.ssh(HOST, "cat /root/drills.prom")
-    assert DRILL in there(bed, "drill history")
-    assert DRILL in there(bed, "status")
+    login = f"root@{testbed.spec.hosts[HOST].address}"
+    when = ("--on-calendar", soon(testbed), "--metrics", "/root/drills.prom")
+    assert unit in testbed.run("drill", "schedule", "--host", login, *when, *others).expect().out
+    assert fired(testbed, unit) == "success", testbed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
+    testbed.run("drill", "schedule", "--host", login, "--off").expect(0, "No drills are scheduled")
+    assert f'drill="{DRILL}"' in testbed.ssh(HOST, "cat /root/drills.prom")
+    assert DRILL in there(testbed, "drill history")
+    assert DRILL in there(testbed, "status")

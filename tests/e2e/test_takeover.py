@@ -15,9 +15,9 @@ from kbootstrap.probes.reports.report import Report
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, with_release
+from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.76.0/24")
 FROM_SOURCE = {"artifacts": {"source": "build"}}
@@ -33,77 +33,77 @@ def identity(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def taken(beds: BedFactory, identity: Path) -> Bed:
+def taken(testbeds: TestbedFactory, identity: Path) -> Testbed:
     """A cluster that the first release created and backed up, with a plan that it saved."""
-    bed = beds(standard(name=f"{PREFIX}old", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=3, workers=1))
+    testbed = testbeds(standard(name=f"{PREFIX}old", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=3, workers=1))
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     settings = {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}}
-    bed = replace(bed, settings=settings)
-    bed.write({})
-    released = with_release(bed, FIRST)
+    testbed = replace(testbed, settings=settings)
+    testbed.write({})
+    released = with_release(testbed, FIRST)
     released.run("up").expect(0, "is ready")
     released.run("backup", "run").expect()
-    bed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
-    released.run("plan", "--out", str(bed.directory / "old.plan")).expect(2)
-    return bed
+    testbed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
+    released.run("plan", "--out", str(testbed.directory / "old.plan")).expect(2)
+    return testbed
 
 
-def up_under_probes(bed: Bed, *, from_pod: bool = False) -> None:
+def up_under_probes(testbed: Testbed, *, from_pod: bool = False) -> None:
     """Run `up` under probes, none of which may fail."""
-    cluster = load(bed.inventory)
+    cluster = load(testbed.inventory)
     settings = ProbeSettings(rate=10, entry="endpoint", pod=PodPace(rate=5) if from_pod else None)
     with (
         connect_hosts(cluster) as connections,
         probe_cluster(cluster, connections, lambda _: None, settings) as recording,
     ):
-        bed.run("up").expect(0, "is ready")
+        testbed.run("up").expect(0, "is ready")
     seen = Report.of("up", [], recording.observation()).summary
     failed = {probe.name: probe.failed for probe in seen.probes}
-    bed.note(f"failed of sent requests: { {probe.name: (probe.failed, probe.requests) for probe in seen.probes} }")
+    testbed.note(f"failed of sent requests: { {probe.name: (probe.failed, probe.requests) for probe in seen.probes} }")
     assert seen.unnoticed, seen.problems
     assert not from_pod or failed[POD_DNS] == 0
 
 
-def take_over(bed: Bed, *, from_pod: bool = False) -> None:
+def take_over(testbed: Testbed, *, from_pod: bool = False) -> None:
     """Run `up` on a release's cluster. Its DNS moves to port 53, and its tokens keep their strict lifetime."""
-    up_under_probes(bed, from_pod=from_pod)
+    up_under_probes(testbed, from_pod=from_pod)
     port = "{.spec.template.spec.containers[0].ports[0].containerPort}"
-    assert bed.kubectl(f"-n kube-system get deployment coredns -o jsonpath='{port}'") == "53"
-    assert f"--{EXTENSION_FLAG}=false" in bed.ssh(bed.control_planes[0], "systemctl cat kube-apiserver")
+    assert testbed.kubectl(f"-n kube-system get deployment coredns -o jsonpath='{port}'") == "53"
+    assert f"--{EXTENSION_FLAG}=false" in testbed.ssh(testbed.control_planes[0], "systemctl cat kube-apiserver")
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_backup_of_each_release_is_restored(beds: BedFactory, identity: Path, release: str) -> None:
+def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity: Path, release: str) -> None:
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
     spec = standard(name=f"{PREFIX}rel", subnet=SUBNET, options=RELEASE_HOSTS, control_planes=1, workers=0)
-    bed = beds(spec, {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}})
+    testbed = testbeds(spec, {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}})
     try:
-        released = with_release(bed, release)
+        released = with_release(testbed, release)
         released.run("up").expect(0, "is ready")
-        bed.kubectl("create secret generic kept --from-literal=a=b")
+        testbed.kubectl("create secret generic kept --from-literal=a=b")
         released.run("backup", "run").expect()
-        bed.kubectl("delete secret kept")
-        bed.run("restore", "--identity", str(identity), "--yes", "--no-verify").expect(0, "restored in")
-        assert bed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
-        bed.kubectl("delete secret kept")
-        bed.run("restore", "--namespace", "default", "--identity", str(identity), "--yes").expect(0, "kept")
-        assert bed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
+        testbed.kubectl("delete secret kept")
+        testbed.run("restore", "--identity", str(identity), "--yes", "--no-verify").expect(0, "restored in")
+        assert testbed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
+        testbed.kubectl("delete secret kept")
+        testbed.run("restore", "--namespace", "default", "--identity", str(identity), "--yes").expect(0, "kept")
+        assert testbed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
     finally:
-        bed.lab.down()
+        testbed.lab.down()
 
 
-def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Bed) -> None:
+def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Testbed) -> None:
     taken.run("up", "--plan", str(taken.directory / "old.plan")).expect(
         1, "since the plan was created", "nothing was done"
     )
 
 
-def test_up_takes_over_the_cluster_without_downtime(taken: Bed) -> None:
+def test_up_takes_over_the_cluster_without_downtime(taken: Testbed) -> None:
     take_over(taken, from_pod=True)
     taken.require_converged()
     taken.run("verify").expect()
 
 
-def test_its_history_and_backups_are_there(taken: Bed, identity: Path) -> None:
+def test_its_history_and_backups_are_there(taken: Testbed, identity: Path) -> None:
     taken.run("history").expect(0, "up")
     taken.run("backup", "rehearse", "latest", "--identity", str(identity)).expect(0, "proven")

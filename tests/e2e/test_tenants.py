@@ -2,9 +2,9 @@
 
 import json
 
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_charts import PAUSE
+from tests.e2e.testbed import Testbed
 
 TENANTS = {
     "shop": {"namespaces": ["shop", "shop-test"], "quota": {"pods": 1}, "access": {"admin": ["leads"]}},
@@ -40,31 +40,31 @@ EVERYWHERE = {
 OURS = "get namespaces,secrets,validatingadmissionpolicies --all-namespaces --output=name"
 
 
-def test_two_teams_share_a_cluster(addons_journey: Bed) -> None:
-    bed = addons_journey
+def test_two_teams_share_a_cluster(addons_journey: Testbed) -> None:
+    testbed = addons_journey
 
     def ask(*questions: str) -> list[str]:
         commands = "".join(f"kubectl --kubeconfig={MEMBER} {question} 2>&1; echo {END}\n" for question in questions)
-        return bed.ssh("cp1", commands, stdin=json.dumps(EVERYWHERE)).split(END)[:-1]
+        return testbed.ssh("cp1", commands, stdin=json.dumps(EVERYWHERE)).split(END)[:-1]
 
-    before = bed.kubectl(OURS)
+    before = testbed.kubectl(OURS)
     try:
-        bed.write({"tenants": TENANTS})
-        bed.run("up").expect(0, "pods of one tenant can reach those of others")
-        member = bed.run("kubeconfig", "--tenant=shop", "--group=leads", "--user=ada", "--output=-").expect()
-        bed.ssh("cp1", f"umask 077; cat >{MEMBER}", stdin=member.out)
+        testbed.write({"tenants": TENANTS})
+        testbed.run("up").expect(0, "pods of one tenant can reach those of others")
+        member = testbed.run("kubeconfig", "--tenant=shop", "--group=leads", "--user=ada", "--output=-").expect()
+        testbed.ssh("cp1", f"umask 077; cat >{MEMBER}", stdin=member.out)
         start = f"run web --image={PAUSE}"
         wait_until(lambda: "created" in ask(start)[0], seconds=30, what="controllers know the new namespace")
         found = dict(zip(ANSWERS, ask(*ANSWERS), strict=True))
         assert {question: output for question, output in found.items() if ANSWERS[question] not in output} == {}
     finally:
-        bed.write({})
-        planned = bed.plan()
-        bed.run("up").expect()
-        [refused], pods = ask("get pods"), bed.kubectl("get pods --all-namespaces --output=name")
-        bed.ssh("cp1", f"rm -f {MEMBER}; kubectl delete namespace shop shop-test billing --ignore-not-found")
+        testbed.write({})
+        planned = testbed.plan()
+        testbed.run("up").expect()
+        [refused], pods = ask("get pods"), testbed.kubectl("get pods --all-namespaces --output=name")
+        testbed.ssh("cp1", f"rm -f {MEMBER}; kubectl delete namespace shop shop-test billing --ignore-not-found")
     assert "leave Namespace shop with everything in it as it is" in planned["cp1"][-1]
     assert "is forbidden" in refused
     assert "pod/web" in pods.splitlines()
     kept = "validatingadmissionpolicy.admissionregistration.k8s.io/kbootstrap-hostnames-ingress"
-    assert {*bed.kubectl(OURS).split()} == {*before.split(), kept}
+    assert {*testbed.kubectl(OURS).split()} == {*before.split(), kept}

@@ -6,10 +6,10 @@ import pytest
 import yaml
 
 from tests.e2e.applications import NamedProbe, deploy, external_ca, renew
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.probe import probing
 from tests.e2e.test_upgrade import PROBES, older, report, require_unnoticed  # noqa: F401 - a fixture
+from tests.e2e.testbed import Testbed
 from tests.e2e.versions import NEWER
 
 HTTPS_PORT = 30043
@@ -28,7 +28,7 @@ MADE = "ingress/shop secret/shop service/shop service/billing deployment/web con
 
 
 @pytest.fixture
-def with_traefik(shared: Bed) -> Iterator[Bed]:
+def with_traefik(shared: Testbed) -> Iterator[Testbed]:
     shared.write({"addons": {"traefik": {}}})
     try:
         shared.run("up").expect()
@@ -39,25 +39,25 @@ def with_traefik(shared: Bed) -> Iterator[Bed]:
 
 
 @pytest.fixture
-def shop(with_traefik: Bed) -> Iterator[NamedProbe]:
+def shop(with_traefik: Testbed) -> Iterator[NamedProbe]:
     """A probe that requests an application by its hostname."""
-    bed, outside = with_traefik, external_ca()
-    renew(bed.directory, outside)
-    pair = {f"tls.{suffix}": (bed.directory / f"shop.{suffix}").read_text() for suffix in ("crt", "key")}
+    testbed, outside = with_traefik, external_ca()
+    renew(testbed.directory, outside)
+    pair = {f"tls.{suffix}": (testbed.directory / f"shop.{suffix}").read_text() for suffix in ("crt", "key")}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "shop"}, "stringData": pair}
     try:
-        deploy(bed)
-        bed.ssh("cp1", "kubectl apply -f -", stdin=f"{yaml.safe_dump(secret)}---\n{INGRESS}")
-        vip, ca = str(bed.spec.vip), outside.certificate.decode()
+        deploy(testbed)
+        testbed.ssh("cp1", "kubectl apply -f -", stdin=f"{yaml.safe_dump(secret)}---\n{INGRESS}")
+        vip, ca = str(testbed.spec.vip), outside.certificate.decode()
         yield NamedProbe(vip, HTTPS_PORT, ca, timeout=10, name="shop.example.com")
     finally:
-        bed.kubectl(f"delete --ignore-not-found --wait=false {MADE}")
+        testbed.kubectl(f"delete --ignore-not-found --wait=false {MADE}")
 
 
-def test_its_pods_move_and_no_request_is_lost(with_traefik: Bed, shop: NamedProbe) -> None:
-    bed = with_traefik
-    bed.run("status").expect(0, "traefik: 2 of 2 pods are ready")
-    bed.run("verify").expect(0, "tests passed")
+def test_its_pods_move_and_no_request_is_lost(with_traefik: Testbed, shop: NamedProbe) -> None:
+    testbed = with_traefik
+    testbed.run("status").expect(0, "traefik: 2 of 2 pods are ready")
+    testbed.run("verify").expect(0, "tests passed")
 
     def answers() -> bool:
         shop.ask()
@@ -67,20 +67,20 @@ def test_its_pods_move_and_no_request_is_lost(with_traefik: Bed, shop: NamedProb
     pods = "-n kube-system get pods -l app.kubernetes.io/name=traefik -o jsonpath='{.items[0].spec.nodeName}'"
     moved = f"kubectl -n kube-system rollout status deployment/traefik --timeout={MOVED_SECONDS}s"
     with probing(shop):
-        bed.kubectl("-n kube-system rollout restart deployment/traefik")
-        bed.ssh("cp1", moved, timeout=MOVED_SECONDS + 10)
-        node = bed.kubectl(pods)
+        testbed.kubectl("-n kube-system rollout restart deployment/traefik")
+        testbed.ssh("cp1", moved, timeout=MOVED_SECONDS + 10)
+        node = testbed.kubectl(pods)
         drain = f"kubectl drain {node} --ignore-daemonsets --delete-emptydir-data --timeout={MOVED_SECONDS}s"
         try:
-            bed.ssh("cp1", drain, timeout=MOVED_SECONDS + 10)
+            testbed.ssh("cp1", drain, timeout=MOVED_SECONDS + 10)
         finally:
-            bed.kubectl(f"uncordon {node}")
-    bed.note(f"traefik: {shop.summary(0).splitlines()[0]}")
+            testbed.kubectl(f"uncordon {node}")
+    testbed.note(f"traefik: {shop.summary(0).splitlines()[0]}")
     assert not shop.failures(), shop.summary(0)
-    bed.require_converged()
+    testbed.require_converged()
 
 
-def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Bed, older: str) -> None:  # noqa: F811
+def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Testbed, older: str) -> None:  # noqa: F811
     """Runs with the add-ons that applications depend on continuously, and also probes an Ingress."""
     addons = {"traefik": {}, "metrics-server": {}, "local-path": {}, "network-policies": {}}
     shared.write({"addons": addons})

@@ -7,9 +7,9 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from tests.e2e.bed import CHANGES, Bed
 from tests.e2e.conftest import Shared
 from tests.e2e.observe import pods, running_units, vip_holders
+from tests.e2e.testbed import CHANGES, Testbed
 
 SECRETS = """\
 cat /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key
@@ -19,7 +19,9 @@ DISTINCTIVE_PART = slice(40, 80)
 """The part of a PEM key line that is unique to the key; earlier characters only identify the algorithm."""
 
 
-def test_a_plan_of_bare_hosts_has_changes_and_the_saved_one_is_carried_out(shared: Bed, shared_cluster: Shared) -> None:
+def test_a_plan_of_bare_hosts_has_changes_and_the_saved_one_is_carried_out(
+    shared: Testbed, shared_cluster: Shared
+) -> None:
     assert shared_cluster.bare_plan
     assert shared_cluster.first_up
     shared_cluster.bare_plan.expect(CHANGES)
@@ -30,14 +32,14 @@ def test_a_plan_of_bare_hosts_has_changes_and_the_saved_one_is_carried_out(share
     assert len(json.loads(shared_cluster.saved_plan.read_text())["changes"]) == int(done[0])
 
 
-def test_the_cluster_works(shared: Bed) -> None:
+def test_the_cluster_works(shared: Testbed) -> None:
     assert shared.ready_nodes() == sorted(shared.nodes)
     assert len(vip_holders(shared)) == 1
     rollout = shared.kubectl("--namespace=kube-system rollout status deployment/coredns --timeout=60s")
     assert "successfully rolled out" in rollout
 
 
-def test_a_second_up_changes_and_restarts_nothing(shared: Bed) -> None:
+def test_a_second_up_changes_and_restarts_nothing(shared: Testbed) -> None:
     units, containers = running_units(shared), pods(shared)
     shared.run("plan").expect(0, "Nothing to change")
     second = shared.run("up").expect(0, "Nothing to change")
@@ -46,7 +48,7 @@ def test_a_second_up_changes_and_restarts_nothing(shared: Bed) -> None:
     assert second.seconds < 20
 
 
-def test_a_plan_and_the_journals_show_no_keys(shared: Bed, shared_cluster: Shared) -> None:
+def test_a_plan_and_the_journals_show_no_keys(shared: Testbed, shared_cluster: Shared) -> None:
     """Checks the plan that created the cluster, and a plan that would restore secret files."""
     assert shared_cluster.bare_plan
     secrets = {line for host in shared.control_planes for line in shared.ssh(host, SECRETS).splitlines()}
@@ -69,7 +71,7 @@ def test_a_plan_and_the_journals_show_no_keys(shared: Bed, shared_cluster: Share
         assert not [line for line in lines if (line[DISTINCTIVE_PART] or line) in text]
 
 
-def test_a_saved_plan_is_refused_when_a_host_has_changed_since(shared: Bed) -> None:
+def test_a_saved_plan_is_refused_when_a_host_has_changed_since(shared: Testbed) -> None:
     kept = shared.directory / "kept.plan"
     shared.ssh(
         "w1",
@@ -88,7 +90,7 @@ def test_a_saved_plan_is_refused_when_a_host_has_changed_since(shared: Bed) -> N
 
 
 @pytest.mark.parametrize("content", ["", "{}", '{"kind": "other"}', "\x00\x01"])
-def test_an_invalid_plan_file_is_refused(shared: Bed, content: str) -> None:
+def test_an_invalid_plan_file_is_refused(shared: Testbed, content: str) -> None:
     broken = shared.directory / "broken.plan"
     broken.write_text(content)
     assert "Traceback" not in shared.run("up", "--plan", str(broken)).expect(3, "not a saved plan").text

@@ -11,9 +11,9 @@ import pytest
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.endpoint.health import SCRIPT, UNIT, UPSTREAM_LIST
 from kbootstrap.components.endpoint.nginx import CONFIG
-from tests.e2e.bed import Bed, Outcome
 from tests.e2e.observe import running_units, vip_holders
 from tests.e2e.probe import Probe, probing
+from tests.e2e.testbed import Outcome, Testbed
 from tests.e2e.versions import DEFAULT, NEWER
 
 PROBES = ("--probe-rate", "15")
@@ -42,7 +42,7 @@ spec:
 
 
 @pytest.fixture(scope="module")
-def bed(hosts_journey: Bed) -> Bed:
+def testbed(hosts_journey: Testbed) -> Testbed:
     return hosts_journey
 
 
@@ -52,11 +52,11 @@ def older() -> str:
     return DEFAULT
 
 
-def report(bed: Bed, outcome: Outcome, name: str) -> dict[str, Any]:
+def report(testbed: Testbed, outcome: Outcome, name: str) -> dict[str, Any]:
     """Read the probe report and add its counts to the test summary."""
-    found: dict[str, Any] = json.loads((bed.directory / f"{name}.json").read_text())
+    found: dict[str, Any] = json.loads((testbed.directory / f"{name}.json").read_text())
     counts = ", ".join(f"{probe['name']} {probe['failed']} of {probe['requests']}" for probe in found["probes"])
-    bed.note(f"{outcome.timing}\nfailed: {counts}")
+    testbed.note(f"{outcome.timing}\nfailed: {counts}")
     return found
 
 
@@ -68,101 +68,101 @@ def require_unnoticed(found: dict[str, Any], *more: str) -> None:
     assert all(ledger["good"] and ledger["acknowledged"] > 0 for ledger in found["ledgers"])
 
 
-def test_a_minor_upgrade_causes_no_downtime(bed: Bed, older: str) -> None:
-    refused = bed.run("upgrade", "--to", skipping(older))
+def test_a_minor_upgrade_causes_no_downtime(testbed: Testbed, older: str) -> None:
+    refused = testbed.run("upgrade", "--to", skipping(older))
     refused.expect(3, "no minor version may be skipped")
-    done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(bed.directory / "there.html"))
-    found = report(bed, done, "there")
+    done = testbed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(testbed.directory / "there.html"))
+    found = report(testbed, done, "there")
     done.expect(0, f"runs Kubernetes {NEWER}")
     require_unnoticed(found)
-    assert f"kubernetes: {NEWER}" in bed.inventory.read_text()
-    assert versions(bed) == {NEWER}
-    assert bed.ready_nodes() == sorted(bed.nodes)
-    assert bed.plan() == {}
-    bed.run("upgrade", "--to", NEWER).expect(0, "Nothing to change")
-    older_inventory(bed, older)
-    bed.run("up").expect(5, "kbootstrap upgrade --to")
-    older_inventory(bed, NEWER)
+    assert f"kubernetes: {NEWER}" in testbed.inventory.read_text()
+    assert versions(testbed) == {NEWER}
+    assert testbed.ready_nodes() == sorted(testbed.nodes)
+    assert testbed.plan() == {}
+    testbed.run("upgrade", "--to", NEWER).expect(0, "Nothing to change")
+    older_inventory(testbed, older)
+    testbed.run("up").expect(5, "kbootstrap upgrade --to")
+    older_inventory(testbed, NEWER)
 
 
 @pytest.mark.variant("afterward")
-def test_rollback_resumes_after_being_blocked_killed_and_broken(bed: Bed, older: str, stubborn: None) -> None:
+def test_rollback_resumes_after_being_blocked_killed_and_broken(testbed: Testbed, older: str, stubborn: None) -> None:
     """A rollback resumes after a blocking PodDisruptionBudget, a kill, and an apiserver that does not start.
 
     The last run does not drain, and the proxies have only one apiserver: the probes must detect the downtime.
     """
-    blocked = bed.run("upgrade", "--back", "--no-probes", "--no-verify")
+    blocked = testbed.run("upgrade", "--back", "--no-probes", "--no-verify")
     blocked.expect(5, "PodDisruptionBudget default/stubborn", "w1", "nothing was changed")
-    assert not cordoned(bed)
-    assert versions(bed) == {NEWER}
-    bed.kubectl("delete poddisruptionbudget stubborn")
+    assert not cordoned(testbed)
+    assert versions(testbed) == {NEWER}
+    testbed.kubectl("delete poddisruptionbudget stubborn")
 
-    before = running_units(bed)
-    killed_on_worker_two(bed)
-    bed.run("status").expect(7, "upgrade --rollback", "`kbootstrap resume` continues it")
-    after = running_units(bed)
+    before = running_units(testbed)
+    killed_on_worker_two(testbed)
+    testbed.run("status").expect(7, "upgrade --rollback", "`kbootstrap resume` continues it")
+    after = running_units(testbed)
     assert before["cp1"] == after["cp1"]
 
     broken = {"kube_apiserver": {"extra_args": {"goaway-chance": "1"}}}  # parses, so it fails only at the start
-    older_inventory(bed, NEWER, broken)
-    probe = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+    older_inventory(testbed, NEWER, broken)
+    probe = Probe(str(testbed.spec.vip), 6443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
-        stopped = bed.run("upgrade", "--back", "--no-probes", "--no-verify")
+        stopped = testbed.run("upgrade", "--back", "--no-probes", "--no-verify")
     stopped.expect(1, "cp1", "kube-apiserver", "goaway-chance")
     assert not probe.failures(), probe.summary(0)
-    assert apiservers(bed, "cp2", "cp3") == {NEWER}
+    assert apiservers(testbed, "cp2", "cp3") == {NEWER}
 
-    older_inventory(bed, NEWER)
-    with one_apiserver(bed, "cp2"):
-        last = bed.run(
-            "upgrade", "--back", "--no-drain", *PROBES, "--no-verify", "--report", str(bed.directory / "back.html")
+    older_inventory(testbed, NEWER)
+    with one_apiserver(testbed, "cp2"):
+        last = testbed.run(
+            "upgrade", "--back", "--no-drain", *PROBES, "--no-verify", "--report", str(testbed.directory / "back.html")
         )
-    found = report(bed, last, "back")
+    found = report(testbed, last, "back")
     last.expect(7, f"runs Kubernetes {older}")
     failed = {probe["name"]: probe["failures"] for probe in found["probes"] if probe["failures"]}
     assert {"api-new", "write-new"} <= set(failed), found["probes"]
     assert all(failure["reason"] for failures in failed.values() for failure in failures)
     assert all(ledger["good"] for ledger in found["ledgers"])
-    assert versions(bed) == {older}
-    assert not cordoned(bed)
-    bed.require_converged()
+    assert versions(testbed) == {older}
+    assert not cordoned(testbed)
+    testbed.require_converged()
 
 
 @pytest.mark.variant("afterward")
-def test_rolling_reboot_causes_no_downtime(bed: Bed) -> None:
+def test_rolling_reboot_causes_no_downtime(testbed: Testbed) -> None:
     """Includes the host that holds the VIP."""
-    [holder] = vip_holders(bed)
-    booted = bed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
-    probe = Probe(str(bed.spec.vip), 6443, bed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
+    [holder] = vip_holders(testbed)
+    booted = testbed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
+    probe = Probe(str(testbed.spec.vip), 6443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
-        bed.run("reboot", "--limit", holder, "--limit", "w2").expect()
-    bed.note(probe.summary(0).splitlines()[0])
+        testbed.run("reboot", "--limit", holder, "--limit", "w2").expect()
+    testbed.note(probe.summary(0).splitlines()[0])
     assert not probe.failures(), probe.summary(0)
-    now = bed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
+    now = testbed.on_all("cat /proc/sys/kernel/random/boot_id", [holder, "w2"])
     assert not {host for host in now if now[host] == booted[host]}
-    assert not cordoned(bed)
-    bed.require_converged()
+    assert not cordoned(testbed)
+    testbed.require_converged()
 
 
 @pytest.fixture
-def stubborn(bed: Bed) -> Iterator[None]:
+def stubborn(testbed: Testbed) -> Iterator[None]:
     """A pod on w1 whose PodDisruptionBudget allows no eviction."""
-    bed.ssh("cp1", "kubectl apply -f -", stdin=BUDGET)
-    bed.kubectl("wait --for=condition=Ready pod -l app=stubborn --timeout=60s")
-    older_inventory(bed, NEWER)
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=BUDGET)
+    testbed.kubectl("wait --for=condition=Ready pod -l app=stubborn --timeout=60s")
+    older_inventory(testbed, NEWER)
     yield
-    bed.kubectl("delete --ignore-not-found replicationcontroller,poddisruptionbudget stubborn")
-    bed.write({})
+    testbed.kubectl("delete --ignore-not-found replicationcontroller,poddisruptionbudget stubborn")
+    testbed.write({})
 
 
-def older_inventory(bed: Bed, version: str, more: dict[str, Any] | None = None) -> None:
+def older_inventory(testbed: Testbed, version: str, more: dict[str, Any] | None = None) -> None:
     """Write the inventory with this version and a short drain timeout."""
-    bed.write({"cluster": {"kubernetes": version}, "upgrades": {"drain_seconds": 30}, **(more or {})})
+    testbed.write({"cluster": {"kubernetes": version}, "upgrades": {"drain_seconds": 30}, **(more or {})})
 
 
-def killed_on_worker_two(bed: Bed) -> None:
+def killed_on_worker_two(testbed: Testbed) -> None:
     """Run `upgrade --back` and kill it once w1 is done and w2 is in progress."""
-    with bed.start("upgrade", "--back", "--no-probes", "--no-verify", "--json") as process:
+    with testbed.start("upgrade", "--back", "--no-probes", "--no-verify", "--json") as process:
         assert process.stdout
         for line in process.stdout:
             event = json.loads(line)
@@ -173,15 +173,15 @@ def killed_on_worker_two(bed: Bed) -> None:
 
 
 @contextmanager
-def one_apiserver(bed: Bed, host: str) -> Iterator[None]:
+def one_apiserver(testbed: Testbed, host: str) -> Iterator[None]:
     """Send all connections to this host's apiserver, regardless of its health; `status` does not detect this."""
     signal = f"systemctl kill --signal={{}} {UNIT}".format
-    alone = f"sed -i '/{bed.spec.hosts[host].address}:/!d' {UPSTREAM_LIST} && nginx -c {CONFIG} -s reload"
-    bed.on_all(f"{signal('STOP')} && {alone}", bed.control_planes)
+    alone = f"sed -i '/{testbed.spec.hosts[host].address}:/!d' {UPSTREAM_LIST} && nginx -c {CONFIG} -s reload"
+    testbed.on_all(f"{signal('STOP')} && {alone}", testbed.control_planes)
     try:
         yield
     finally:
-        bed.on_all(f"{signal('CONT')} && {SCRIPT} reload", bed.control_planes)
+        testbed.on_all(f"{signal('CONT')} && {SCRIPT} reload", testbed.control_planes)
 
 
 def skipping(version: str) -> str:
@@ -191,21 +191,23 @@ def skipping(version: str) -> str:
     return str(known[f"1.{minor}"].newest) if f"1.{minor}" in known else f"1.{minor}.0"
 
 
-def versions(bed: Bed) -> set[str]:
+def versions(testbed: Testbed) -> set[str]:
     """Return the versions of all kubelets and apiservers."""
-    kubelets = bed.kubectl("get nodes --output=jsonpath='{.items[*].status.nodeInfo.kubeletVersion}'").split()
-    return {version.removeprefix("v") for version in kubelets} | apiservers(bed, *bed.control_planes)
+    kubelets = testbed.kubectl("get nodes --output=jsonpath='{.items[*].status.nodeInfo.kubeletVersion}'").split()
+    return {version.removeprefix("v") for version in kubelets} | apiservers(testbed, *testbed.control_planes)
 
 
-def apiservers(bed: Bed, *hosts: str) -> set[str]:
+def apiservers(testbed: Testbed, *hosts: str) -> set[str]:
     """Return the versions that these hosts' apiservers report."""
     output = (
-        bed.kubectl(f"--server=https://{bed.spec.hosts[host].address}:6443 get --raw=/version", host="cp2")
+        testbed.kubectl(f"--server=https://{testbed.spec.hosts[host].address}:6443 get --raw=/version", host="cp2")
         for host in hosts
     )
     return {json.loads(text)["gitVersion"].removeprefix("v") for text in output}
 
 
-def cordoned(bed: Bed) -> list[str]:
+def cordoned(testbed: Testbed) -> list[str]:
     """Return the unschedulable nodes."""
-    return bed.kubectl("get nodes --output=jsonpath='{.items[?(@.spec.unschedulable==true)].metadata.name}'").split()
+    return testbed.kubectl(
+        "get nodes --output=jsonpath='{.items[?(@.spec.unschedulable==true)].metadata.name}'"
+    ).split()

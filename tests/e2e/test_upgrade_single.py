@@ -4,9 +4,9 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.observe import running_units
+from tests.e2e.testbed import Testbed
 from tests.e2e.topology import SINGLE
 from tests.e2e.versions import DEFAULT, NEWER
 
@@ -14,26 +14,26 @@ UPGRADE = ("upgrade", "--to", NEWER, "--no-verify")
 
 
 @pytest.fixture(scope="module")
-def bed(beds: BedFactory) -> Bed:
-    made = beds(SINGLE.lab(f"{PREFIX}single", IPv4Network("198.18.63.0/24")), {**SINGLE.settings})
+def testbed(testbeds: TestbedFactory) -> Testbed:
+    made = testbeds(SINGLE.lab(f"{PREFIX}single", IPv4Network("198.18.63.0/24")), {**SINGLE.settings})
     made.write({"kube_apiserver": {"extra_args": {"feature-gates": "SidecarContainers=true"}}})
     made.run("up").expect()
     return made
 
 
-def test_a_flag_that_the_new_version_rejects_stops_nothing(bed: Bed) -> None:
-    before = running_units(bed)
-    refused = bed.run(*UPGRADE)
+def test_a_flag_that_the_new_version_rejects_stops_nothing(testbed: Testbed) -> None:
+    before = running_units(testbed)
+    refused = testbed.run(*UPGRADE)
     assert (refused.code != 0, "SidecarContainers" in refused.text) == (True, True), refused.text
-    assert running_units(bed) == before
-    bed.run("resume", "--rollback", "--yes").expect()
-    bed.run("status").expect(0, "healthy")
+    assert running_units(testbed) == before
+    testbed.run("resume", "--rollback", "--yes").expect()
+    testbed.run("status").expect(0, "healthy")
 
 
-def test_a_rollback_needs_no_api(bed: Bed) -> None:
-    bed.write({})
-    bed.kill_after((*UPGRADE, "--no-probes"), "restart kube-apiserver")
-    bed.ssh("cp1", "systemctl stop kube-apiserver", timeout=120)
-    bed.run("upgrade", "--rollback", "--no-verify").expect(0, f"runs Kubernetes {DEFAULT}")
-    bed.run("status").expect(0, "healthy")
-    bed.require_converged()
+def test_a_rollback_needs_no_api(testbed: Testbed) -> None:
+    testbed.write({})
+    testbed.kill_after((*UPGRADE, "--no-probes"), "restart kube-apiserver")
+    testbed.ssh("cp1", "systemctl stop kube-apiserver", timeout=120)
+    testbed.run("upgrade", "--rollback", "--no-verify").expect(0, f"runs Kubernetes {DEFAULT}")
+    testbed.run("status").expect(0, "healthy")
+    testbed.require_converged()

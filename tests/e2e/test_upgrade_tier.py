@@ -5,7 +5,7 @@ from ipaddress import IPv4Network
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import PROBES as EDGE_PROBES
 from tests.e2e.applications import application, deploy, external_ca, in_inventory, renew
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.probe import probing
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
 from tests.e2e.versions import NEWER
@@ -14,23 +14,23 @@ SUBNET = IPv4Network("198.18.46.0/24")
 VIP = str(SUBNET[100])
 
 
-def test_an_upgrade_behind_load_balancers_causes_no_downtime(beds: BedFactory) -> None:
+def test_an_upgrade_behind_load_balancers_causes_no_downtime(testbeds: TestbedFactory) -> None:
     lab = standard(name=f"{PREFIX}tier-up", subnet=SUBNET, control_planes=3, workers=2, load_balancers=2)
     outside = external_ca()
-    bed = beds(lab, {"applications": in_inventory()})
-    renew(bed.directory, outside)
-    bed.run("up").expect(0, "is ready")
-    deploy(bed)
+    testbed = testbeds(lab, {"applications": in_inventory()})
+    renew(testbed.directory, outside)
+    testbed.run("up").expect(0, "is ready")
+    deploy(testbed)
     clients = [application(outside, name, VIP) for name in ("shop", "billing")]
     for client in clients:
         # Seven hosts share the machine's CPUs, and kbootstrap's own probes also send requests.
         client.interval, client.timeout = 0.5, 10.0
     with probing(clients[0]), probing(clients[1]):
-        done = bed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(bed.directory / "there.html"))
-    require_unnoticed(report(bed, done, "there"), *EDGE_PROBES)
+        done = testbed.run("upgrade", "--to", NEWER, *PROBES, "--report", str(testbed.directory / "there.html"))
+    require_unnoticed(report(testbed, done, "there"), *EDGE_PROBES)
     done.expect(0, f"runs Kubernetes {NEWER}")
     for client in clients:
-        bed.note(f"{client.name}: {client.summary(0)}")
+        testbed.note(f"{client.name}: {client.summary(0)}")
         assert not client.failures()
-    assert versions(bed) == {NEWER}
-    assert bed.plan() == {}
+    assert versions(testbed) == {NEWER}
+    assert testbed.plan() == {}

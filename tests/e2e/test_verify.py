@@ -3,13 +3,13 @@
 import json
 from xml.etree import ElementTree
 
-from tests.e2e.bed import Bed
 from tests.e2e.observe import pods, vip_holders
+from tests.e2e.testbed import Testbed
 
 BROKEN = 7
 
 
-def test_a_healthy_cluster_passes_and_is_unchanged(shared: Bed) -> None:
+def test_a_healthy_cluster_passes_and_is_unchanged(shared: Testbed) -> None:
     before = pods(shared), shared.kubectl("get namespaces --output=name")
     junit = shared.directory / "verify.xml"
     report = shared.run("verify", "--json", "--junit", str(junit)).expect()
@@ -30,7 +30,7 @@ FAULTS = {
 EXPECTED = {"cp2": "/etc/kubernetes/pki/ca.key", "cp3": "kube-scheduler", "w1": "net.ipv4.ip_forward"}
 
 
-def test_all_that_is_broken_is_named_with_its_host(shared: Bed) -> None:
+def test_all_that_is_broken_is_named_with_its_host(shared: Testbed) -> None:
     """A world-readable key, a stopped service, a wrong kernel parameter, and two VIP holders."""
     other = next(host for host in shared.control_planes if host not in vip_holders(shared))
     held = f"ip address {{}} {shared.spec.vip}/32 dev eth0"
@@ -50,7 +50,7 @@ def test_all_that_is_broken_is_named_with_its_host(shared: Bed) -> None:
     shared.run("verify", "--hosts-only").expect(0)
 
 
-def test_a_resolver_on_loopback_never_reaches_pods(shared: Bed) -> None:
+def test_a_resolver_on_loopback_never_reaches_pods(shared: Testbed) -> None:
     """Its upstreams are unknown, so pods get the host's address and the user gets a warning with a fix."""
     own, of_pods = "/etc/resolv.conf", "/etc/kubernetes/resolv.conf"
     before = shared.ssh("w2", f"cat {own}")

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from kbootstrap.lab.lab import Lab
-from tests.e2e.bed import Bed
 from tests.e2e.conftest import wait_until
 from tests.e2e.continuous import Continuous
+from tests.e2e.testbed import Testbed
 
 HOOKS = {
     "kbootstrap.io/backup-pre-hook": "cat /data/table >/data/dump && id -u >>/data/dump",
@@ -27,19 +27,19 @@ SERVER = "echo $(ls /data) >>/data/starts; trap exit TERM; sleep 9999 & wait"
 class Shop:
     """A namespace with a Deployment, whose pod has hooks and the claim `data`."""
 
-    bed: Bed
+    testbed: Testbed
     name: str
 
     def kubectl(self, arguments: str) -> str:
-        return self.bed.kubectl(f"--namespace={self.name} {arguments}")
+        return self.testbed.kubectl(f"--namespace={self.name} {arguments}")
 
     def apply(self, *objects: dict[str, Any]) -> None:
         manifest = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-        self.bed.ssh("cp1", f"kubectl --namespace={self.name} apply --filename=-", stdin=manifest)
+        self.testbed.ssh("cp1", f"kubectl --namespace={self.name} apply --filename=-", stdin=manifest)
 
     def shell(self, command: str, *, check: bool = True) -> str:
         pod = f"kubectl --namespace={self.name} exec deployment/db --"
-        return self.bed.ssh("cp1", f"{pod} sh -c '{command}'", check=check)
+        return self.testbed.ssh("cp1", f"{pod} sh -c '{command}'", check=check)
 
     def wait_until_running(self) -> None:
         wait_until(lambda: bool(self.shell("ls /data/starts", check=False)), seconds=120, what="the pod runs")
@@ -49,7 +49,7 @@ class Shop:
 
     def create(self, **claim: object) -> None:
         """Create the claim and the Deployment, and write a table."""
-        helper = self.bed.kubectl("-n local-path-storage get configmap local-path-provisioner --output=yaml")
+        helper = self.testbed.kubectl("-n local-path-storage get configmap local-path-provisioner --output=yaml")
         image = re.findall(r'image: \\?"([^"\\]+)', helper)[0]
         container = {"name": "db", "image": image, "command": ["sh", "-c", SERVER]}
         pod = {
@@ -76,57 +76,57 @@ class Shop:
 
 @pytest.fixture
 def shop(continuous: Continuous) -> Iterator[Shop]:
-    shop = Shop(continuous.bed, f"shop-{secrets.token_hex(3)}")
+    shop = Shop(continuous.testbed, f"shop-{secrets.token_hex(3)}")
     shop.kubectl(f"create namespace {shop.name}")
     yield shop
     shop.kubectl(f"delete namespace {shop.name} --ignore-not-found --wait=false")
 
 
 def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_another_node(continuous, shop):
-    bed, claim = continuous.bed, f"{shop.name}/data"
+    testbed, claim = continuous.testbed, f"{shop.name}/data"
     shop.create()
     shop.shell("head -c 300000 /dev/urandom >/data/image")
     node, volume = shop.pod("spec.nodeName"), shop.kubectl("get pvc data --output=jsonpath={.spec.volumeName}")
     other = next(name for name in ("w1", "w2") if name != node)
-    status = json.loads(bed.run("status", "--json").out)
+    status = json.loads(testbed.run("status", "--json").out)
     assert claim in str(status["weak_points"])
     assert claim not in str(status["problems"])
 
     # The units start as their timers start them, and the volume's has to wait for another run.
     lock = "/var/lib/kbootstrap/volume-backups/lock"
-    bed.ssh(node, f"systemd-run --unit=other-run flock {lock} sleep 600; systemctl start --no-block volume-backup")
+    testbed.ssh(node, f"systemd-run --unit=other-run flock {lock} sleep 600; systemctl start --no-block volume-backup")
     try:
-        backup = json.loads(bed.run("backup", "run", "--limit", "cp1", "--json").expect().out)["cp1"]
+        backup = json.loads(testbed.run("backup", "run", "--limit", "cp1", "--json").expect().out)["cp1"]
     finally:
-        bed.ssh(node, "systemctl stop other-run; systemctl start volume-backup", timeout=120)
-    assert claim not in bed.run("status").text
+        testbed.ssh(node, "systemctl stop other-run; systemctl start volume-backup", timeout=120)
+    assert claim not in testbed.run("status").text
     shop.shell("echo later >/data/table")
     shop.kubectl("delete pvc data --wait=false")
-    bed.run("backup", "run", "--limit", node).expect(0, f"{claim}: backed up; the claim is being deleted")
-    bed.run("backup", "list").expect(0, "RESTORABLE FROM", f"{claim}: the claim is being deleted")
+    testbed.run("backup", "run", "--limit", node).expect(0, f"{claim}: backed up; the claim is being deleted")
+    testbed.run("backup", "list").expect(0, "RESTORABLE FROM", f"{claim}: the claim is being deleted")
 
     pack = max(continuous.directory.glob(f"volumes/{volume}.*/data/*/*"), key=lambda file: file.stat().st_size)
     with pack.open("r+b") as file:
         file.seek(150_000)
         file.write(b"xx")
-    checks = json.loads(bed.run("backup", "verify", "--json").expect(7).out)
+    checks = json.loads(testbed.run("backup", "verify", "--json").expect(7).out)
     assert ["is damaged" in str(one) for one in checks if volume in str(one)] == [True]
     shop.kubectl(f"delete namespace {shop.name} --wait=false")
-    wait_until(lambda: volume not in bed.kubectl("get pv"), seconds=120, what="the volume is deleted")
+    wait_until(lambda: volume not in testbed.kubectl("get pv"), seconds=120, what="the volume is deleted")
     restored = continuous.run("restore", backup, "--namespace", shop.name, "--node", other, "--yes")
     restored.expect(1, f"taken on {node}, from offsite to {other}", f"{claim}: image")
     assert "LATER" not in restored.text
     shop.require_restored()
     assert shop.pod("spec.nodeName") == other
-    bed.run("backup", "run").expect()
-    bed.run("backup", "verify").expect()
+    testbed.run("backup", "run").expect()
+    testbed.run("backup", "verify").expect()
 
 
 def test_volumes_of_all_namespaces_come_back_after_the_loss_of_all_hosts(continuous, shop):
-    bed = continuous.bed
+    testbed = continuous.testbed
     shop.create()
     # The lab has no shared file system, but the control plane treats a volume without a node as if it were on one.
-    shared, name = Shop(bed, f"{shop.name}-shared"), f"pvc-{shop.name}"
+    shared, name = Shop(testbed, f"{shop.name}-shared"), f"pvc-{shop.name}"
     path = f"/opt/local-path-provisioner/{name}"
     metadata = {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path"}}
     spec = {
@@ -134,32 +134,32 @@ def test_volumes_of_all_namespaces_come_back_after_the_loss_of_all_hosts(continu
         "capacity": {"storage": "1Gi"},
         "hostPath": {"path": path, "type": "DirectoryOrCreate"},
     }
-    bed.on_all(f"mkdir -p -m 777 {path}")
-    bed.ssh("cp1", f"echo shared >{path}/file")
-    bed.kubectl(f"create namespace {shared.name}")
+    testbed.on_all(f"mkdir -p -m 777 {path}")
+    testbed.ssh("cp1", f"echo shared >{path}/file")
+    testbed.kubectl(f"create namespace {shared.name}")
     try:
         shared.apply({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": metadata, "spec": spec})
         shared.create(volumeName=name, storageClassName="")
         shared.shell("echo >/data/dump")
-        bed.note(bed.run("backup", "run").expect().timing)
+        testbed.note(testbed.run("backup", "run").expect().timing)
         assert shared.shell("ls /data").split() == ["starts", "table"], "the post hook ran on another node"
 
-        bed.lab.down()
-        Lab.up(bed.spec)
+        testbed.lab.down()
+        Lab.up(testbed.spec)
         restored = continuous.run("restore", "--from", "offsite", "--yes", "--no-verify")
-        bed.note(restored.expect(0, f"Volume of claim {shop.name}/data").timing)
+        testbed.note(restored.expect(0, f"Volume of claim {shop.name}/data").timing)
         shop.require_restored()
-        assert bed.ssh("cp1", f"cat {path}/file") == "shared"
+        assert testbed.ssh("cp1", f"cat {path}/file") == "shared"
     finally:
-        bed.kubectl(f"delete namespace/{shared.name} pv/{name} --ignore-not-found --wait=false")
+        testbed.kubectl(f"delete namespace/{shared.name} pv/{name} --ignore-not-found --wait=false")
 
 
 def test_a_failed_hook_is_reported_with_namespace_and_claim_until_it_opts_out(continuous, shop):
-    bed, claim = continuous.bed, f"{shop.name}/data"
+    testbed, claim = continuous.testbed, f"{shop.name}/data"
     shop.create()
     node, pod = shop.pod("spec.nodeName"), shop.pod("metadata.name")
     try:
-        bed.ssh(
+        testbed.ssh(
             node,
             "systemctl start volume-backup || ! journalctl -u volume-backup",
         )
@@ -168,17 +168,17 @@ def test_a_failed_hook_is_reported_with_namespace_and_claim_until_it_opts_out(co
         assert shop.shell("ls /data").split() == ["starts", "table"]
 
         shop.kubectl(f"annotate --overwrite pod {pod} 'kbootstrap.io/backup-pre-hook=echo no database >&2; false'")
-        bed.run("backup", "run").expect(
+        testbed.run("backup", "run").expect(
             1, f"{claim}: the pre hook of pod {pod} failed", "no database", "etcd was backed up"
         )
-        bed.run("backup", "list").expect(0, f"{claim}: the pre hook", first["last_good"])
-        bed.run("status").expect(7, f"{claim}: the pre hook")
+        testbed.run("backup", "list").expect(0, f"{claim}: the pre hook", first["last_good"])
+        testbed.run("status").expect(7, f"{claim}: the pre hook")
 
         slow = "kbootstrap.io/backup-pre-hook='sleep 300' kbootstrap.io/backup-hook-timeout=2"
         shop.kubectl(f"annotate --overwrite pod {pod} {slow}")
-        bed.note(bed.run("backup", "run", "--limit", node).expect(1, f"{claim}: the pre hook").text)
+        testbed.note(testbed.run("backup", "run", "--limit", node).expect(1, f"{claim}: the pre hook").text)
         assert "sleep 300" not in shop.shell("ps")
     finally:
         shop.kubectl("annotate pvc data kbootstrap.io/backup=false")
-        assert claim not in bed.run("backup", "run", "--limit", node).expect().text
-    assert claim not in bed.run("status").text
+        assert claim not in testbed.run("backup", "run", "--limit", node).expect().text
+    assert claim not in testbed.run("status").text

@@ -15,11 +15,11 @@ import yaml
 
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import deploy, everywhere
-from tests.e2e.bed import Bed
-from tests.e2e.conftest import PREFIX, BedFactory
+from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.damage import UNHEALTHY
 from tests.e2e.observe import running_units
 from tests.e2e.probe import probing
+from tests.e2e.testbed import Testbed
 
 SEED = os.environ.get("SEED") or "1"
 STEPS = int(os.environ.get("STEPS") or 15)
@@ -134,14 +134,14 @@ KINDS: dict[Callable[[Inventory, random.Random], str], int] = {
 
 
 @pytest.fixture
-def cluster(beds: BedFactory) -> Iterator[Bed]:
-    bed = beds(standard(name=f"{PREFIX}walk", subnet=SUBNET))
-    bed.run("up").expect()
-    deploy(bed)
-    yield bed
+def cluster(testbeds: TestbedFactory) -> Iterator[Testbed]:
+    testbed = testbeds(standard(name=f"{PREFIX}walk", subnet=SUBNET))
+    testbed.run("up").expect()
+    deploy(testbed)
+    yield testbed
 
 
-def test_each_step_arrives_or_changes_nothing(cluster: Bed) -> None:
+def test_each_step_arrives_or_changes_nothing(cluster: Testbed) -> None:
     choose = random.Random(int(SEED))
     functions, weights = zip(*KINDS.items(), strict=True)
     for number in range(1, STEPS + 1):

@@ -6,8 +6,8 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from kbootstrap.lab.spec import LabSpec, standard
-from tests.e2e.bed import Bed
 from tests.e2e.observe import vip_holders
+from tests.e2e.testbed import Testbed
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,20 +34,20 @@ LOCAL = Topology(1, 1, members=1, settings=_LOCAL)
 FIVE_ETCD = Topology(1, 0, members=5, etcd=5)
 
 
-def require(bed: Bed, topology: Topology) -> None:
+def require(testbed: Testbed, topology: Topology) -> None:
     """Assert that the cluster has converged to the topology."""
-    bed.require_converged()
-    assert len(_healthy_members(bed)) == topology.members
-    assert len(vip_holders(bed)) == (0 if "cluster" in topology.settings else 1)
-    assert _proxy_mode(bed) == topology.settings.get("kube_proxy", {}).get("mode", "nftables")
+    testbed.require_converged()
+    assert len(_healthy_members(testbed)) == topology.members
+    assert len(vip_holders(testbed)) == (0 if "cluster" in topology.settings else 1)
+    assert _proxy_mode(testbed) == topology.settings.get("kube_proxy", {}).get("mode", "nftables")
 
 
-def _healthy_members(bed: Bed) -> list[str]:
+def _healthy_members(testbed: Testbed) -> list[str]:
     """The responding etcd members, as seen by one of them."""
-    host = next((name for name, host in bed.spec.hosts.items() if "etcd" in host.roles), bed.control_planes[0])
-    return bed.ssh(host, "etcdctl endpoint health --cluster").splitlines()
+    host = next((name for name, host in testbed.spec.hosts.items() if "etcd" in host.roles), testbed.control_planes[0])
+    return testbed.ssh(host, "etcdctl endpoint health --cluster").splitlines()
 
 
-def _proxy_mode(bed: Bed) -> str:
+def _proxy_mode(testbed: Testbed) -> str:
     """Return the mode that kube-proxy reports."""
-    return bed.ssh(bed.control_planes[0], "curl --silent http://127.0.0.1:10249/proxyMode")
+    return testbed.ssh(testbed.control_planes[0], "curl --silent http://127.0.0.1:10249/proxyMode")

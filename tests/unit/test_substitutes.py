@@ -1,7 +1,7 @@
 """End-to-end tests install the substitute versions, and fetch the same ones beforehand."""
 
 from kbootstrap.model.sections.settings import Artifacts
-from tests.e2e.bed import with_substitutes
+from tests.e2e.testbed import with_substitutes
 from tests.e2e.versions import SUBSTITUTES
 from tests.run_suites import fetch_commands
 from tests.suites import Suite

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.lab.qemu import accelerator
-from tests.e2e.bed import PROGRAM, Outcome
+from tests.e2e.testbed import PROGRAM, Outcome
 from tests.e2e.versions import LAB_VERSIONS
 from tests.vagrant import overrides
 from tests.vagrant.box import NAME, Box

@@ -11,10 +11,10 @@ import yaml
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
-from tests.e2e.bed import PROGRAM, Outcome
 from tests.e2e.places.allowlist import not_allowed
 from tests.e2e.places.internet import Internet, stand_in
 from tests.e2e.places.sites import NAMES, PASSWORD
+from tests.e2e.testbed import PROGRAM, Outcome
 from tests.e2e.versions import LAB_INVENTORY
 from tests.image_archive import read_file
 from tests.unit.contracts.cached import program

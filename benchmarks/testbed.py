@@ -1,4 +1,4 @@
-"""The test bed of a benchmark: a dedicated lab, its inventory, and the kbootstrap command line."""
+"""The testbed of a benchmark: a dedicated lab, its inventory, and the kbootstrap command line."""
 
 import os
 import signal
@@ -28,7 +28,7 @@ TIMEOUT = 1200.0
 
 
 @dataclass(frozen=True, slots=True)
-class Bed:
+class Testbed:
     """The hosts of a lab. `directory` is a local working directory that is removed with them."""
 
     spec: LabSpec
@@ -81,17 +81,17 @@ class Bed:
 
 
 @contextmanager
-def made_bed(name: str, subnet: str, *, control_planes: int = 3, workers: int = 2) -> Iterator[Bed]:
+def temporary_testbed(name: str, subnet: str, *, control_planes: int = 3, workers: int = 2) -> Iterator[Testbed]:
     """Create bare hosts, after removing leftovers of a killed run. They are always removed on exit."""
     spec = _lab(name, IPv4Network(subnet), control_planes, workers)
     with TemporaryDirectory(prefix=f"kbootstrap-{name}-") as directory:
-        bed = Bed(spec, Path(directory))
+        testbed = Testbed(spec, Path(directory))
         try:
-            bed.renew()
-            yield bed
+            testbed.renew()
+            yield testbed
         finally:
             with _undisturbed():
-                bed.lab.down()
+                testbed.lab.down()
 
 
 def _lab(name: str, subnet: IPv4Network, control_planes: int, workers: int) -> LabSpec:

@@ -1,4 +1,4 @@
-"""Test bed: a lab, its inventory, and the CLI under test."""
+"""Test testbed: a lab, its inventory, and the CLI under test."""
 
 import json
 import os
@@ -80,7 +80,7 @@ class Outcome:
 
 
 @dataclass(frozen=True, slots=True)
-class Bed:
+class Testbed:
     """A lab with an inventory; `settings` override the inventory that the lab generates.
 
     `note` adds a line to the final test summary, such as the table of phases of each `up`.
@@ -122,20 +122,20 @@ class Bed:
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
-    def with_workers(self, count: int) -> "Bed":
-        """Boot the missing workers of a standard lab, and return the bed with a new inventory."""
+    def with_workers(self, count: int) -> "Testbed":
+        """Boot the missing workers of a standard lab, and return the testbed with a new inventory."""
         larger = standard(subnet=self.spec.subnet, control_planes=len(self.control_planes), workers=count)
-        bed = replace(self, spec=self.spec.model_copy(update={"hosts": larger.hosts}))
-        bed.boot()
-        return bed
+        testbed = replace(self, spec=self.spec.model_copy(update={"hosts": larger.hosts}))
+        testbed.boot()
+        return testbed
 
-    def with_hosts(self, **counts: int) -> "Bed":
-        """Boot the hosts that `standard` has with these counts, and return the bed with them in its inventory."""
+    def with_hosts(self, **counts: int) -> "Testbed":
+        """Boot the hosts that `standard` has with these counts, and return the testbed with them in its inventory."""
         hosts = {**standard(subnet=self.spec.subnet, **counts).hosts, **self.spec.hosts}
         Lab.up(self.spec.model_copy(update={"hosts": {**self.lab.spec.hosts, **hosts}}))
-        bed = replace(self, spec=self.spec.model_copy(update={"hosts": hosts}))
-        bed.write({})
-        return bed
+        testbed = replace(self, spec=self.spec.model_copy(update={"hosts": hosts}))
+        testbed.write({})
+        return testbed
 
     def change(self, more: Mapping[str, Any]) -> None:
         """Merge `more` into the current inventory."""
@@ -257,7 +257,7 @@ class Bed:
             return dict(zip(names, pool.map(lambda host: self.ssh(host, command, timeout=timeout), names), strict=True))
 
     def _environment(self) -> dict[str, str]:
-        """Return an environment with wide, colorless output and a separate journal for this bed."""
+        """Return an environment with wide, colorless output and a separate journal for this testbed."""
         own = {"COLUMNS": "200", "NO_COLOR": "1", "XDG_STATE_HOME": str(self.directory / "state")}
         return {**os.environ, **own, **self.environment}
 
