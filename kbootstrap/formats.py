@@ -20,10 +20,7 @@ JSON_FIELDS = {
     "drills.results.result.Limit": "what seconds probes",
     "drills.results.result.Measurement": "limit seconds detail",
     "drills.results.result.TimelineEvent": "at kind text host",
-    "drills.results.serialization.StoredObservation": (
-        "started began ended spans marks account ledgers replicas_wanted unclear"
-    ),
-    "drills.results.serialization.StoredResult": (
+    "drills.results.result.DrillResult": (
         "drill title cluster run began seconds verdict hosts measured problems remarks notes moments jitter setting "
         "seen series interval resolution felt excused possible"
     ),
@@ -69,6 +66,7 @@ JSON_FIELDS = {
     "probes.pace.Jitter": "probe median p99 longest",
     "probes.recording.ProberStats": "cpu late unsent problem",
     "probes.recording.Annotation": "at text",
+    "probes.recording.Observation": "started began ended spans marks account ledgers replicas_wanted unclear",
     "probes.recording.Span": "phase host began ended error",
     "probes.reports.summary.Replicas": "wanted lowest looks=counts blind=longest_gap",
     "probes.spec.ReplicaCount": "target path interval",

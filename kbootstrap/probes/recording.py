@@ -53,7 +53,7 @@ class Observation:
     started: datetime
     began: float
     ended: float
-    samples: Samples
+    samples: Samples = field(default_factory=lambda: Samples([]))
     spans: tuple[Span, ...] = ()
     marks: tuple[Annotation, ...] = ()
     account: ProberStats = ProberStats()

@@ -8,7 +8,7 @@ Times are CLOCK_MONOTONIC seconds, which all processes on a machine share.
 import json
 import math
 from array import array
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, MutableSequence
 from dataclasses import dataclass, field
 
 from kbootstrap.probes.http.exchange import Outcome
@@ -46,9 +46,9 @@ class Track:
     """All requests of a probe. Successful ones are stored in parallel arrays, at 20 bytes each."""
 
     name: str
-    serials: "array[int]" = field(default_factory=lambda: array("I"))
-    began: "array[float]" = field(default_factory=lambda: array("d"))
-    seconds: "array[float]" = field(default_factory=lambda: array("d"))
+    serials: MutableSequence[int] = field(default_factory=lambda: array("I"))
+    began: MutableSequence[float] = field(default_factory=lambda: array("d"))
+    seconds: MutableSequence[float] = field(default_factory=lambda: array("d"))
     failures: list[Failure] = field(default_factory=list)
     retries: list[Retry] = field(default_factory=list)
     highest: int = -1

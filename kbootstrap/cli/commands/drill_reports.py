@@ -50,12 +50,11 @@ def show(
     from kbootstrap.drills.reports.page import html
     from kbootstrap.drills.reports.terminal import terminal
     from kbootstrap.drills.results import store
-    from kbootstrap.drills.results.directory import drills_dir
     from kbootstrap.drills.results.serialization import as_value
 
     if not results:
         return
-    directory = drills_dir(results[0].cluster)
+    directory = store.drills_dir(results[0].cluster)
     page = files.html or store.page_file(directory, results)
     options.write(page, html(results).decode())
     if files.junit is not None:
@@ -84,9 +83,8 @@ def report(
     Results are stored on the machine that ran the drills.
     """
     from kbootstrap.drills.results import store
-    from kbootstrap.drills.results.directory import drills_dir
 
-    results = store.load_run(drills_dir(options.load(inventory, foreign=True).name), run)
+    results = store.load_run(store.drills_dir(options.load(inventory, foreign=True).name), run)
     show(results, ReportFiles(html, junit, metrics), Output(), wide=wide, json_=json_)
 
 
@@ -115,11 +113,10 @@ def history(
     """
     from kbootstrap.drills.reports.trends import as_value, terminal
     from kbootstrap.drills.results import store
-    from kbootstrap.drills.results.directory import drills_dir
     from kbootstrap.drills.results.history import histories
 
     rates = fault_rates(faults or [])
-    results = store.load_all(drills_dir(options.load(inventory, foreign=True).name))
+    results = store.load_all(store.drills_dir(options.load(inventory, foreign=True).name))
     found = [one for one in histories(results) if not drill or one.drill in drill]
     if json_:
         typer.echo(json.dumps(as_value(found, rates)))

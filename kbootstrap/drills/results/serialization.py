@@ -5,75 +5,34 @@ Times are seconds since the start of the observation. Request samples are stored
 
 import json
 import math
+from array import array
 from dataclasses import replace
-from datetime import datetime
-from typing import Any, Literal
+from typing import Any
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import ConfigDict, RootModel
 from pydantic_core import to_jsonable_python
 
-from kbootstrap.drills.results.result import DrillResult, Measurement, TimelineEvent, Verdict
+from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.formats import from_value, to_value
-from kbootstrap.probes import ledger
-from kbootstrap.probes.pace import Jitter
-from kbootstrap.probes.recording import Annotation, Observation, ProberStats, Span
+from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.reports.report import DIGITS, probe_value, reasons
 from kbootstrap.probes.reports.summary import ProbeSummary, interval, summarize
 from kbootstrap.probes.samples import Samples, Track
 
-KIND: Literal["kbootstrap-drill/v1"] = "kbootstrap-drill/v1"
+KIND = "kbootstrap-drill/v1"
 
 
-class StoredObservation(BaseModel):
-    """The stored form of what a drill's probes observed, without the samples of individual requests."""
+class _Validated(RootModel[DrillResult]):
+    """A result whose values are checked against the types of their fields, and converted to those."""
 
-    model_config = ConfigDict(from_attributes=True, revalidate_instances="always")
-
-    started: datetime
-    began: float
-    ended: float
-    spans: tuple[Span, ...]
-    marks: tuple[Annotation, ...]
-    account: ProberStats
-    ledgers: tuple[ledger.ReadBack, ...]
-    replicas_wanted: int
-    unclear: str = ""
-
-
-class StoredResult(BaseModel):
-    """The stored form of a drill result. Other fields in its JSON are informational, and recomputed from samples."""
-
-    model_config = ConfigDict(from_attributes=True, revalidate_instances="always")
-
-    drill: str
-    title: str
-    cluster: str
-    run: str
-    began: datetime
-    seconds: float
-    verdict: Verdict
-    hosts: tuple[str, ...]
-    measured: tuple[Measurement, ...]
-    problems: tuple[str, ...]
-    remarks: tuple[str, ...]
-    notes: tuple[str, ...] = ()
-    moments: tuple[TimelineEvent, ...]
-    jitter: tuple[Jitter, ...]
-    setting: dict[str, str]
-    seen: StoredObservation | None
-    series: str = ""
-    interval: float | None = None
-    resolution: float | None = None
-    felt: float | None = None
-    excused: int = 0
-    possible: bool = True
+    model_config = ConfigDict(revalidate_instances="always")
 
 
 def as_value(result: DrillResult) -> dict[str, Any]:
     """Convert a result to a JSON value, without its request samples."""
     shifted = with_relative_times(result)
     shifted = replace(shifted, interval=shifted.interval or (interval(shifted.seen.samples) if shifted.seen else None))
-    value = to_jsonable_python(to_value(StoredResult.model_validate(shifted)))
+    value = to_jsonable_python(to_value(_Validated(_with_samples(shifted, None)).root))
     probes = [_probe_value(probe) for probe in summarize(shifted.seen).probes] if shifted.seen else []
     outage, felt = (None if seconds == math.inf else seconds for seconds in (shifted.outage, shifted.felt))
     value["felt"] = felt
@@ -81,10 +40,12 @@ def as_value(result: DrillResult) -> dict[str, Any]:
 
 
 def from_json(text: str | bytes, samples: Samples | None = None) -> DrillResult:
-    """Parse a result from JSON. Raises ValueError if it is invalid."""
-    stored = from_value(StoredResult, json.loads(text))
-    seen = Observation(samples=samples or Samples([]), **dict(stored.seen)) if stored.seen else None
-    return DrillResult(**{**dict(stored), "seen": seen})
+    """Parse a result from JSON, without the keys that `as_value` derives. Raises ValueError if it is invalid."""
+    return _with_samples(_Validated(from_value(DrillResult, json.loads(text))).root, samples)
+
+
+def _with_samples(result: DrillResult, samples: Samples | None) -> DrillResult:
+    return replace(result, seen=result.seen and replace(result.seen, samples=samples or Samples([])))
 
 
 def with_relative_times(result: DrillResult) -> DrillResult:
@@ -115,7 +76,7 @@ def _shift_observation(seen: Observation, zero: float) -> Observation:
 def _shift_track(track: Track, zero: float) -> Track:
     return replace(
         track,
-        began=type(track.began)("d", (at - zero for at in track.began)),
+        began=array("d", (at - zero for at in track.began)),
         failures=[replace(failure, began=failure.began - zero) for failure in track.failures],
         retries=[replace(move, began=move.began - zero) for move in track.retries],
     )

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from kbootstrap.drills.results.directory import drills_dir
 from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.drills.results.serialization import as_value, from_json, with_relative_times
+from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.probes.samples import Samples, read_samples, sample_lines
 
@@ -20,6 +20,11 @@ PAGES_KEPT = 20
 
 LATEST = "latest"
 _RESULT, _SAMPLES, _PAGE = ".json", ".samples.gz", ".html"
+
+
+def drills_dir(cluster: str) -> Path:
+    """Return the local directory that stores a cluster's drill results."""
+    return state_dir(cluster) / "drills"
 
 
 def save_result(result: DrillResult, directory: Path | None = None) -> Path:

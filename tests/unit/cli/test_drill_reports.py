@@ -9,8 +9,7 @@ import yaml
 
 from kbootstrap.cli.commands.drill_reports import ReportFiles, require_writable
 from kbootstrap.cli.main import run
-from kbootstrap.drills.results.directory import drills_dir
-from kbootstrap.drills.results.store import save_result
+from kbootstrap.drills.results.store import drills_dir, save_result
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Sudo
 from kbootstrap.workflows.schedules import find_installation, host_of

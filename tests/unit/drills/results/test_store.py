@@ -9,9 +9,10 @@ import pytest
 from kbootstrap.drills.reports.page import html
 from kbootstrap.drills.results import store as module
 from kbootstrap.drills.results.result import DrillResult
-from kbootstrap.drills.results.serialization import StoredObservation, StoredResult, with_relative_times
+from kbootstrap.drills.results.serialization import with_relative_times
 from kbootstrap.drills.results.store import load_all, load_latest, load_run, page_file, save_result
 from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.formats import json_fields
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.samples import Samples
 from tests.unit.drills.reports.examples import cut_short, leader, lossy, refused, result, suite
@@ -25,9 +26,9 @@ def without_samples(found: DrillResult) -> DrillResult:
 
 
 def test_all_fields_are_stored() -> None:
-    assert {field.name for field in fields(DrillResult)} == set(StoredResult.model_fields)
+    assert {field.name for field in fields(DrillResult)} == set(json_fields(DrillResult))
     # A drill stores the budgets with its measurements.
-    assert {field.name for field in fields(Observation)} - {"samples", "budgets"} == set(StoredObservation.model_fields)
+    assert {field.name for field in fields(Observation)} - {"samples", "budgets"} == set(json_fields(Observation))
 
 
 @pytest.mark.parametrize("made", [result(), leader(), refused(), cut_short(), lossy()])
@@ -76,6 +77,13 @@ def test_a_corrupt_file_is_skipped(tmp_path: Path) -> None:
     damaged.write_text(damaged.read_text()[:100])
     assert [one.drill for one in load_all(tmp_path)] == ["vip-power-off"]
     assert [one.drill for one in load_latest(tmp_path)] == ["vip-power-off"]
+
+
+@pytest.mark.parametrize("key", ["verdict", "started", "at", "acknowledged"])
+def test_a_file_with_an_invalid_value_is_skipped(key: str, tmp_path: Path) -> None:
+    file = save_result(result(), tmp_path)
+    file.write_text(file.read_text().replace(f'"{key}":', f'"{key}": "invalid", "former":'))
+    assert load_all(tmp_path) == []
 
 
 def test_only_the_newest_samples_are_retained(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

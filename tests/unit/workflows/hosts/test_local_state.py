@@ -4,7 +4,7 @@ import uuid
 
 import pytest
 
-from kbootstrap.drills.results.directory import drills_dir
+from kbootstrap.drills.results.store import drills_dir
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.hosts.local_state import claim_local_state, own_drills_dir
 
