@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from kbootstrap.drills.reports.text import count_lost_writes, format_duration, format_limit, format_measured, summary
 from kbootstrap.drills.results.result import DrillResult, EventKind, Measurement, TimelineEvent, Verdict, first_time
 from kbootstrap.drills.results.serialization import with_relative_times
-from kbootstrap.probes.ledger import ReadBack as Reading
+from kbootstrap.probes.ledger import ReadBack
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.reports.drawing import ChartEvent, Drawing, crop
-from kbootstrap.probes.reports.page import Row, describe_prober, row_of
-from kbootstrap.probes.reports.report import milliseconds, reasons
-from kbootstrap.probes.reports.summary import ProbeSummary, summarize
-from kbootstrap.render.renderer import render
+from kbootstrap.probes.reports.page import describe_prober
+from kbootstrap.probes.reports.report import reasons
+from kbootstrap.probes.reports.summary import ProbeSummary, milliseconds, summarize
+from kbootstrap.render.renderer import render_file
 
 BEFORE, AFTER = 2.0, 3.0
 """Seconds that the zoomed view shows before the fault and after its effects."""
@@ -54,17 +54,6 @@ class LimitRow:
 
 
 @dataclass(frozen=True, slots=True)
-class MomentRow:
-    """A row of the timeline. `at` is relative to the fault."""
-
-    at: str
-    kind: str
-    tone: str
-    text: str
-    host: str
-
-
-@dataclass(frozen=True, slots=True)
 class LedgerRow:
     """A table row with the result of reading the probes' writes back from the API or from one etcd member."""
 
@@ -78,10 +67,7 @@ class LedgerRow:
 class Section:
     """The report section for one drill. Unknown values are empty."""
 
-    anchor: str
-    drill: str
-    title: str
-    verdict: str
+    result: DrillResult
     tone: str
     began: str
     targets: str
@@ -89,30 +75,18 @@ class Section:
     resolution: str
     duration: str
     limits: tuple[LimitRow, ...]
-    problems: tuple[str, ...]
     remarks: tuple[str, ...]
-    moments: tuple[MomentRow, ...]
+    events: tuple[tuple[str, str, str, TimelineEvent], ...]
+    """The timeline: each event after its time since the fault, its name and its tone."""
     zoomed: Drawing | None
     full: Drawing | None
-    rows: tuple[Row, ...]
+    probes: tuple[ProbeSummary, ...]
     reasons: tuple[tuple[str, str, str, str], ...]
     """Why requests failed: the probe, the first occurrence, the count and the reason."""
     jitter: tuple[tuple[str, ...], ...]
     ledger: tuple[LedgerRow, ...]
     setting: tuple[tuple[str, str], ...]
     prober: str
-
-
-@dataclass(frozen=True, slots=True)
-class Page:
-    """The template context of the HTML drill report."""
-
-    title: str
-    subtitle: str
-    good: bool
-    verdict: str
-    setting: tuple[tuple[str, str], ...]
-    parts: tuple[Section, ...]
 
 
 def html(results: Sequence[DrillResult]) -> bytes:
@@ -125,27 +99,24 @@ def html(results: Sequence[DrillResult]) -> bytes:
     runs = f"run {run}{f' and {len(others)} more' if others else ''}"
     seconds = sum(result.seconds for result in results)
     total = format_duration(seconds) if seconds < 120 else f"{seconds / 60:.0f} min"
-    page = Page(
+    return render_file(
+        "drills/report.html.j2",
         title=f"{single.title} · {cluster}" if single else f"Failover drills · {cluster}",
         subtitle=f"{min(result.began for result in results):%Y-%m-%d %H:%M:%S} UTC · {total} · {runs}",
         good=all(result.verdict is Verdict.PASSED for result in results),
         verdict=summary(results),
         setting=tuple(shared.items()),
-        parts=tuple(_section(with_relative_times(result), number, shared) for number, result in enumerate(results)),
+        parts=tuple(_section(with_relative_times(result), shared) for result in results),
     )
-    return render("drills/report.html.j2", page)
 
 
-def _section(result: DrillResult, number: int, shared: dict[str, str]) -> Section:
+def _section(result: DrillResult, shared: dict[str, str]) -> Section:
     seen = result.seen
     probes = summarize(seen).probes if seen else ()
     fault = first_time(result.moments, EventKind.FAULT)
     zero = fault or 0.0
     return Section(
-        anchor=f"drill-{number}",
-        drill=result.drill,
-        title=result.title,
-        verdict=str(result.verdict),
+        result=result,
         tone={Verdict.PASSED: "good", Verdict.FAILED: "bad"}.get(result.verdict, "odd"),
         began=f"{result.began:%H:%M:%S}",
         targets=", ".join(result.hosts),
@@ -153,17 +124,14 @@ def _section(result: DrillResult, number: int, shared: dict[str, str]) -> Sectio
         resolution=format_duration(result.resolution) if result.resolution else "",
         duration=format_duration(result.seconds),
         limits=tuple(map(_limit, result.measured)),
-        problems=result.problems,
         remarks=(*result.remarks, *result.notes),
-        moments=tuple(
-            MomentRow(
-                _since(moment.at - zero), _event_name(moment.kind), TONES.get(moment.kind, ""), moment.text, moment.host
-            )
-            for moment in sorted(result.moments, key=lambda moment: moment.at)
+        events=tuple(
+            (_since(event.at - zero), _event_name(event.kind), TONES.get(event.kind, ""), event)
+            for event in sorted(result.moments, key=lambda event: event.at)
         ),
         zoomed=_zoomed_view(result, seen, probes, fault) if seen and fault is not None else None,
         full=Drawing.of(seen, probes, _chart_events(result), zero) if seen and probes else None,
-        rows=tuple(map(row_of, probes)),
+        probes=probes,
         reasons=tuple(
             (probe.name, _since(first - zero), f"{count:,}", reason)
             for probe in probes
@@ -239,7 +207,7 @@ def _zoomed_view(
     return Drawing.of(crop(seen, began, ended), probes, _chart_events(result), fault)
 
 
-def _ledger(reading: Reading, *, allowed: bool) -> LedgerRow:
+def _ledger(reading: ReadBack, *, allowed: bool) -> LedgerRow:
     counts = (reading.acknowledged, len(reading.lost), reading.failed, len(reading.unexpected), reading.unknown)
     if reading.problem:
         verdict = f"not read: {reading.problem}"

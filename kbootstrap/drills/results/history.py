@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from statistics import fmean, median
 
 from kbootstrap.drills.results.result import DrillResult, Verdict
+from kbootstrap.grouping import grouped
 from kbootstrap.probes.spec import RATE
 
 YEAR_SECONDS = 365.25 * 24 * 3600
@@ -110,10 +111,8 @@ class Rates:
 def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
     """Group results by drill, sorted by name."""
     ordered = sorted(results, key=lambda result: result.began)
-    return [
-        DrillHistory(drill, tuple(result for result in ordered if result.drill == drill))
-        for drill in sorted({result.drill for result in results})
-    ]
+    by_drill = grouped(ordered, lambda result: result.drill)
+    return [DrillHistory(drill, tuple(by_drill[drill])) for drill in sorted(by_drill)]
 
 
 def combined_availability(found: Sequence[DrillHistory], rates: Rates) -> Availability | None:

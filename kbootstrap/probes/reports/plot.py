@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
+from kbootstrap.grouping import grouped
 from kbootstrap.probes.recording import Observation, Span
 from kbootstrap.probes.reports.summary import Outage, percentile
 from kbootstrap.probes.samples import Track
@@ -156,10 +157,7 @@ def replicas(seen: Observation, axis: Axis, most: int) -> str:
 def bars(spans: Sequence[Span], axis: Axis) -> list[HostBars]:
     """Group the phases by host, with hosts in the order of their first phase."""
     hues = {phase: number % HUES for number, phase in enumerate(dict.fromkeys(span.phase for span in spans))}
-    return [
-        _host_bars(host, [span for span in spans if span.host == host], axis, hues)
-        for host in dict.fromkeys(span.host for span in spans)
-    ]
+    return [_host_bars(host, own, axis, hues) for host, own in grouped(spans, lambda span: span.host).items()]
 
 
 def _host_bars(host: str, spans: Sequence[Span], axis: Axis, hues: dict[str, int]) -> HostBars:

@@ -10,8 +10,9 @@ from rich.markup import escape
 from rich.table import Table
 
 from kbootstrap.formats import to_value
+from kbootstrap.grouping import grouped
 from kbootstrap.probes.recording import Observation
-from kbootstrap.probes.reports.summary import NOT_MEASURED, ProbeSummary, Summary, spans_at, summarize
+from kbootstrap.probes.reports.summary import NOT_MEASURED, ProbeSummary, Summary, phases_at, summarize
 
 DIGITS = 6
 """Decimal places for seconds; measurements are no more precise."""
@@ -102,7 +103,7 @@ def _probe(probe: ProbeSummary, seen: Observation) -> dict[str, Any]:
                 "seconds": failure.seconds,
                 "reason": failure.reason,
                 "maybe_carried_out": failure.maybe_executed,
-                "during": [f"{span.host}: {span.phase}" for span in spans_at(seen.spans, failure.began)],
+                "during": phases_at(seen.spans, failure.began),
             }
             for failure in probe.failures
         ],
@@ -118,17 +119,10 @@ def terminal(report: Report) -> RenderableType:
     for column in ("requests", "failed", "retried", "p50", "p99", "max", "max gap", "outage"):
         table.add_column(column, justify="right")
     for probe in report.summary.probes:
-        requests, failed, *others, outage = probe_cells(probe)
+        requests, failed, *others, outage = probe.cells
         red = "[red]{}[/]" if probe.failed else "{}"
         table.add_row(escape(probe.name), requests, red.format(failed), *others, red.format(outage))
     return Group(f"[bold {color}]{escape(report.verdict)}[/]", table, *_lines(report))
-
-
-def probe_cells(probe: ProbeSummary) -> tuple[str, ...]:
-    """Format a probe's request counts, latencies and total outage for a table."""
-    counts = (f"{count:,}" for count in (probe.requests, probe.failed, probe.retried))
-    latencies = map(milliseconds, (probe.median, probe.p99, probe.longest, probe.silence))
-    return (*counts, *latencies, f"{probe.outage:.2f} s" if probe.outages else "none")
 
 
 def _lines(report: Report) -> Iterator[str]:
@@ -159,16 +153,5 @@ def passed_checks(summary: Summary) -> Iterator[str]:
 
 def reasons(probe: ProbeSummary) -> list[tuple[str, int, float]]:
     """Return each failure reason with its count and first occurrence, most frequent first."""
-    times_by_reason: dict[str, list[float]] = {}
-    for failure in probe.failures:
-        times_by_reason.setdefault(failure.reason, []).append(failure.began)
-    return sorted(
-        ((reason, len(times), times[0]) for reason, times in times_by_reason.items()), key=lambda row: -row[1]
-    )
-
-
-def milliseconds(seconds: float | None) -> str:
-    """Format a latency in milliseconds."""
-    if seconds is None:
-        return "-"
-    return f"{seconds * 1000:.0f} ms" if seconds >= 0.01 else f"{seconds * 1000:.1f} ms"
+    by_reason = grouped(probe.failures, lambda failure: failure.reason)
+    return sorted(((reason, len(same), same[0].began) for reason, same in by_reason.items()), key=lambda row: -row[1])

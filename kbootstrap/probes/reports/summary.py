@@ -64,6 +64,13 @@ class ProbeSummary:
         """The total duration of all outages, in seconds."""
         return sum(outage.seconds for outage in self.outages)
 
+    @property
+    def cells(self) -> tuple[str, ...]:
+        """The request counts, latencies and total outage, formatted for a table."""
+        counts = (f"{count:,}" for count in (self.requests, self.failed, self.retried))
+        latencies = map(milliseconds, (self.median, self.p99, self.longest, self.silence))
+        return (*counts, *latencies, f"{self.outage:.2f} s" if self.outages else "none")
+
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
@@ -128,9 +135,16 @@ def summarize(seen: Observation) -> Summary:
     )
 
 
-def spans_at(spans: Sequence[Span], at: float) -> tuple[Span, ...]:
-    """Return the phases that were running at a given time."""
-    return tuple(span for span in spans if span.began <= at <= span.ended)
+def phases_at(spans: Sequence[Span], at: float) -> list[str]:
+    """Return the phases that were running at a given time, as `HOST: PHASE`."""
+    return [f"{span.host}: {span.phase}" for span in spans if span.began <= at <= span.ended]
+
+
+def milliseconds(seconds: float | None) -> str:
+    """Format a latency in milliseconds."""
+    if seconds is None:
+        return "-"
+    return f"{seconds * 1000:.0f} ms" if seconds >= 0.01 else f"{seconds * 1000:.1f} ms"
 
 
 def interval(samples: Samples) -> float | None:
