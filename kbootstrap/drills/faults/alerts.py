@@ -10,7 +10,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Rule
 from kbootstrap.drills.model.measure import met_within
 from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.kubernetes.api import items, last_json, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import last_json
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons, settings_of
 
@@ -55,8 +55,7 @@ class _AlertPoller:
 
     def prepare(self, ctx: DrillContext) -> None:
         """Record the Alertmanager pods' addresses, and the alerts that were firing before the fault."""
-        listed = ctx.try_run(ctx.api(), request_script([_PODS], retry=True)) or ""
-        pods = (pod for answer in parse_responses(f"{listed}\n".encode()) for pod in items(answer))
+        pods = ctx.try_list(_PODS, retry=True)
         self.pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in pods if pod["status"].get("podIP")}
         self.earlier = self._firing(ctx)
 

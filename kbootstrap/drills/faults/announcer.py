@@ -1,14 +1,11 @@
 """The drill that powers off the node that announces the address of a Service of type LoadBalancer."""
 
-import json
-
 from kbootstrap.drills.faults.power import power_off_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import DrillRefused
 from kbootstrap.drills.model.measure import outage
 from kbootstrap.drills.model.prerequisites import power, several_workers
-from kbootstrap.facts.kubernetes.api import request_script
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import address_pools
 from kbootstrap.probes.application import PREFIX, PUBLIC
@@ -39,8 +36,7 @@ def _needs(cluster: Cluster) -> str | None:
 
 def _power_off_announcer(ctx: DrillContext) -> Fault:
     def announcers() -> list[str]:
-        found = json.loads(ctx.try_run(ctx.api(), request_script([_STATUSES])) or "{}")
-        statuses = (item.get("status", {}) for item in found.get("items") or ())
+        statuses = (item.get("status", {}) for item in ctx.try_list(_STATUSES))
         return [status["node"] for status in statuses if status.get("serviceNamespace", "").startswith(PREFIX)]
 
     nodes = poll(announcers, STATUS_SECONDS * ctx.scale, 0.5, until=lambda found: len(found) == 1)

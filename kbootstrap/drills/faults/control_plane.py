@@ -11,7 +11,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Rule
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.drills.model.measure import READS, WRITES, edge_outage, longest_wait, outage
-from kbootstrap.drills.model.prerequisites import power, quorum_to_spare, several_control_planes
+from kbootstrap.drills.model.prerequisites import control_plane_to_spare, power
 from kbootstrap.model.cluster import Cluster, Host
 
 FAULT_SECONDS = 15.0
@@ -35,10 +35,6 @@ def select_target(ctx: DrillContext) -> Host:
     return ctx.etcd_leader if ctx.etcd_leader in others else others[0]
 
 
-def _needs(cluster: Cluster) -> str | None:
-    return several_control_planes(cluster) or quorum_to_spare(cluster)
-
-
 def _budget(cluster: Cluster) -> tuple[Rule, ...]:
     """Return the outage limits for losing a control-plane host.
 
@@ -54,7 +50,7 @@ POWER_OFF = Drill(
     title="A control-plane host without the VIP loses power",
     budget=_budget,
     prepare=lambda ctx: power_off_fault(ctx, select_target(ctx).name, seconds=FAULT_SECONDS),
-    needs=lambda cluster: power(cluster) or _needs(cluster),
+    needs=lambda cluster: power(cluster) or control_plane_to_spare(cluster),
     cuts_power=True,
     limits_pods=True,
 )
@@ -64,6 +60,6 @@ PARTITION = Drill(
     title="A control-plane host without the VIP is partitioned from the network",
     budget=_budget,
     prepare=lambda ctx: partition_fault(ctx, select_target(ctx), "both"),
-    needs=_needs,
+    needs=control_plane_to_spare,
     limits_pods=True,
 )

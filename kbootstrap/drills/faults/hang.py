@@ -9,10 +9,10 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault
 from kbootstrap.drills.model.measure import READS, WRITES, detection_seconds, outage
 from kbootstrap.drills.model.prerequisites import (
+    control_plane_to_spare,
     holder_to_spare,
     proxied_vip,
     quorum_to_spare,
-    several_control_planes,
     several_workers,
 )
 from kbootstrap.model.cluster import Cluster, Host
@@ -30,17 +30,13 @@ def _etcd_leader(ctx: DrillContext) -> Host:
     return ctx.etcd_leader
 
 
-def _spare_apiserver(cluster: Cluster) -> str | None:
-    return several_control_planes(cluster) or quorum_to_spare(cluster)
-
-
 def _spare_proxy(cluster: Cluster) -> str | None:
     return proxied_vip(cluster) or holder_to_spare(cluster)
 
 
 _TARGETS = {
     "etcd": ("The etcd leader hangs", _etcd_leader, quorum_to_spare),
-    "apiserver": ("An apiserver hangs", select_target, _spare_apiserver),
+    "apiserver": ("An apiserver hangs", select_target, control_plane_to_spare),
     "kubelet": ("The kubelet of a worker hangs", _worker, several_workers),
     "containerd": ("containerd hangs on a worker", _worker, several_workers),
     "nginx": ("The proxy hangs on the VIP holder", DrillContext.replaceable_holder, _spare_proxy),

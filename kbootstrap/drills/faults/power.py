@@ -1,15 +1,11 @@
 """Drills that power off the VIP holder, a worker, or all hosts."""
 
-import json
-from typing import Any
-
 from kbootstrap.components.failover import UPSTREAM_GRACE_SECONDS, own_grace_seconds
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.drills.model.measure import READS, WRITES, edge_outage, met_within, outage, recovers_within
 from kbootstrap.drills.model.prerequisites import holder_to_spare, power, several_workers
-from kbootstrap.facts.kubernetes.api import request_script
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import ALL_PODS, Application, is_probe_pod
 from kbootstrap.probes.replicas import is_ready
@@ -72,15 +68,8 @@ def reschedule_seconds(cluster: Cluster) -> float:
     return float(tolerated) + (own_grace_seconds(cluster) or UPSTREAM_GRACE_SECONDS) + START_SECONDS
 
 
-def _pods(ctx: DrillContext) -> list[dict[str, Any]]:
-    """List the pods of the probe application."""
-    text = ctx.try_run(ctx.api(), request_script([ALL_PODS]))
-    found = json.loads(text) if text else {}
-    return [pod for pod in found.get("items") or () if is_probe_pod(pod)]
-
-
 def _power_off_worker(ctx: DrillContext) -> Fault:
-    nodes = [pod["spec"].get("nodeName", "") for pod in _pods(ctx)]
+    nodes = [pod["spec"].get("nodeName", "") for pod in ctx.try_list(ALL_PODS) if is_probe_pod(pod)]
     target = next((host.name for host in ctx.cluster.hosts if host.is_worker and host.name in nodes), None)
     if target is None:
         raise NotPossible("no worker to power off: no pod of the probe application runs on a worker")
@@ -88,7 +77,7 @@ def _power_off_worker(ctx: DrillContext) -> Fault:
 
 
 def _rescheduled(ctx: DrillContext) -> str | None:
-    ready = [pod["spec"]["nodeName"] for pod in _pods(ctx) if is_ready(pod)]
+    ready = [pod["spec"]["nodeName"] for pod in ctx.try_list(ALL_PODS) if is_probe_pod(pod) and is_ready(pod)]
     alive = [node for node in ready if node not in ctx.powered_off]
     return f"ready on {', '.join(sorted(alive))}" if len(alive) >= Application("").replicas else None
 

@@ -4,13 +4,14 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from kbootstrap.drills.model.errors import DrillRefused, NotPossible
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.power.power import Power
 from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.facts.kubernetes.api import all_items, request_script
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
@@ -111,6 +112,11 @@ class DrillContext:
         if not names:
             raise Unreachable("cannot query the API: the drill has powered off all control-plane hosts")
         return self.connections[names[0]]
+
+    def try_list(self, path: str, *, retry: bool = False) -> list[Mapping[str, Any]]:
+        """Return the objects at an API path; none if the request fails."""
+        output = self.try_run(self.api(), request_script([path], retry=retry)) or ""
+        return all_items(f"{output}\n".encode())
 
     def reconnect(self, hosts: Iterable[str]) -> None:
         """Reconnect to rebooted hosts and lock them again. Raises if either fails."""

@@ -17,16 +17,16 @@ def loses_at_most(seconds: float) -> Rule:
     return Rule(Limit("lost writes", seconds), _measure)
 
 
-def _measure(limit: Limit, course: Evidence) -> Measurement:
-    restored_at, readings = first_time(course.moments, EventKind.RECOVER), course.observation.ledgers
-    if restored_at is None or course.durable_until is None:
+def _measure(limit: Limit, evidence: Evidence) -> Measurement:
+    restored_at, readings = first_time(evidence.moments, EventKind.RECOVER), evidence.observation.ledgers
+    if restored_at is None or evidence.durable_until is None:
         return Measurement(limit, None, "no backup was restored")
     if all(reading.problem for reading in readings):
         return Measurement(limit, None, "the writes could not be read back")
     missing = {name for reading in readings for name in reading.lost}
     writes = [
         (began, began + seconds, object_name(track.name, serial) in missing)
-        for track in active_tracks(course.observation, WRITES)
+        for track in active_tracks(evidence.observation, WRITES)
         for serial, began, seconds in zip(track.serials, track.began, track.seconds, strict=True)
     ]
     lost = [acknowledged for _, acknowledged, is_lost in writes if is_lost]
@@ -36,6 +36,6 @@ def _measure(limit: Limit, course: Evidence) -> Measurement:
         return Measurement(limit, None, "none of the probes' writes was restored")
     if lost_afterward or (lost and min(lost) < max(kept)):
         return Measurement(limit, None, "writes are missing that are not the last ones before the restore")
-    rate = sum(0 <= course.fault_at - acknowledged < RATE_SECONDS for _, acknowledged, _ in writes) / RATE_SECONDS
-    seconds = max(course.fault_at, *lost) - min(lost) if lost else 0.0
+    rate = sum(0 <= evidence.fault_at - acknowledged < RATE_SECONDS for _, acknowledged, _ in writes) / RATE_SECONDS
+    seconds = max(evidence.fault_at, *lost) - min(lost) if lost else 0.0
     return Measurement(limit, seconds, f"{len(lost):,} writes, at {rate:.0f} acknowledged writes a second")

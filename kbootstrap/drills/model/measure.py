@@ -68,9 +68,9 @@ def no_broken_connections(what: str) -> Rule:
 def met_within(what: str, seconds: float) -> Rule:
     """Return a rule that limits the time from the fault until the `Condition` named `what` is met."""
 
-    def measure(limit: Limit, course: Evidence) -> Measurement:
-        at = course.met_at.get(what)
-        return Measurement(limit, None if at is None else max(0.0, at - course.fault_at))
+    def measure(limit: Limit, evidence: Evidence) -> Measurement:
+        at = evidence.met_at.get(what)
+        return Measurement(limit, None if at is None else max(0.0, at - evidence.fault_at))
 
     return Rule(Limit(what, seconds), measure)
 
@@ -78,33 +78,38 @@ def met_within(what: str, seconds: float) -> Rule:
 def recovers_within(what: str, seconds: float) -> Rule:
     """Return a rule that limits the time from the start of the fault's undo until the cluster is healthy again."""
 
-    def measure(limit: Limit, course: Evidence) -> Measurement:
-        undo, again = first_time(course.moments, EventKind.RECOVER), first_time(course.moments, EventKind.STEADY_AGAIN)
+    def measure(limit: Limit, evidence: Evidence) -> Measurement:
+        undo, again = (
+            first_time(evidence.moments, EventKind.RECOVER),
+            first_time(evidence.moments, EventKind.STEADY_AGAIN),
+        )
         return Measurement(limit, None if undo is None or again is None else again - undo)
 
     return Rule(Limit(what, seconds), measure)
 
 
-def _measure_outage(limit: Limit, course: Evidence) -> Measurement:
+def _measure_outage(limit: Limit, evidence: Evidence) -> Measurement:
     """Measure the longest outage, or the longest stall if that is longer: requests may hang without failing.
 
     A stall includes normal latency, and is ignored if no request may fail. The value is None if an outage did not end
     or no request was sent.
     """
-    found = [_measure_track_outage(track, limit, course) for track in active_tracks(course.observation, limit.probes)]
+    found = [
+        _measure_track_outage(track, limit, evidence) for track in active_tracks(evidence.observation, limit.probes)
+    ]
     none = Measurement(limit, None, "no request was sent")
     return max(found, key=lambda one: math.inf if one.seconds is None else one.seconds, default=none)
 
 
-def _measure_longest_wait(probes: Sequence[str], limit: Limit, course: Evidence) -> Measurement:
+def _measure_longest_wait(probes: Sequence[str], limit: Limit, evidence: Evidence) -> Measurement:
     waits = [
-        (began + seconds - max(began, course.fault_at), track.name)
-        for track in active_tracks(course.observation, probes)
+        (began + seconds - max(began, evidence.fault_at), track.name)
+        for track in active_tracks(evidence.observation, probes)
         for began, seconds in (
             *zip(track.began, track.seconds, strict=True),
             *((failure.began, failure.seconds) for failure in track.failures),
         )
-        if began + seconds > course.fault_at and began <= course.fault_at + limit.seconds
+        if began + seconds > evidence.fault_at and began <= evidence.fault_at + limit.seconds
     ]
     longest = max(waits, default=None)
     return Measurement(limit, None, "no request was sent") if longest is None else Measurement(limit, *longest)
@@ -115,24 +120,24 @@ def active_tracks(seen: Observation, probes: Sequence[str]) -> list[Track]:
     return [track for track in seen.samples.tracks if kinds.kind_of(track.name) in probes and track.requests]
 
 
-def _measure_track_outage(track: Track, limit: Limit, course: Evidence) -> Measurement:
-    ended = course.observation.ended
-    failed = [one for one in outages(track, ended) if one.ended > course.fault_at]
+def _measure_track_outage(track: Track, limit: Limit, evidence: Evidence) -> Measurement:
+    ended = evidence.observation.ended
+    failed = [one for one in outages(track, ended) if one.ended > evidence.fault_at]
     if failed and failed[-1].began > max(track.began, default=0.0) and ended - failed[-1].began > NO_END_SECONDS:
         return Measurement(limit, None, f"{_describe_failures(track, failed)}; it did not end")
     longest = max((one.seconds for one in failed), default=0.0)
-    lowest = course.observation.samples.lowest_limit(course.fault_at)
-    stall = longest_stall(track, course.fault_at, ended, lowest) if limit.seconds else 0.0
+    lowest = evidence.observation.samples.lowest_limit(evidence.fault_at)
+    stall = longest_stall(track, evidence.fault_at, ended, lowest) if limit.seconds else 0.0
     detail = _describe_failures(track, failed) if failed else f"{track.name}: none failed"
     return Measurement(limit, max(longest, stall), detail)
 
 
-def longest_outage(course: Evidence) -> float | None:
+def longest_outage(evidence: Evidence) -> float | None:
     """Return the longest API outage, regardless of limits: infinite if it did not end, None without requests."""
     probes = (*READS, *WRITES)
-    if not active_tracks(course.observation, probes):
+    if not active_tracks(evidence.observation, probes):
         return None
-    found = _measure_outage(Limit("API requests", math.inf, probes), course)
+    found = _measure_outage(Limit("API requests", math.inf, probes), evidence)
     return math.inf if found.seconds is None else found.seconds
 
 
@@ -174,20 +179,21 @@ def last_outage_end(seen: Observation, since: float, probes: Sequence[str]) -> f
     return max(ends, default=None)
 
 
-def _measure_broken_connections(limit: Limit, course: Evidence) -> Measurement:
+def _measure_broken_connections(limit: Limit, evidence: Evidence) -> Measurement:
     """Count broken connections. The watch also detects breaks that keep-alive probes miss between two requests."""
-    samples = course.observation.samples
+    samples = evidence.observation.samples
     cuts = [(at, f"the watch: {reason}") for at, reason in samples.interruptions]
     moves = [
         (move.began + move.seconds, f"{track.name}: {move.reason}")
-        for track in active_tracks(course.observation, KEEP_ALIVE)
+        for track in active_tracks(evidence.observation, KEEP_ALIVE)
         for move in track.retries
     ]
-    broken = sorted(one for one in (*cuts, *moves) if one[0] > course.fault_at)
+    broken = sorted(one for one in (*cuts, *moves) if one[0] > evidence.fault_at)
     if not broken:
         return Measurement(limit, 0.0)
     at, why = broken[0]
-    return Measurement(limit, None, f"{len(broken)} broke; first, {at - course.fault_at:.2f} s after the fault, {why}")
+    after = at - evidence.fault_at
+    return Measurement(limit, None, f"{len(broken)} broke; first, {after:.2f} s after the fault, {why}")
 
 
 def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
@@ -205,15 +211,15 @@ def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
     return found
 
 
-def count_allowed_losses(seen: Observation, kept_until: float | None) -> int:
+def count_allowed_losses(seen: Observation, durable_until: float | None) -> int:
     """Count the missing acknowledged writes that are allowed to be lost: those newer than the restored backup."""
-    late = _acknowledged_after(seen, kept_until)
+    late = _acknowledged_after(seen, durable_until)
     return max((len(late.intersection(reading.lost)) for reading in seen.ledgers), default=0)
 
 
-def describe_losses(seen: Observation, kept_until: float | None = None) -> list[str]:
-    """Describe the problems found when reading the probes' writes back, except losses newer than `kept_until`."""
-    late = _acknowledged_after(seen, kept_until)
+def describe_losses(seen: Observation, durable_until: float | None = None) -> list[str]:
+    """Describe the problems found when reading the probes' writes back, except losses newer than `durable_until`."""
+    late = _acknowledged_after(seen, durable_until)
     return [problem for reading in seen.ledgers for problem in ledger_problems(reading, late)]
 
 
@@ -239,8 +245,8 @@ class WatchSummary:
         )
 
 
-def summarize_watch(seen: Observation, kept_until: float | None = None) -> WatchSummary | None:
-    """Summarize the API watch, or return None if it saw nothing. It may miss writes acknowledged after `kept_until`."""
+def summarize_watch(seen: Observation, durable_until: float | None = None) -> WatchSummary | None:
+    """Summarize the API watch, or return None if it saw nothing. It may miss writes newer than `durable_until`."""
     samples = seen.samples
     if not samples.seen:
         return None
@@ -250,7 +256,7 @@ def summarize_watch(seen: Observation, kept_until: float | None = None) -> Watch
             name = object_name(track.name, serial)
             if name in samples.seen:
                 latest = max(latest, samples.seen[name] - began - seconds)
-            elif kept_until is None or began + seconds <= kept_until:
+            elif durable_until is None or began + seconds <= durable_until:
                 missing.append(name)
     return WatchSummary(len(samples.seen), tuple(sorted(missing)), latest, tuple(samples.interruptions))
 

@@ -16,6 +16,11 @@ def quorum_to_spare(cluster: Cluster) -> str | None:
     return f"etcd would lose quorum: {len(cluster.etcd_members)} etcd members cannot tolerate the loss of one"
 
 
+def control_plane_to_spare(cluster: Cluster) -> str | None:
+    """Require that the cluster can lose a control-plane host with its etcd member."""
+    return several_control_planes(cluster) or quorum_to_spare(cluster)
+
+
 def vip(cluster: Cluster) -> str | None:
     """Require a virtual IP on control-plane hosts or load balancers, and a second host that can take it over."""
     if not cluster.vip_hosts:

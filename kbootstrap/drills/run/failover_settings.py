@@ -38,7 +38,7 @@ def read_settings(ctx: DrillContext) -> FailoverSettings:
     grace, period, lease = (duration_seconds(values[flag]) or default for flag, default in _DEFAULTS.items())
     services, dns, pods = _lists(ctx, *map(_DNS.format, ("services", "pods")), ALL_PODS)
     serving = {POD_DNS: dns, POD_SERVICE: [*filter(is_probe_pod, pods)]}
-    backends = {name: {pod["spec"]["nodeName"] for pod in some if is_ready({**pod})} for name, some in serving.items()}
+    backends = {name: {pod["spec"]["nodeName"] for pod in some if is_ready(pod)} for name, some in serving.items()}
     prefers_local = any(one["spec"].get("trafficDistribution") == "PreferSameNode" for one in services)
     local_dns = prefers_local and all(node.name in backends[POD_DNS] for node in ctx.cluster.nodes)
     return FailoverSettings("fast" in values, local_dns, grace, period, lease, backends)

@@ -13,7 +13,7 @@ from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker, run_undo
 from kbootstrap.drills.run.interrupts import uninterruptible
 from kbootstrap.drills.run.state import DrillState, format_error
-from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, check_health, wait_until_no_failures, wait_until_steady
+from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, wait_until_no_failures, wait_until_steady
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.transport.connection import Connection
@@ -147,9 +147,7 @@ def _recover(ctx: DrillContext, state: DrillState, fault: Fault) -> None:
 
 def _wait_for_recovery(ctx: DrillContext, state: DrillState) -> None:
     timeout = state.drill.recovery_timeout * ctx.scale
-    seen = wait_until_steady(
-        lambda: check_health(ctx.cluster, ctx.connections, PARALLEL_WHILE_PROBING), time.monotonic() + timeout
-    )
+    seen = wait_until_steady(ctx.cluster, ctx.connections, timeout, PARALLEL_WHILE_PROBING)
     at = time.monotonic()
     if seen.problems:
         state.problems += [f"no recovery within {timeout:.0f} s of undoing the fault", *seen.problems]

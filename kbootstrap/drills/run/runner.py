@@ -22,7 +22,7 @@ from kbootstrap.drills.run.monitor import EventParser, monitoring
 from kbootstrap.drills.run.pod_view import pod_view
 from kbootstrap.drills.run.readers import member_readers
 from kbootstrap.drills.run.state import DrillState, describe_settings, evaluate
-from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, check_health, wait_until_no_failures, wait_until_steady
+from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, wait_until_no_failures, wait_until_steady
 from kbootstrap.engine.journal import JournalEntry, append_to_journals, current_time
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import KbootstrapError, PreflightFailed, Problem
@@ -152,7 +152,7 @@ class _DrillOperation:
 
 def _steady_status(run: Run, timeout: float) -> Status:
     """Wait for the cluster's steady state. Raises DrillRefused."""
-    seen = wait_until_steady(lambda: check_health(run.cluster, run.connections), time.monotonic() + timeout)
+    seen = wait_until_steady(run.cluster, run.connections, timeout)
     require_steady(seen.problems)
     return seen.status
 
@@ -233,8 +233,7 @@ def _wait_for_baseline(recording: Recording) -> None:
 
 def _recheck_cluster(ctx: DrillContext, drill: Drill, selected: Fault) -> None:
     """Recheck health and targets: leaders or the VIP may have moved while the probes started. Raises DrillRefused."""
-    deadline = time.monotonic() + GRACE_SECONDS * ctx.scale
-    seen = wait_until_steady(lambda: check_health(ctx.cluster, ctx.connections, PARALLEL_WHILE_PROBING), deadline)
+    seen = wait_until_steady(ctx.cluster, ctx.connections, GRACE_SECONDS * ctx.scale, PARALLEL_WHILE_PROBING)
     if seen.problems:
         raise DrillRefused(
             f"the cluster was healthy until the probes started, and is degraded now{local_load()}",

@@ -80,8 +80,8 @@ def evaluate(state: DrillState) -> DrillResult:
     seen, drill = state.observation, state.drill
     if seen is None:
         raise AssertionError("a drill that was not refused must have an observation")
-    course = Evidence(state.timeline.moments(), seen, state.met_at, state.durable_until)
-    measured = [rule.measure(rule.limit, course) for rule in (*drill.budget(state.cluster), *state.rules)]
+    evidence = Evidence(state.timeline.moments(), seen, state.met_at, state.durable_until)
+    measured = [rule.measure(rule.limit, evidence) for rule in (*drill.budget(state.cluster), *state.rules)]
     unsent = [
         one for one in measured if one.limit.probes == EDGE and one.seconds is None and not active_tracks(seen, EDGE)
     ]
@@ -114,8 +114,8 @@ def evaluate(state: DrillState) -> DrillResult:
     result = state.result(state.verdict, measured, before)
     return replace(
         result,
-        resolution=resolution(seen.samples, course.fault_at),
-        felt=longest_outage(course),
+        resolution=resolution(seen.samples, evidence.fault_at),
+        felt=longest_outage(evidence),
         excused=count_allowed_losses(seen, state.durable_until),
     )
 

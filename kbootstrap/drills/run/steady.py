@@ -1,7 +1,7 @@
 """The steady state: the cluster health required before and after a drill. `status` and playbooks share its criteria."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
@@ -83,12 +83,15 @@ def _run_cluster_checks(cluster: Cluster, connections: Mapping[str, Connection],
     return tuple(result for result in on_all(checks, run_check, at_once).values() if result)
 
 
-def wait_until_steady(check: Callable[[], ClusterHealth], deadline: float) -> ClusterHealth:
-    """Poll until there are no problems or the deadline passes. Return the last result, or raise its error."""
+def wait_until_steady(
+    cluster: Cluster, connections: Mapping[str, Connection], seconds: float, at_once: int = MAX_PARALLEL
+) -> ClusterHealth:
+    """Check the health until there are no problems or `seconds` pass. Return the last result, or raise its error."""
+    deadline = time.monotonic() + seconds  # unlike with `poll`, the last check begins after it: one may take as long
     while True:
         late = time.monotonic() > deadline
         try:
-            seen = check()
+            seen = check_health(cluster, connections, at_once)
             if not seen.problems or late:
                 return seen
         except KbootstrapError:

@@ -181,10 +181,10 @@ def test_lost_writes_are_reported_unless_newer_than_the_backup() -> None:
         track("write-new", GRID), ledgers=(ReadBack("the API", 500, 0, 0, lost), ReadBack("etcd on cp2", 500, 0, 0))
     )
     assert describe_losses(seen) == [f"2 acknowledged writes are not in the API, such as {', '.join(lost)}"]
-    assert describe_losses(seen, kept_until=5.0) == [
+    assert describe_losses(seen, durable_until=5.0) == [
         "1 acknowledged writes are not in the API, such as write-new-0000001"
     ]
-    assert describe_losses(seen, kept_until=0.0) == []
+    assert describe_losses(seen, durable_until=0.0) == []
 
 
 def test_outages_from_every_location_count() -> None:
@@ -205,7 +205,7 @@ def test_the_watch_need_not_report_etcd_keys() -> None:
 
 def test_an_unreadable_source_is_a_problem() -> None:
     seen = observation(ledgers=(ReadBack("etcd on cp2", 500, 0, 0, problem="no route"),))
-    assert describe_losses(seen, kept_until=0.0) == [
+    assert describe_losses(seen, durable_until=0.0) == [
         "the acknowledged writes could not be read back from etcd on cp2: no route"
     ]
 

@@ -14,7 +14,7 @@ from kbootstrap.drills.model.drill import Condition, Fault
 from kbootstrap.drills.power import heartbeats
 from kbootstrap.drills.power.power import Power
 from kbootstrap.drills.results.result import EventKind
-from kbootstrap.drills.run import injection
+from kbootstrap.drills.run import injection, steady
 from kbootstrap.drills.run.arm import UNDO_SCRIPT
 from kbootstrap.drills.run.injection import inject_and_undo
 from kbootstrap.drills.run.state import DrillState
@@ -30,7 +30,7 @@ UNDO = "systemctl start x.service"
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the cluster steady at once, without waits."""
-    monkeypatch.setattr(injection, "check_health", lambda *_: ClusterHealth(status(), ()))
+    monkeypatch.setattr(steady, "check_health", lambda *_: ClusterHealth(status(), ()))
     monkeypatch.setattr(injection, "wait_until_no_failures", lambda *_: [])
     monkeypatch.setattr(injection, "AWAIT_PAUSE", 0.0)
     monkeypatch.setattr(heartbeats, "SILENT_SECONDS", 0.2)
@@ -138,7 +138,7 @@ def test_a_failed_recovery_check_is_a_problem(monkeypatch: pytest.MonkeyPatch) -
     def lost(*_: object) -> ClusterHealth:
         raise Unreachable("the connection was lost", host="cp3")
 
-    monkeypatch.setattr(injection, "check_health", lost)
+    monkeypatch.setattr(steady, "check_health", lost)
     stage = good()
     state = stage.state(drill(lambda _ctx: fault(), recovery_timeout=0.0))
     inject_and_undo(stage.ctx, state, fault(), ())
@@ -181,7 +181,7 @@ def test_a_host_that_cannot_be_healed_is_named() -> None:
 
 
 def test_a_cluster_that_does_not_become_steady(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(injection, "check_health", lambda *_: ClusterHealth(status(), ("cp2: the node is not Ready",)))
+    monkeypatch.setattr(steady, "check_health", lambda *_: ClusterHealth(status(), ("cp2: the node is not Ready",)))
     stage = good()
     state = stage.state(drill(lambda _ctx: fault(), recovery_timeout=0.0))
     inject_and_undo(stage.ctx, state, fault(), ())

@@ -15,7 +15,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.measure import READS, no_broken_connections, outage
 from kbootstrap.drills.results.result import DrillResult, EventKind, Verdict
-from kbootstrap.drills.run import injection, runner
+from kbootstrap.drills.run import injection, runner, steady
 from kbootstrap.drills.run.runner import DrillOptions, run_drill
 from kbootstrap.drills.run.steady import ClusterHealth
 from kbootstrap.errors import KbootstrapError, Locked, Unreachable
@@ -132,8 +132,7 @@ def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr("kbootstrap.facts.fact.secrets.token_hex", lambda _count: "0123456789abcdef")
     monkeypatch.setattr(operations, "connect_unidentified", made.reached)
     monkeypatch.setattr(operations, "gather_facts_over", without_records)
-    monkeypatch.setattr(runner, "check_health", made.look)
-    monkeypatch.setattr(injection, "check_health", made.look)
+    monkeypatch.setattr(steady, "check_health", made.look)
     monkeypatch.setattr(runner, "probe_cluster", made.probing)
     monkeypatch.setattr(runner, "wait_until_no_failures", made.calm)
     monkeypatch.setattr(runner, "wait_until_fast", made.quick)
