@@ -2,12 +2,12 @@
 
 import fcntl
 import os
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from kbootstrap.errors import LabError
+from kbootstrap.waiting import retry
 
 _POLL_SECONDS = 0.05
 
@@ -19,26 +19,26 @@ def locked(path: Path, *, timeout: float) -> Iterator[int]:
     The file is kept, so that others wait for a child that still holds it; only a holder may remove it.
     Raises `LabError` after waiting for `timeout` seconds.
     """
-    fd = _acquire(path, time.monotonic() + timeout)
+    try:
+        fd = retry(lambda: _acquire(path), timeout, _POLL_SECONDS, BlockingIOError)
+    except BlockingIOError:
+        raise LabError(
+            f"another process holds the lock file {path}", hint="wait for the other lab command to finish"
+        ) from None
     try:
         yield fd
     finally:
         os.close(fd)
 
 
-def _acquire(path: Path, deadline: float) -> int:
+def _acquire(path: Path) -> int:
     while True:
         fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             os.close(fd)
-            if time.monotonic() > deadline:
-                raise LabError(
-                    f"another process holds the lock file {path}", hint="wait for the other lab command to finish"
-                ) from None
-            time.sleep(_POLL_SECONDS)
-            continue
+            raise
         with suppress(FileNotFoundError):
             if os.path.samestat(path.stat(), os.fstat(fd)):
                 return fd

@@ -23,6 +23,7 @@ from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import CLEANUP_SECONDS, SessionPool, prepare
 from kbootstrap.verify.support.api import open_api
 from kbootstrap.workflows.hosts.access import connect_reachable
+from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.probing.image import Image, serve_image
 from kbootstrap.workflows.status.ready import persistent_failures
 
@@ -225,9 +226,8 @@ def _run_live_checks(
 
 def _deliver_image(image: Image, nodes: Mapping[str, Connection | None]) -> dict[str, str]:
     """Import the test pods' image on all nodes and return the errors by node."""
-    with ThreadPoolExecutor(MAX_SESSIONS, thread_name_prefix="image") as executor:
-        problems = executor.map(lambda connection: _delivery_error(image, connection), nodes.values())
-        return {name: problem for name, problem in zip(nodes, problems, strict=True) if problem}
+    problems = on_all(nodes, lambda _name, connection: _delivery_error(image, connection), MAX_SESSIONS)
+    return {name: problem for name, problem in problems.items() if problem}
 
 
 def _delivery_error(image: Image, connection: Connection | None) -> str | None:

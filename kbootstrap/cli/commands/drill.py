@@ -19,12 +19,12 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, PreflightFailed
+from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
     from kbootstrap.drills.model.drill import Drill
     from kbootstrap.drills.results.result import DrillResult
-    from kbootstrap.drills.run.runner import DrillOptions
     from kbootstrap.model.cluster import Cluster
 
 Rate = Annotated[
@@ -110,12 +110,6 @@ class DrillFlags:
     wide: options.Wide = False
     json_: options.Json = False
 
-    @property
-    def drill_options(self) -> "DrillOptions":
-        from kbootstrap.drills.run.runner import DrillOptions
-
-        return DrillOptions(self.allowed, self.rate, self.identity and self.identity.expanduser().absolute())
-
 
 def run(opts: DrillFlags, names: Names) -> int:
     """Run drills in sequence.
@@ -157,17 +151,18 @@ def _report_skipped(drill: str, reason: str) -> None:
 def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, suite: bool = False) -> int:
     from kbootstrap.drills.results.result import Verdict
     from kbootstrap.drills.results.store import save_result
-    from kbootstrap.drills.run.runner import check_drills, run_drill
+    from kbootstrap.drills.run.runner import DrillOptions, check_drills, run_drill
 
+    drill_options = DrillOptions(opts.allowed, opts.rate, opts.identity and opts.identity.expanduser().absolute())
     if opts.dry_run:
-        check_drills(cluster, drills, opts.drill_options)
+        check_drills(cluster, drills, drill_options)
         screen = Screen(dry_run=True, verbose=False, json_=opts.json_)
         for drill in drills:
             screen.print(f"{drill.name}: {drill.title}.")
         return screen.show_preview(None, {})
     files = ReportFiles(opts.report, opts.junit, opts.metrics)
     drill_reports.require_writable(files)
-    console, drill_options = Output(), opts.drill_options
+    console = Output()
     results: list[DrillResult] = []
     verify = suite if opts.verify is None else opts.verify
     try:
@@ -196,11 +191,10 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
 
 
 def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
-    limits = [rule.limit for rule in drill.budget(cluster)]
     return {
         "name": drill.name,
         "title": drill.title,
-        "budget": [{"what": one.what, "seconds": one.seconds, "probes": list(one.probes)} for one in limits],
+        "budget": [to_value(rule.limit) for rule in drill.budget(cluster)],
         "alert": drill.alert,
         "impossible": drill.needs(cluster),
     }
