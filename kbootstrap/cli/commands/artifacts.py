@@ -5,18 +5,11 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, ArtifactRef
-from kbootstrap.artifacts.availability import Availability, Status, check_availability, worst_of
-from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.artifacts.http.failures import Unavailable
-from kbootstrap.artifacts.obtain import get_artifacts, jobs_for, mirror_paths
-from kbootstrap.artifacts.releases import ReleaseSet
-from kbootstrap.artifacts.source import Origin, SourceSettings
-from kbootstrap.artifacts.store.cache import CachedFile, default_cache
 from kbootstrap.cli.arguments.options import Json, Wide, load, parse_version
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
@@ -25,26 +18,35 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, ArtifactError, InvalidInput, Unreachable
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.formats import to_value
-from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
 from kbootstrap.table import Column, Table
 
+if TYPE_CHECKING:
+    from kbootstrap.artifacts.availability import Availability
+    from kbootstrap.artifacts.releases import ReleaseSet
+    from kbootstrap.artifacts.source import SourceSettings
+    from kbootstrap.artifacts.store.cache import CachedFile
+
 _EXIT_CODES = {
-    Status.OK: 0,
-    Status.OUTDATED: CHANGES_PENDING,
-    Status.UNKNOWN: Unreachable.exit_code,
-    Status.MISSING: ArtifactError.exit_code,
+    "ok": 0,
+    "outdated": CHANGES_PENDING,
+    "unknown": Unreachable.exit_code,
+    "missing": ArtifactError.exit_code,
 }
 _ADVICE = {
-    Status.OUTDATED: "select newer patches with `cluster.kubernetes` and `artifacts.versions` in the inventory",
-    Status.UNKNOWN: "check the network and HTTPS_PROXY, or try again later",
-    Status.MISSING: "select a published version in the inventory; `artifacts addresses` lists what a mirror needs",
+    "outdated": "select newer patches with `cluster.kubernetes` and `artifacts.versions` in the inventory",
+    "unknown": "check the network and HTTPS_PROXY, or try again later",
+    "missing": "select a published version in the inventory; `artifacts addresses` lists what a mirror needs",
 }
-_STYLES = {Status.OK: "green", Status.OUTDATED: "yellow", Status.UNKNOWN: "yellow", Status.MISSING: "red"}
+_STYLES = {"ok": "green", "outdated": "yellow", "unknown": "yellow", "missing": "red"}
 
 
 class _System(StrEnum):
     LINUX = "linux"
     DARWIN = "darwin"
+
+
+Source = StrEnum("Source", "AUTO RELEASE BUILD CACHE")
+"""The values of `artifacts.source.Origin`, whose module is too slow to import for completion. A test compares them."""
 
 
 def register(app: typer.Typer) -> None:
@@ -78,7 +80,7 @@ def fetch(
         Path | None,
         typer.Option("--inventory", "-i", help="Use this inventory's versions, add-ons, mirrors and proxy."),
     ] = None,
-    source: Annotated[Origin | None, typer.Option(help="Source of missing artifacts. Default: auto.")] = None,
+    source: Annotated[Source | None, typer.Option(help="Source of missing artifacts. Default: auto.")] = None,
     mirror: Mirror = None,
     registry_mirror: Annotated[
         str | None, typer.Option(envvar="KBOOTSTRAP_REGISTRY_MIRROR", help="URL of a mirror of the image registries.")
@@ -88,14 +90,16 @@ def fetch(
     as_json: Json = False,
 ) -> None:
     """Download or build artifacts."""
+    from kbootstrap.artifacts.source import Origin
+
     console = Output()
     release, needed, settings = _defaults(inventory, kubernetes)
     wanted = _refs(release, names, system) if names or system != _System.LINUX else needed
     settings = replace(
-        settings, origin=source or settings.origin, mirror=mirror or settings.mirror, arch=arch, os=system
+        settings, origin=Origin(source or settings.origin), mirror=mirror or settings.mirror, arch=arch, os=system
     )
     if registry_mirror:
-        settings = replace(settings, registries={**settings.registries, DEFAULT_ENTRY: _mirror_entry(registry_mirror)})
+        settings = _with_registry_mirror(settings, registry_mirror)
     with show_progress(console, "artifacts fetch", json_lines=as_json) as emit:
         found = _fetch(wanted, settings, emit)
     if as_json:
@@ -111,8 +115,10 @@ def fetch(
 
 def _defaults(
     inventory: Path | None, kubernetes: str | None
-) -> tuple[ReleaseSet, Sequence[ArtifactRef], SourceSettings]:
+) -> tuple["ReleaseSet", Sequence[ArtifactRef], "SourceSettings"]:
     """The versions, the artifacts and the source of an inventory's cluster, or else those of every cluster."""
+    from kbootstrap.artifacts.source import Origin, SourceSettings
+
     if inventory is None:
         release = _release(kubernetes)
         return release, release.refs(), SourceSettings()
@@ -126,15 +132,22 @@ def _defaults(
     return artifacts.release_of(cluster), tuple(dict.fromkeys(artifacts.wanted_artifacts(cluster))), settings
 
 
-def _mirror_entry(url: str) -> Registry:
+def _with_registry_mirror(settings: "SourceSettings", url: str) -> "SourceSettings":
+    from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
+
     try:
-        return Registry(mirrors=(url,))
+        return replace(settings, registries={**settings.registries, DEFAULT_ENTRY: Registry(mirrors=(url,))})
     except ValueError:  # its message may contain a password
         raise InvalidInput("the registry mirror's URL is not valid", hint="use the form https://HOST/PATH") from None
 
 
-def _fetch(wanted: Sequence[ArtifactRef], settings: SourceSettings, emit: Sink) -> dict[ArtifactRef, Artifact]:
+def _fetch(wanted: Sequence[ArtifactRef], settings: "SourceSettings", emit: Sink) -> dict[ArtifactRef, Artifact]:
     """Fetch the artifacts. With the source `release`, images that cannot be pulled are left to the hosts."""
+    from kbootstrap.artifacts.http.failures import Unavailable
+    from kbootstrap.artifacts.obtain import get_artifacts
+    from kbootstrap.artifacts.source import Origin
+    from kbootstrap.artifacts.store.cache import default_cache
+
     images = [ref for ref in wanted if ref.kind is ArtifactKind.IMAGE and settings.origin is Origin.RELEASE]
     found = get_artifacts([ref for ref in wanted if ref not in images], settings, default_cache(), emit)
     try:
@@ -151,6 +164,8 @@ def addresses(
 
     These are the upstream URLs of the release files and their checksums.
     """
+    from kbootstrap.artifacts.obtain import mirror_paths
+
     for address in mirror_paths(_refs(_release(kubernetes), names, system), arch, system):
         typer.echo(f"https://{address}")
 
@@ -169,6 +184,9 @@ def check(
     Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
     is published.
     """
+    from kbootstrap.artifacts.availability import check_availability, worst_of
+    from kbootstrap.artifacts.source import SourceSettings
+
     console, release = Output(), _release(kubernetes)
     wanted = _refs(release, names or list(release.entries))
     results = check_availability(wanted, SourceSettings(mirror=mirror, arch=arch))
@@ -177,12 +195,12 @@ def check(
         console.print_json(json.dumps([{**to_value(result), "status": result.status} for result in results]))
     else:
         console.print(_availability_table(results))
-        if worst is not Status.OK:
+        if worst in _ADVICE:
             console.print(f"next: {_ADVICE[worst]}")
     raise typer.Exit(_EXIT_CODES[worst])
 
 
-def _availability_table(results: Iterable[Availability]) -> Table:
+def _availability_table(results: Iterable["Availability"]) -> Table:
     table = Table("project", "version", "status", "newer patch", Column("detail", prose=True))
     for result in results:
         worst = (entry for entry in result.lookups if entry.status is result.status and entry.detail)
@@ -193,11 +211,15 @@ def _availability_table(results: Iterable[Availability]) -> Table:
 
 def list_(wide: Wide = False, as_json: Json = False) -> None:
     """List the cached artifacts."""
+    from kbootstrap.artifacts.store.cache import default_cache
+
     _print(default_cache().contents(), wide=wide, as_json=as_json)
 
 
 def verify(wide: Wide = False, as_json: Json = False) -> None:
     """Verify cached files and delete corrupt ones."""
+    from kbootstrap.artifacts.store.cache import default_cache
+
     with show_progress(Output(), "artifacts verify", json_lines=as_json) as emit:
         results = default_cache().verify(lambda artifact: emit(Progress(f"hashing {artifact.ref}", 0, artifact.size)))
     _print(results, wide=wide, as_json=as_json)
@@ -209,13 +231,17 @@ def verify(wide: Wide = False, as_json: Json = False) -> None:
         )
 
 
-def _release(kubernetes: str | None) -> ReleaseSet:
+def _release(kubernetes: str | None) -> "ReleaseSet":
+    from kbootstrap.artifacts.catalogue import load_catalogue
+
     catalogue = load_catalogue()
     return catalogue.release(parse_version(kubernetes) if kubernetes else catalogue.newest())
 
 
-def _refs(release: ReleaseSet, names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
+def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
     """Resolve NAME or NAME=VERSION arguments. Default: what every cluster needs, or what is published for a Mac."""
+    from kbootstrap.artifacts.obtain import jobs_for
+
     refs = []
     for name, equals, version in (argument.partition("=") for argument in names or ()):
         ref = release.ref(name)
@@ -225,7 +251,7 @@ def _refs(release: ReleaseSet, names: list[str] | None, system: str = "linux") -
     return tuple(dict.fromkeys(refs)) or release.refs()
 
 
-def show(stored: Iterable[CachedFile], console: Output, *, wide: bool = False) -> None:
+def show(stored: Iterable["CachedFile"], console: Output, *, wide: bool = False) -> None:
     """Print a table of the cached artifacts."""
     columns = ("artifact", "version", Column("MB", right=True), Column("origin", drop=1), Column("sha256", drop=2))
     table = Table(*columns, wide=wide)
@@ -236,7 +262,7 @@ def show(stored: Iterable[CachedFile], console: Output, *, wide: bool = False) -
     console.print(table)
 
 
-def _print(contents: Iterable[CachedFile], *, wide: bool, as_json: bool) -> None:
+def _print(contents: Iterable["CachedFile"], *, wide: bool, as_json: bool) -> None:
     ordered = sorted(contents, key=lambda stored: (stored.artifact.ref.name, stored.artifact.ref.version))
     if as_json:
         values = [{**_row(entry.artifact), "made_from": entry.made_from, "sound": entry.valid} for entry in ordered]

@@ -5,7 +5,9 @@ import sys
 
 import pytest
 
+from kbootstrap.artifacts.source import Origin
 from kbootstrap.cli.arguments import completion
+from kbootstrap.cli.commands.artifacts import Source
 from kbootstrap.cli.commands.catalogue import COMMANDS
 from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.drills.catalogue import DRILLS
@@ -28,6 +30,10 @@ def test_completion_has_all_roles_and_drills():
     assert [drill.name for drill in DRILLS] == completion.DRILLS
 
 
+def test_artifacts_fetch_accepts_every_origin():
+    assert list(Source) == list(Origin)
+
+
 def imported_by(code):
     script = f"import sys; from kbootstrap.cli.main import *; {code}; print(*sys.modules)"
     return set(
@@ -40,8 +46,7 @@ def test_the_help_loads_no_command():
 
 
 def test_declaring_a_command_imports_no_heavy_library():
-    light = [name for name in COMMANDS if name != "artifacts"]
-    assert imported_by(f"typer.main.get_command(build_app()).load(*{light})") & HEAVY == set()
+    assert imported_by(f"typer.main.get_command(build_app()).load(*{[*COMMANDS]})") & HEAVY == set()
 
 
 def test_a_typo_gets_a_suggestion(capsys):
