@@ -183,6 +183,12 @@ def test_settings_that_differ_are_shown_with_their_drill() -> None:
     assert text.count("Only in this drill") == 1
 
 
+def test_the_method_is_explained_once_and_names_a_column() -> None:
+    text = html([refused(), result(), leader()]).decode()
+    (column,) = re.findall(r"“(\w+)” counts requests", text)
+    assert f"<th>{column.lower()}</th>" in text
+
+
 def test_a_page_is_small() -> None:
     assert len(html([result()])) < 200_000
 
