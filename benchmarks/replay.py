@@ -1,6 +1,5 @@
 """The time and memory to open the worst moment of a day of changes, and the storage of that day. Needs no hosts."""
 
-import base64
 import os
 import re
 import shutil
@@ -10,7 +9,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from functools import partial
 from itertools import count, cycle, islice
 from pathlib import Path
 from statistics import median
@@ -88,8 +86,8 @@ def _snapshot(directory: Path) -> tuple[BackupFactory, dict[bytes, bytes]]:
         for number in range(SECRETS):
             secret = {"metadata": {"name": f"secret-{number}"}, "stringData": {"content": "x" * 1024}}
             small.post("/api/v1/namespaces/default/secrets", secret)
-        stored = read_keys(partial(small.member.run_etcdctl, small.scratch))
-        secrets = {key.encode(): base64.b64decode(value) for key, value in stored if "/secrets/" in key}
+        stored = read_keys(small.member.client)
+        secrets = {key.encode(): value for key, value in stored if "/secrets/" in key}
         for _ in range(int(RATE * HISTORY_SECONDS / SECRETS)):
             small.put(secrets)
         return small.backup(), secrets

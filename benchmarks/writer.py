@@ -7,9 +7,11 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
+from kbootstrap.etcd.client import client_on
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
 from kbootstrap.kube.client import Client
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import NAMESPACES, create_api
 from kbootstrap.probes.ledger import ReadBack, build_ledger
@@ -18,7 +20,7 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import KEEP_ALIVE_CONNECTIONS, Probe, Spec, Target
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.probing.cleanup import prefixes
-from kbootstrap.workflows.probing.etcd_writes import etcdctl
+from kbootstrap.workflows.probing.etcd_writes import COMMAND_SECONDS
 from kbootstrap.workflows.probing.probing import USER
 
 RATE = 50.0
@@ -73,6 +75,7 @@ class Writer:
 
     def delete(self, member: Connection) -> None:
         """Delete the Secrets directly from etcd, which is much faster than through the API, and then the namespace."""
+        etcd = client_on([member], OWN.etcdctl, COMMAND_SECONDS, "the Secrets cannot be deleted")
         for prefix in prefixes(self.recording.samples().tracks):
-            etcdctl([member], f"del --prefix /registry/secrets/{self.namespace}/{prefix}")
+            etcd.run("del", "--prefix", f"/registry/secrets/{self.namespace}/{prefix}")
         self.api.delete(f"{NAMESPACES}/{self.namespace}")

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +18,6 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.kube.client import ApiAccess, Client
-from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
@@ -27,7 +25,7 @@ from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.backups.archives.changes import Changes, Value
 from kbootstrap.workflows.backups.serving.apiserver import start_apiserver
-from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _credentials
+from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _prepare_member
 from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
 from kbootstrap.workflows.backups.serving.replay import replay
 from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
@@ -68,23 +66,22 @@ class SmallCluster:
         changes = Changes(0, MADE)
         for key, value in values.items():
             changes.values.put(key, Value(base64.b64encode(value).decode()))
-        replay(self.scratch, self.member, self.maker.pki, changes)
+        replay(self.scratch, self.member, changes)
 
     def raise_alarm(self, alarm: str) -> None:
-        pem = (Path(file).read_text() for file in (self.member.ca, self.member.certificate, self.member.key))
-        gateway = Client(ApiAccess(int(self.member.url.rpartition(":")[2]), Credentials(LOOPBACK, *pem)), "test")
+        gateway = Client(ApiAccess(int(self.member.url.rpartition(":")[2]), self.member.credentials), "test")
         gateway.create("/v3/maintenance/alarm", {"action": "ACTIVATE", "memberID": "1", "alarm": alarm})
 
     def backup(self) -> BackupFactory:
         """Return a factory of real backups of the current state."""
         snapshot = self.scratch.directory / "snapshot.db"
         snapshot.unlink(missing_ok=True)
-        self.member.run_etcdctl(self.scratch, "snapshot", "save", str(snapshot))
+        self.member.client.run("snapshot", "save", str(snapshot))
         output = self.scratch.run(
             (self.programs["etcdutl"], "snapshot", "status", snapshot, "--write-out=json"), seconds=60
         )
         status = json.loads(output)
-        hashed = json.loads(self.member.run_etcdctl(self.scratch, "endpoint", "hashkv", f"--rev={status['revision']}"))
+        hashed = self.member.client.query("endpoint", "hashkv", f"--rev={status['revision']}")
         facts = {
             "revision": status["revision"],
             "keys": status["totalKey"],
@@ -145,7 +142,7 @@ def small_cluster(directory: Path) -> Iterator[SmallCluster]:
     with private_dir() as place:
         scratch = _WithWebhooks(place)
         client, peer = (f"https://{LOOPBACK}:{port}" for port in free_ports(2))
-        member = _credentials(scratch, pki, client, tools["etcdctl"])
+        member = _prepare_member(scratch, pki, client, tools["etcdctl"])
         scratch.start(
             "etcd",
             (tools["etcd"], f"--name={NAME}", f"--data-dir={place}/data", f"--listen-client-urls={client}",
@@ -155,7 +152,7 @@ def small_cluster(directory: Path) -> Iterator[SmallCluster]:
              f"--trusted-ca-file={member.ca}", "--client-cert-auth", f"--peer-cert-file={member.certificate}",
              f"--peer-key-file={member.key}", f"--peer-trusted-ca-file={member.ca}", "--unsafe-no-fsync"),
         )  # fmt: skip
-        disarm_alarms(scratch, "etcd", partial(member.run_etcdctl, scratch), 60)
+        disarm_alarms(scratch, "etcd", member.client, 60)
         api = start_apiserver(scratch, tools["kube-apiserver"], keys, pki, member)
         try:
             yield SmallCluster(scratch, tools, etcd, BackupFactory(directory, pki=pki), member, api)

@@ -5,10 +5,10 @@ import random
 import shlex
 import time
 from datetime import UTC, datetime
-from functools import partial
 
 import pytest
 
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
@@ -70,9 +70,7 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
         wait_for_upload(continuous)
     testbed.ssh("cp1", "systemctl stop writer")
 
-    def live(*arguments):
-        return testbed.ssh("cp1", shlex.join(("etcdctl", *arguments, "--write-out=json")))
-
+    live = EtcdClient(lambda arguments, _: testbed.ssh("cp1", shlex.join(("etcdctl", *arguments))), 60)
     cluster, chance = load_inventory(testbed.inventory), random.Random(39)
     with target_sources(cluster) as targets:
         for moment in (chance.uniform(seen[0][2] + 1, seen[-1][0]) for _ in range(MOMENTS)):
@@ -82,7 +80,7 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
                 lowest = max(revision for _, revision, after in seen if after <= moment - 1)
                 highest = min(revision for before, revision, _ in seen if before >= moment)
                 assert lowest <= backup.revision <= highest
-                require_same_keys(partial(etcd.member.run_etcdctl, etcd.scratch), live, backup.revision)
+                require_same_keys(etcd.member.client, live, backup.revision)
     testbed.run("up").expect()  # repeats a snapshot that failed while the target was away
 
 

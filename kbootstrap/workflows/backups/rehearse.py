@@ -8,19 +8,17 @@ import json
 import socket
 import time
 from dataclasses import dataclass, field, replace
-from functools import partial
 from typing import Any
 
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.etcd.client import client_on
 from kbootstrap.events import Event, Note, PhaseFinished, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.formats import to_value
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import quote
-from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.errors import (
     BackupDamaged,
     BackupIncomplete,
@@ -150,7 +148,7 @@ def _restore_and_read(
 
 def _claimed_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
     try:
-        return [one for one, is_claimed in stored_volumes(etcd.scratch, etcd.member).items() if is_claimed]
+        return [one for one, is_claimed in stored_volumes(etcd.member.client).items() if is_claimed]
     except ValueError as error:
         emit(Note(f"the volumes are not checked: {error}", level="warning"))
         return []
@@ -170,17 +168,12 @@ def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtc
             status = read_facts(connection, (layout.etcd_status,))[layout.etcd_status]
             if status is None or f"{status.cluster:x}" != backup.archive.manifest.cluster_id:
                 continue
+            live = client_on([connection], layout.etcdctl, COMMAND_SECONDS, "etcd cannot be read")
             try:
-                replayed = partial(etcd.member.run_etcdctl, etcd.scratch)
-                require_same_keys(replayed, partial(_run_etcdctl, connection, layout.etcdctl), backup.revision)
+                require_same_keys(etcd.member.client, live, backup.revision)
             except CommandFailed as error:
                 reason = "it has compacted that revision" if "compacted" in (error.output or "") else error.message
             else:
                 return True
     emit(Note(f"the replayed changes were not compared with the cluster: {reason}", level="warning"))
     return False
-
-
-def _run_etcdctl(connection: Connection, etcdctl: str, *arguments: str) -> str:
-    words = " ".join(map(quote, (f"--command-timeout={COMMAND_SECONDS:.0f}s", *arguments, "--write-out=json")))
-    return connection.run(f"{etcdctl} {words}", timeout=2 * COMMAND_SECONDS).require("etcd cannot be read").text

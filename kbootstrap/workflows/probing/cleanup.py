@@ -7,14 +7,12 @@ deleting the objects of one minute at full rate took three minutes and distorted
 from collections.abc import Iterator, Sequence
 
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Note, Sink
-from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.probes import kinds
 from kbootstrap.probes.application import ProbeNamespace
 from kbootstrap.probes.samples import Track
 from kbootstrap.probes.spec import object_name
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.probing.etcd_writes import etcdctl
 
 DIGITS = 3
 """Trailing digits of a name that a prefix omits: a thousand objects per transaction, and so per watch response."""
@@ -25,17 +23,11 @@ def etcd_prefix(stage: ProbeNamespace) -> str:
     return f"/registry/configmaps/{stage.namespace}/"
 
 
-def delete_probe_objects(
-    members: Sequence[Connection],
-    stage: ProbeNamespace,
-    tracks: Sequence[Track],
-    emit: Sink,
-    program: str = OWN.etcdctl,
-) -> None:
+def delete_probe_objects(etcd: EtcdClient, stage: ProbeNamespace, tracks: Sequence[Track], emit: Sink) -> None:
     """Delete the probes' ConfigMaps from etcd. On failure, report it and leave them to the namespace controller."""
     try:
         for prefix in prefixes(tracks):
-            etcdctl(members, f"del --prefix {etcd_prefix(stage)}{prefix}", program)
+            etcd.run("del", "--prefix", f"{etcd_prefix(stage)}{prefix}")
     except KbootstrapError as error:
         emit(Note(f"the probes' objects are left to the namespace controller: {error}"))
 

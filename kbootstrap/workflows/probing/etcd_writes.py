@@ -11,11 +11,12 @@ from contextlib import contextmanager
 
 from kbootstrap.components.control_plane.etcd import CLIENT_PORT
 from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.etcd.client import EtcdClient, client_on
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.kube.access import ETCD_CA, issue_credentials
 from kbootstrap.kube.tls import Credentials
-from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import ApiserverFile
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.spec import CertificateSpec
@@ -47,13 +48,13 @@ def prefix_of(stage: ProbeNamespace) -> str:
 
 
 @contextmanager
-def grant_lease(members: Sequence[Connection], emit: Sink, program: str = OWN.etcdctl) -> Iterator[int]:
+def grant_lease(etcd: EtcdClient, emit: Sink) -> Iterator[int]:
     """Delete the etcd keys of killed probe runs, then yield a new lease's ID. The lease and its keys go on exit.
 
     The caller holds the cluster lock, so no other run is probing. Raises CommandFailed if no member responds.
     """
-    etcdctl(members, f"del --prefix /{PREFIX}-", program)
-    output = etcdctl(members, f"lease grant {LEASE_SECONDS}", program)
+    etcd.run("del", "--prefix", f"/{PREFIX}-")
+    output = etcd.run("lease", "grant", str(LEASE_SECONDS))
     granted = _GRANTED.search(output)
     if granted is None:
         raise CommandFailed("etcd did not grant a lease for the write probe's keys", output=output)
@@ -61,7 +62,7 @@ def grant_lease(members: Sequence[Connection], emit: Sink, program: str = OWN.et
         yield int(granted[1], 16)
     finally:
         try:
-            etcdctl(members, f"lease revoke {granted[1]}", program)
+            etcd.run("lease", "revoke", granted[1])
         except KbootstrapError as error:
             emit(Note(f"the keys of {ETCD_WRITE} could not be deleted, and will expire: {error}"))
 
@@ -107,21 +108,8 @@ def probe(targets: Sequence[Target], client: Credentials, stage: ProbeNamespace,
     )
 
 
-def member_connections(
-    cluster: Cluster, connections: Mapping[str, Connection], hurt: Collection[str]
-) -> list[Connection]:
-    """The connections to the etcd hosts. Those in `hurt`, where a fault will be injected, come last."""
+def etcd_client(cluster: Cluster, connections: Mapping[str, Connection], hurt: Collection[str] = ()) -> EtcdClient:
+    """Return a client on the connected etcd hosts. Those in `hurt`, where a fault will be injected, are tried last."""
     members = sorted(cluster.etcd_members, key=lambda member: member.name in hurt)
-    return [connections[member.name] for member in members if member.name in connections]
-
-
-def etcdctl(members: Sequence[Connection], arguments: str, program: str = OWN.etcdctl) -> str:
-    """Try etcdctl on each member and return the first successful output. Else raise the last member's error."""
-    *others, last = members
-    command = f"{program} --command-timeout={COMMAND_SECONDS:.0f}s {arguments}"
-    for member in others:
-        try:
-            return member.run(command, timeout=2 * COMMAND_SECONDS).require().text
-        except KbootstrapError:
-            continue
-    return last.run(command, timeout=2 * COMMAND_SECONDS).require("an etcdctl command for the probes failed").text
+    hosts = [connections[member.name] for member in members if member.name in connections]
+    return client_on(hosts, layout_of(cluster).etcdctl, COMMAND_SECONDS, "an etcdctl command for the probes failed")

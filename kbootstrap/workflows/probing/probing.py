@@ -268,8 +268,8 @@ def _etcd_probe(
     if targets := etcd_writes.write_targets(cluster, routes, hurt):
         credentials = etcd_writes.credentials if layout_of(cluster).converges else etcd_writes.apiserver_credentials
         client = credentials(_control_plane(cluster, connections))
-        members = etcd_writes.member_connections(cluster, connections, hurt)
-        lease = routes.stack.enter_context(etcd_writes.grant_lease(members, emit, layout_of(cluster).etcdctl))
+        etcd = etcd_writes.etcd_client(cluster, connections, hurt)
+        lease = routes.stack.enter_context(etcd_writes.grant_lease(etcd, emit))
         probe = etcd_writes.probe(targets, client, stage, lease, settings.etcd_rate or settings.rate)
         yield replace(probe, throttled=not settings.etcd_rate)
 
@@ -277,8 +277,9 @@ def _etcd_probe(
 def _delete_writes(
     routes: Routes, hurt: Collection[str], stage: ProbeNamespace, recording: Recording, emit: Sink
 ) -> None:
-    if members := etcd_writes.member_connections(routes.cluster, routes.connections, hurt):
-        delete_probe_objects(members, stage, recording.samples().tracks, emit, layout_of(routes.cluster).etcdctl)
+    if any(member.name in routes.connections for member in routes.cluster.etcd_members):
+        etcd = etcd_writes.etcd_client(routes.cluster, routes.connections, hurt)
+        delete_probe_objects(etcd, stage, recording.samples().tracks, emit)
 
 
 def _read_back(recording: Recording, api: Client, readers: Mapping[str, Reader], stage: ProbeNamespace) -> None:

@@ -20,6 +20,7 @@ import jinja2
 import pyrage
 import pytest
 
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
 from kbootstrap.facts.installed.moments import moments_program
@@ -91,6 +92,10 @@ class Recording:
         command = [program("etcdctl"), f"--endpoints=127.0.0.1:{self.port}", *arguments, "--write-out=json"]
         return subprocess.run(command, input=stdin, capture_output=True, text=True, check=True).stdout
 
+    @property
+    def client(self):
+        return EtcdClient(lambda arguments, _: self.etcdctl(*arguments), 60)
+
     def put(self, key, value="x", *options):
         return json.loads(self.etcdctl("put", key, *options, stdin=value))["header"]["revision"]
 
@@ -129,7 +134,7 @@ class Recording:
     @contextmanager
     def replayed(self, to=None):
         with self.open(to) as backup, scratch_etcd(CLUSTER, backup, ignore) as etcd:
-            yield backup, partial(etcd.member.run_etcdctl, etcd.scratch)
+            yield backup, etcd.member.client
 
 
 def recording_host(tmp_path, port, **settings):
@@ -209,13 +214,13 @@ def test_any_moment_equals_etcd_at_that_moment(recording):
     recording.put("/timed", "after")
     recording.settle()
     for to, revision in [*((moments[number],) * 2 for number in (4, 12, 29)), (moment, before)]:
-        with recording.replayed(to) as (backup, etcdctl):
+        with recording.replayed(to) as (backup, client):
             assert backup.revision == revision
-            require_same_keys(etcdctl, recording.etcdctl, revision)
-    with recording.replayed() as (backup, etcdctl):
-        assert json.loads(etcdctl("get", "/leased/3"))["kvs"][0]["lease"] == lease
+            require_same_keys(client, recording.client, revision)
+    with recording.replayed() as (backup, client):
+        assert client.query("get", "/leased/3")["kvs"][0]["lease"] == lease
         with pytest.raises(Unproven, match=r"differ from the cluster .* first in /t"):
-            require_same_keys(etcdctl, recording.etcdctl, before)
+            require_same_keys(client, recording.client, before)
     assert recording.state().gap == ""
 
 
@@ -230,8 +235,8 @@ def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
     with pytest.raises(BackupUnusable, match=f"cannot restore revision {lost}") as caught, recording.open(lost):
         pass
     assert f"(revisions {lost} to " in caught.value.output or "are missing" in caught.value.output
-    with recording.replayed() as (_, etcdctl):
-        assert "/in/the/gap" in dict(read_keys(etcdctl))
+    with recording.replayed() as (_, client):
+        assert "/in/the/gap" in dict(read_keys(client))
 
     # Another history with the same cluster ID, and already more revisions: only the anchor tells.
     recording.stop()
@@ -246,8 +251,8 @@ def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
     wait(lambda: "differs from the recorded one" in recording.state().gap, what="the new history is noticed")
     wait(lambda: len(recording.snapshots()) > count, what="a new snapshot")
     recording.settle()
-    with recording.replayed() as (backup, etcdctl):
-        require_same_keys(etcdctl, recording.etcdctl, backup.revision)
+    with recording.replayed() as (backup, client):
+        require_same_keys(client, recording.client, backup.revision)
 
     good = recording.segments()[-1]
     recording.settle()
@@ -289,8 +294,8 @@ def test_a_second_host_uploads_only_after_the_first_is_lost(recording, tmp_path,
     for file in recording.target.glob("demo-*"):
         if not file.name.startswith(base):
             file.unlink()
-    with recording.replayed() as (_, etcdctl):
-        require_same_keys(etcdctl, recording.etcdctl, revision)
+    with recording.replayed() as (_, client):
+        require_same_keys(client, recording.client, revision)
 
 
 def test_many_changes_and_new_recipients_bring_a_snapshot_and_the_size_is_limited(recording):
@@ -336,8 +341,8 @@ def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
     wait(lambda: "basis" in recording.snapshots()[-1], what="a snapshot in the new format")
     recording.settle()
     for revision in (old, between):
-        with recording.replayed(revision) as (_, etcdctl):
-            require_same_keys(etcdctl, recording.etcdctl, revision)
+        with recording.replayed(revision) as (_, client):
+            require_same_keys(client, recording.client, revision)
 
 
 def released_file(path):

@@ -5,7 +5,6 @@ import json
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 from typing import Any
 
 import pytest
@@ -447,7 +446,7 @@ def test_custom_resources_are_read_without_their_conversion_webhook(cluster: Clu
     until(create_new)
     listing, server = cluster.read("default"), loopback.control_plane
     assert list(listing.unreadable) == [("shop.test", "Cart")]
-    read_unlisted(listing, cluster.api, partial(server.member.run_etcdctl, server.scratch), Scope(("default",)))
+    read_unlisted(listing, cluster.api, server.member.client, Scope(("default",)))
     carts = {key.name: item["apiVersion"] for key, item in listing.objects.items() if key.kind == "Cart"}
     assert (carts, listing.unreadable) == ({"old": "shop.test/v1", "new": "shop.test/v2"}, {})
 

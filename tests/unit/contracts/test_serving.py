@@ -4,7 +4,6 @@ import json
 import os
 from contextlib import contextmanager
 from dataclasses import replace
-from functools import partial
 from unittest.mock import Mock
 
 import pytest
@@ -63,7 +62,7 @@ def look(factory):
         opening.open_backup(INVENTORY, select(factory), ignore) as backup,
         scratch_etcd(INVENTORY, backup, ignore) as etcd,
     ):
-        yield backup, partial(etcd.member.run_etcdctl, etcd.scratch)
+        yield backup, etcd.member.client
 
 
 def test_a_restore_gets_a_compacted_database_that_has_served(factory):
@@ -95,9 +94,9 @@ def test_a_second_look_uses_the_cache_unless_that_was_altered(factory, monkeypat
     monkeypatch.setattr(opening, "read_changes", reads := Mock(wraps=changes.read_changes))
     states = []
     for _ in range(2):
-        with look(factory) as (backup, etcdctl):
-            states.append((backup.describe(), dict(read_keys(etcdctl))))
-            version = json.loads(etcdctl("get", "/large/1"))["kvs"][0]["mod_revision"]
+        with look(factory) as (backup, client):
+            states.append((backup.describe(), dict(read_keys(client))))
+            version = client.query("get", "/large/1")["kvs"][0]["mod_revision"]
     assert (reads.call_count, states[0] == states[1], "/large/0" in states[0][1]) == (1, True, False)
     with pytest.raises(InvalidInput, match="replayed object"):
         parse_moment(str(version), MADE)

@@ -1,18 +1,16 @@
 """Read a backup's objects through a scratch apiserver, and run kubectl against it."""
 
-import base64
-import json
 import os
 import re
 import subprocess
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.errors import InvalidInput
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Sink
 from kbootstrap.kube.client import ApiError
 from kbootstrap.model.cluster import Cluster
@@ -42,11 +40,11 @@ def read_backup(cluster: Cluster, backup: OpenBackup, scope: Scope, emit: Sink) 
         api = ObjectApi.of(scratch_apiserver(etcd, emit).access)
         with reported_phase(emit, "read"):
             listing = api.read(scope.namespaces or None, TRANSIENT, None)
-            read_unlisted(listing, api, partial(etcd.member.run_etcdctl, etcd.scratch), scope)
+            read_unlisted(listing, api, etcd.member.client, scope)
     return listing
 
 
-def read_unlisted(listing: Listing, api: ObjectApi, etcdctl: Callable[..., str], scope: Scope) -> None:
+def read_unlisted(listing: Listing, api: ObjectApi, etcd: EtcdClient, scope: Scope) -> None:
     """Add the custom resources that could not be listed, by reading them one at a time under the names in etcd.
 
     Listing objects that are stored in different versions needs their conversion webhook, which is unreachable.
@@ -54,10 +52,10 @@ def read_unlisted(listing: Listing, api: ObjectApi, etcdctl: Callable[..., str],
     for kind in list(listing.unreadable):
         resource = listing.resources[kind]
         prefix = f"/registry/{resource.group}/{resource.plural}/"
-        entries = json.loads(etcdctl("get", prefix, "--prefix", "--keys-only")).get("kvs", ())
+        entries = etcd.get(prefix, "--prefix", "--keys-only").entries
         with suppress(ApiError):  # the kind stays unreadable
-            for entry in entries:
-                namespace, _, name = base64.b64decode(entry["key"]).decode().removeprefix(prefix).rpartition("/")
+            for key, _ in entries:
+                namespace, _, name = key.removeprefix(prefix).rpartition("/")
                 if not namespace or not scope.namespaces or namespace in scope.namespaces:
                     item = api.get_unconverted(resource, namespace, name)
                     listing.objects[Key.of(item)] = item

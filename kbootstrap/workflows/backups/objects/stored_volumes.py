@@ -1,13 +1,10 @@
 """The volumes in a backup of etcd, and how they differ from those in the cluster."""
 
-import base64
-import json
 from collections.abc import Iterator, Sequence
 
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.workflows.backups.archives.protobuf import stored_field
-from kbootstrap.workflows.backups.serving.etcd import Member
-from kbootstrap.workflows.backups.serving.scratch import ScratchEnvironment
 from kbootstrap.workflows.backups.volumes.restore import PROVISIONER
 
 _PREFIX = "/registry/persistentvolumes/"
@@ -23,15 +20,14 @@ _NODE = (2, 9, 1, 1, 1, 3)  # spec.nodeAffinity.required.nodeSelectorTerms[0].ma
 _PHASE = (3, 1)  # status.phase
 
 
-def stored_volumes(scratch: ScratchEnvironment, member: Member) -> dict[LocalVolume, bool]:
+def stored_volumes(etcd: EtcdClient) -> dict[LocalVolume, bool]:
     """The claimed PersistentVolumes in an etcd member, each with whether its claim still existed.
 
     Only those of the local-path add-on have a path and a node.
     Raises CommandFailed, and ValueError if they are not stored as plain protobuf.
     """
     found = {}
-    for entry in json.loads(member.run_etcdctl(scratch, "get", _PREFIX, "--prefix")).get("kvs") or ():
-        value = base64.b64decode(entry["value"])
+    for _, value in etcd.get(_PREFIX, "--prefix").entries:
         name, namespace, claim, phase = (
             stored_field(value, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
         )

@@ -26,7 +26,7 @@ def plan_volumes(
     Without a `selection`, there is no key for the volumes' backups.
     """
     cluster, hint = run.cluster, "to restore without volumes, set `backup: {volumes: false}` in the inventory"
-    stored = cache(lambda: stored_volumes(etcd.scratch, etcd.member))
+    stored = cache(lambda: stored_volumes(etcd.member.client))
     if not (selection and cluster.settings.backup.volumes):
         return (), _volume_warnings(run, seen, stored)
     try:

@@ -13,6 +13,7 @@ from itertools import count
 from pathlib import PurePath, PurePosixPath
 
 from kbootstrap.errors import Advice, CommandFailed, PreflightFailed, Problem
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.backups.archives.errors import Unproven
@@ -116,23 +117,24 @@ for part in {parts}; do [ ! -d $part ] || cp -R --preserve=timestamps --sparse=a
 def _save(scratch: HostScratch, binaries: PurePath, survivor: Survivor, data: str, *flags: str) -> Survivor:
     """Run etcd on the directory `data`, and save a verified SNAPSHOT without alarms. Raises Unproven, CommandFailed."""
 
-    def etcdctl(*arguments: object, seconds: float = COPY_SECONDS) -> str:
-        options = (f"--endpoints={_CLIENT}", f"--command-timeout={seconds:.0f}s", "--write-out=json")
-        return scratch.run((binaries / "etcdctl", *options, *arguments), seconds=seconds + START_SECONDS)
+    def etcdctl(arguments: Sequence[str], seconds: float) -> str:
+        command = (binaries / "etcdctl", f"--endpoints={_CLIENT}", *arguments)
+        return scratch.run(command, seconds=seconds + START_SECONDS)
 
+    etcd = EtcdClient(etcdctl, COPY_SECONDS)
     urls = (f"--listen-client-urls={_CLIENT}", f"--advertise-client-urls={_CLIENT}", f"--listen-peer-urls={_PEER}")
     options = (f"--data-dir={data}", f"--quota-backend-bytes={QUOTA_BYTES}", "--log-level=error", *flags)
     scratch.start(data, (binaries / "etcd", *_MEMBER, *urls, *options, *QUICK_ELECTION))
-    alarms = disarm_alarms(scratch, data, etcdctl, START_SECONDS * scratch.connection.scale)
-    found = json.loads(etcdctl("get", "/", "--from-key", "--keys-only", "--limit=1"))
-    if not found.get("count"):
+    alarms = disarm_alarms(scratch, data, etcd, START_SECONDS * scratch.connection.scale)
+    revision, keys = etcd.position("/")
+    if not keys:
         raise Unproven("the database is empty")
-    save_compacted(etcdctl, SNAPSHOT)
+    save_compacted(etcd, SNAPSHOT)
     scratch.stop()
     verify = (binaries / "etcdutl", "snapshot", "status", SNAPSHOT, "--write-out=json")
     size = json.loads(scratch.run(verify, seconds=COPY_SECONDS))["totalSize"]
     diverged = {"memberID": survivor.log.member, "alarm": _CORRUPT} in alarms
-    return replace(survivor, revision=found["header"]["revision"], db_bytes=size, diverged=diverged)
+    return replace(survivor, revision=revision, db_bytes=size, diverged=diverged)
 
 
 def _reason(error: Unproven | CommandFailed) -> str:

@@ -1,7 +1,5 @@
 """The applications in a restore of the cluster: the CronJobs that run again, and the workloads that become ready."""
 
-import base64
-import json
 from collections.abc import Mapping
 from datetime import UTC, datetime
 
@@ -39,7 +37,7 @@ def plan_cronjobs(
     for name in names:
         api.send("PATCH", CRONJOBS.path(*name.split("/")), {"spec": {"suspend": True}})
         key = f"/registry/{CRONJOBS.plural}/{name}"
-        values[key] = base64.b64decode(json.loads(etcd.member.run_etcdctl(etcd.scratch, "get", key))["kvs"][0]["value"])
+        values[key] = dict(etcd.member.client.get(key).entries)[key]
     return [action(run, "cronjobs", "suspend the CronJobs", lambda: _put(run, values))], [
         f"These CronJobs are suspended: {', '.join(names)}. To resume one, which also starts a run that it has missed:"
         """ kubectl -n NAMESPACE patch cronjob NAME -p '{"spec":{"suspend":false}}'"""

@@ -1,13 +1,14 @@
 """Check a backup's database with etcdutl, and run it as an isolated etcd member."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
+from kbootstrap.etcd.client import EtcdClient
+from kbootstrap.kube.tls import Credentials
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
@@ -42,15 +43,9 @@ def require_snapshot(scratch: ScratchEnvironment, etcdutl: Path, database: Path,
         raise BackupDamaged("etcd cannot read the snapshot in the backup", output=error.output) from error
     status = json.loads(output)
     wanted = {"revision": manifest.revision, "totalKey": manifest.keys, "hash": manifest.hash}
-    _require_same("the snapshot", wanted, {name: status.get(name) for name in wanted}, BackupDamaged)
-
-
-def _require_same(
-    what: str, wanted: Mapping[str, object], found: Mapping[str, object], kind: type[BackupDamaged] | type[Unproven]
-) -> None:
-    mismatches = [f"{name} is {found[name]}, not {value}" for name, value in wanted.items() if found[name] != value]
-    if mismatches:
-        raise kind(f"{what} does not match the manifest: {', '.join(mismatches)}")
+    wrong = [f"{key} is {status.get(key)}, not {value}" for key, value in wanted.items() if status.get(key) != value]
+    if wrong:
+        raise BackupDamaged(f"the snapshot does not match the manifest: {', '.join(wrong)}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,21 +56,9 @@ class Member:
     ca: Path
     certificate: Path
     key: Path
-    etcdctl: Path
-
-    def run_etcdctl(self, scratch: ScratchEnvironment, *arguments: str, seconds: float = COMMAND_SECONDS) -> str:
-        """Run etcdctl and return its JSON output. Raises CommandFailed."""
-        environment = {
-            "ETCDCTL_ENDPOINTS": self.url,
-            "ETCDCTL_CACERT": str(self.ca),
-            "ETCDCTL_CERT": str(self.certificate),
-            "ETCDCTL_KEY": str(self.key),
-        }
-        return scratch.run(
-            (self.etcdctl, f"--command-timeout={seconds:.0f}s", *arguments, "--write-out=json"),
-            seconds=seconds * 2,
-            environment=environment,
-        )
+    credentials: Credentials
+    """The contents of those three files."""
+    client: EtcdClient
 
 
 def start_member(
@@ -93,7 +76,7 @@ def start_member(
     scratch.stop()
     scratch.run(("rm", "-rf", "data"), seconds=READ_SECONDS)
     client, peer = (f"https://{LOOPBACK}:{port}" for port in scratch.ports(2))
-    member = _credentials(scratch, pki, client, binaries["etcdctl"])
+    member = _prepare_member(scratch, pki, client, binaries["etcdctl"])
     cluster = (f"--name={NAME}", f"--initial-cluster={NAME}={peer}", f"--initial-advertise-peer-urls={peer}")
     data = scratch.path("data")
     try:
@@ -125,52 +108,47 @@ def start_member(
     }
     flags, process = (f"--{name}={value}" for name, value in arguments.items()), "etcd-replay" if bump else "etcd"
     scratch.start(process, (binaries["etcd"], *cluster, *flags, *QUICK_ELECTION))
-    disarm_alarms(scratch, process, partial(member.run_etcdctl, scratch), START_SECONDS)
+    disarm_alarms(scratch, process, member.client, START_SECONDS)
     return member
 
 
-def _credentials(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> Member:
+def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> Member:
     spec = CertificateSpec(NAME, addresses=(IPv4Address(LOOPBACK),), server=True, client=True)
-    certificate, key = issue_certificate(pki.etcd, spec, datetime.now(UTC), CERTIFICATE_DAYS)
-    return Member(
-        url=url,
-        ca=scratch.write("etcd-ca.crt", pki.etcd.certificate),
-        certificate=scratch.write("etcd.crt", certificate),
-        key=scratch.write("etcd.key", key),
-        etcdctl=etcdctl,
-    )
+    pem = (pki.etcd.certificate, *issue_certificate(pki.etcd, spec, datetime.now(UTC), CERTIFICATE_DAYS))
+    ca, certificate, key = map(scratch.write, ("etcd-ca.crt", "etcd.crt", "etcd.key"), pem)
+    environment = {
+        "ETCDCTL_ENDPOINTS": url,
+        "ETCDCTL_CACERT": str(ca),
+        "ETCDCTL_CERT": str(certificate),
+        "ETCDCTL_KEY": str(key),
+    }
+
+    def run(arguments: Sequence[str], seconds: float) -> str:
+        return scratch.run((etcdctl, *arguments), seconds=seconds * 2, environment=environment)
+
+    credentials = Credentials(LOOPBACK, *map(bytes.decode, pem))
+    return Member(url, ca, certificate, key, credentials, EtcdClient(run, COMMAND_SECONDS))
 
 
-def require_contents(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:
+def require_contents(etcd: EtcdClient, manifest: Manifest) -> bool:
     """Check the restored etcd's revision and keyspace hash against the backup's manifest. Raises Unproven.
 
-    Return whether the hash was compared.
+    Return whether the hash was compared, which is impossible after a compaction.
     """
-    revision, _ = read_position(scratch, member)
+    revision, _ = etcd.position()
     if revision < manifest.revision:  # it is higher once a lease has expired, or if the last write was compacted away
         raise Unproven(f"the restored data has the revision {revision}, not {manifest.revision} as in the manifest")
-    return _compare_hash(scratch, member, manifest)
-
-
-def read_position(scratch: ScratchEnvironment, member: Member) -> tuple[int, int]:
-    """Return the member's revision and its number of live keys."""
-    found = json.loads(member.run_etcdctl(scratch, "get", "", "--from-key", "--keys-only", "--limit=1"))
-    return found["header"]["revision"], found.get("count", 0)
-
-
-def _compare_hash(scratch: ScratchEnvironment, member: Member, manifest: Manifest) -> bool:
-    """Check the restored keyspace hash against the manifest. Return False if not comparable, as after compaction."""
     expected = manifest.hashkv
     if expected is None or expected.revision > manifest.revision:
         return False
     try:
-        output = member.run_etcdctl(scratch, "endpoint", "hashkv", f"--rev={expected.revision}", seconds=READ_SECONDS)
+        response = etcd.query("endpoint", "hashkv", f"--rev={expected.revision}", seconds=READ_SECONDS)[0]["HashKV"]
     except Rejected as error:
         if "has been compacted" in (error.output or ""):
             return False
         raise
-    response = json.loads(output)[0]["HashKV"]
     if expected.compact_revision is None or response.get("compact_revision", 0) != expected.compact_revision:
         return False
-    _require_same("the restored data", {"hash": expected.hash}, {"hash": response.get("hash")}, Unproven)
+    if (found := response.get("hash")) != expected.hash:
+        raise Unproven(f"the restored data does not match the manifest: hash is {found}, not {expected.hash}")
     return True

@@ -1,40 +1,36 @@
 """Rid a temporary etcd of what would make a cluster that starts from its database reject writes."""
 
-import json
-from collections.abc import Callable
 from typing import Any
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.workflows.backups.serving.scratch import ScratchEnvironment, wait_until_ready
 
 COPY_SECONDS = 900.0
 _MARKER = "kbootstrap-compaction"
 
-Etcdctl = Callable[..., str]
-"""Runs etcdctl with these arguments, optionally within `seconds`, and returns its JSON output."""
 
-
-def disarm_alarms(scratch: ScratchEnvironment, name: str, etcdctl: Etcdctl, seconds: float) -> list[dict[str, Any]]:
+def disarm_alarms(scratch: ScratchEnvironment, name: str, etcd: EtcdClient, seconds: float) -> list[dict[str, Any]]:
     """Wait for the etcd process `name`, and disarm and return its database's alarms. Raises Unproven, CommandFailed."""
     alarms: list[dict[str, Any]] = []
 
     def has_replayed() -> bool:
         try:  # this request goes through the log, after all earlier entries
-            alarms.extend(json.loads(etcdctl("alarm", "list", seconds=2)).get("alarms", ()))
+            alarms.extend(etcd.query("alarm", "list", seconds=2).get("alarms", ()))
         except CommandFailed:
             return False
         return True
 
     wait_until_ready(scratch, name, has_replayed, seconds=seconds)
     if alarms:
-        etcdctl("alarm", "disarm")
+        etcd.run("alarm", "disarm")
     return alarms
 
 
-def save_compacted(etcdctl: Etcdctl, file: str) -> None:
+def save_compacted(etcd: EtcdClient, file: str) -> None:
     """Save a snapshot without earlier revisions and free pages. Raises CommandFailed."""
     # The marker's deletion keeps the newest revision in the database: etcdutl bumps the last one that it finds there.
-    revision = json.loads(etcdctl("put", _MARKER, "-"))["header"]["revision"]
-    etcdctl("del", _MARKER)
+    revision = etcd.query("put", _MARKER, "-")["header"]["revision"]
+    etcd.run("del", _MARKER)
     for command in (("compaction", "--physical", str(revision)), ("defrag",), ("snapshot", "save", file)):
-        etcdctl(*command, seconds=COPY_SECONDS)
+        etcd.run(*command, seconds=COPY_SECONDS)

@@ -5,19 +5,15 @@ import http.client
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import closing
-from datetime import UTC, datetime
 from itertools import zip_longest
 from typing import Any
 
 from kbootstrap.errors import CommandFailed
-from kbootstrap.kube.tls import Credentials, tls_context
-from kbootstrap.pki.ca import Pki
-from kbootstrap.pki.issue import issue_certificate
-from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.etcd.client import EtcdClient
+from kbootstrap.kube.tls import tls_context
 from kbootstrap.workflows.backups.archives.changes import Changes, Value
 from kbootstrap.workflows.backups.archives.errors import Unproven
-from kbootstrap.workflows.backups.serving.etcd import CERTIFICATE_DAYS, COMMAND_SECONDS, NAME, Member
-from kbootstrap.workflows.backups.serving.maintenance import Etcdctl
+from kbootstrap.workflows.backups.serving.etcd import COMMAND_SECONDS, Member
 from kbootstrap.workflows.backups.serving.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment
 
 APISERVER_LEASES = "/registry/masterleases/"
@@ -33,16 +29,13 @@ PAGE_KEYS = 200
 """Keys per read. With objects of the usual size, a page stays far below a connection's output limit."""
 
 
-def replay(scratch: ScratchEnvironment, member: Member, pki: Pki, changes: Changes) -> None:
+def replay(scratch: ScratchEnvironment, member: Member, changes: Changes) -> None:
     """Write the last value of each changed key to the member. Raises CommandFailed.
 
     The keys get new revisions. Kubernetes does not store those in its objects, and the work is bounded by the size of
     the data rather than by the number of writes.
     """
-    certificate, key = issue_certificate(
-        pki.etcd, CertificateSpec(NAME, client=True), datetime.now(UTC), CERTIFICATE_DAYS
-    )
-    tls = tls_context(Credentials(LOOPBACK, pki.etcd.certificate.decode(), certificate.decode(), key.decode()))
+    tls = tls_context(member.credentials)
     port = scratch.forward(int(member.url.rpartition(":")[2]))
     with closing(http.client.HTTPSConnection(LOOPBACK, port, timeout=COMMAND_SECONDS, context=tls)) as gateway:
         for batch in _batches(changes.values):
@@ -84,24 +77,23 @@ def _post(gateway: http.client.HTTPSConnection, method: str, request: object, to
         raise CommandFailed("the temporary etcd refuses the recorded changes", output=body, hint=INCONCLUSIVE)
 
 
-def read_keys(etcdctl: Etcdctl, revision: int = 0) -> Iterator[tuple[str, str]]:
-    """Yield etcd's keys with their values in base64, in order, at a revision or the current one.
+def read_keys(etcd: EtcdClient, revision: int = 0) -> Iterator[tuple[str, bytes]]:
+    """Yield etcd's keys with their values, in order, at a revision or the current one.
 
     The API servers' leases are left out: they expire within seconds.
     """
     last = ""
     while True:
-        page = json.loads(etcdctl("get", last, "--from-key", f"--limit={PAGE_KEYS}", f"--rev={revision}"))
-        revision, first = revision or page["header"]["revision"], last
-        for entry in page.get("kvs") or ():
-            last = base64.b64decode(entry["key"]).decode(errors="replace")
+        page = etcd.get(last, "--from-key", f"--limit={PAGE_KEYS}", f"--rev={revision}")
+        revision, first = revision or page.revision, last
+        for last, value in page.entries:
             if last != first and not last.startswith(APISERVER_LEASES):
-                yield last, entry.get("value", "")
-        if not page.get("more"):
+                yield last, value
+        if not page.more:
             return
 
 
-def require_same_keys(replayed: Etcdctl, live: Etcdctl, revision: int) -> None:
+def require_same_keys(replayed: EtcdClient, live: EtcdClient, revision: int) -> None:
     """Raise Unproven unless the replayed etcd has the keys and values that the live one had at `revision`."""
     for ours, theirs in zip_longest(read_keys(replayed), read_keys(live, revision)):
         if ours != theirs:

@@ -6,7 +6,6 @@ Rehearsals, looks into a backup and restores all go this way.
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
@@ -29,7 +28,6 @@ from kbootstrap.workflows.backups.serving.etcd import (
     COMMAND_SECONDS,
     ETCD_BINARIES,
     Member,
-    read_position,
     require_contents,
     require_snapshot,
     start_member,
@@ -86,13 +84,13 @@ def serve_database(equipped: Equipped, backup: OpenBackup, pki: Pki, emit: Sink)
             require_snapshot(scratch, binaries["etcdutl"], database, manifest)
     with reported_phase(emit, "etcd"):
         member = start_member(scratch, binaries, database, manifest, pki)
-        hash_compared = not is_prepared and require_contents(scratch, member, manifest)
+        hash_compared = not is_prepared and require_contents(member.client, manifest)
     if changes := None if is_prepared else backup.changes:
         with reported_phase(emit, "replay"):  # on a second member: the bump drops the history that the hash covers
             bump = replay_start(changes.revision) - manifest.revision
             member = start_member(scratch, binaries, database, manifest, pki, bump)
-            replay(scratch, member, pki, changes)
-    etcd = ScratchEtcd(scratch, binaries, member, pki, *read_position(scratch, member), hash_compared)
+            replay(scratch, member, changes)
+    etcd = ScratchEtcd(scratch, binaries, member, pki, *member.client.position(), hash_compared)
     if changes and backup.cache:
         save_database(etcd, backup, emit)
         version = scratch.run((binaries["etcdutl"], "version"), seconds=COMMAND_SECONDS)
@@ -105,7 +103,7 @@ def save_database(etcd: ScratchEtcd, backup: OpenBackup, emit: Sink) -> None:
     """Write `backup.prepared`, if it is missing. Call it before an API server adds objects of its own."""
     if not backup.prepared.exists():
         with reported_phase(emit, "compact"):
-            save_compacted(partial(etcd.member.run_etcdctl, etcd.scratch), backup.prepared.name)
+            save_compacted(etcd.member.client, backup.prepared.name)
             etcd.scratch.take_file(backup.prepared.name, backup.prepared)
 
 

@@ -11,7 +11,9 @@ from kbootstrap.probes.application import ProbeNamespace
 from kbootstrap.probes.samples import Track
 from kbootstrap.probes.spec import object_name
 from kbootstrap.workflows.probing.cleanup import delete_probe_objects, prefixes
+from kbootstrap.workflows.probing.etcd_writes import etcd_client
 from tests.fakes import FakeConnection
+from tests.unit.drills.stage import VIP
 
 STAGE = ProbeNamespace("kbootstrap-probe-1a2b3c", 30000)
 
@@ -27,7 +29,7 @@ def test_every_object_has_one_of_the_prefixes(highest: int, commands: int) -> No
 def test_objects_are_deleted_only_in_the_runs_namespace() -> None:
     host, events = FakeConnection(), list[Event]()
     host.expect(re.compile(".*"), "1000")
-    delete_probe_objects([host], STAGE, [Track("write-kept", highest=1_700)], events.append)
+    delete_probe_objects(etcd_client(VIP, {"cp1": host}), STAGE, [Track("write-kept", highest=1_700)], events.append)
     start = f"{LOCAL_BIN}/etcdctl --command-timeout=10s del --prefix /registry/configmaps/{STAGE.namespace}/"
     assert host.commands == [f"{start}write-kept-0000", f"{start}write-kept-0001"]
     assert events == []
@@ -36,5 +38,5 @@ def test_objects_are_deleted_only_in_the_runs_namespace() -> None:
 def test_failed_deletion_is_reported_and_not_fatal() -> None:
     host, events = FakeConnection(), list[Event]()
     host.expect(re.compile(".*"), error=Unreachable("no route to host"))
-    delete_probe_objects([host], STAGE, [Track("write-kept", highest=3)], events.append)
+    delete_probe_objects(etcd_client(VIP, {"cp1": host}), STAGE, [Track("write-kept", highest=3)], events.append)
     assert "left to the namespace controller" in str(events[0])

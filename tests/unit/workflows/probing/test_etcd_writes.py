@@ -20,7 +20,7 @@ from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import Spec
 from kbootstrap.workflows.probing import etcd_writes
-from kbootstrap.workflows.probing.etcd_writes import grant_lease, write_targets
+from kbootstrap.workflows.probing.etcd_writes import etcd_client, grant_lease, write_targets
 from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Routes
 from tests.fakes import FakeConnection
 from tests.unit.probes.server import OK, Reaction, Request, Server, serving
@@ -77,7 +77,7 @@ def with_ca(server: Server) -> FakeConnection:
 
 def test_stale_keys_are_deleted_first_and_own_keys_at_the_end() -> None:
     host, events = member(), list[Event]()
-    with grant_lease([host], events.append) as lease:
+    with grant_lease(etcd_client(cluster(), {"cp1": host}), events.append) as lease:
         assert lease == LEASE
         assert host.commands == [f"{ETCDCTL}del --prefix /kbootstrap-probe-", f"{ETCDCTL}lease grant 7200"]
     assert host.commands[2:] == [f"{ETCDCTL}lease revoke {LEASE:x}"]
@@ -86,7 +86,7 @@ def test_stale_keys_are_deleted_first_and_own_keys_at_the_end() -> None:
 
 def test_another_member_deletes_the_keys_when_the_first_is_down() -> None:
     first, second = member("cp1", revoking=Unreachable("no route to host")), member("cp2")
-    with grant_lease([first, second], lambda _event: None):
+    with grant_lease(etcd_client(cluster(), {"cp1": first, "cp2": second}), lambda _event: None):
         pass
     assert second.commands == [f"{ETCDCTL}lease revoke {LEASE:x}"]
 
@@ -96,7 +96,7 @@ def test_failed_key_deletion_is_reported_and_not_fatal() -> None:
     host.expect(re.compile(".*del.*"), "0")
     host.expect(re.compile(".*grant.*"), f"lease {LEASE:x} granted with TTL(7200s)")
     host.expect(re.compile(".*revoke.*"), exit_code=1, stderr="context deadline exceeded")
-    with grant_lease([host], events.append):
+    with grant_lease(etcd_client(cluster(), {"cp1": host}), events.append):
         pass
     assert "will expire" in str(events[0])
 
@@ -105,7 +105,10 @@ def test_fails_if_no_lease_is_granted() -> None:
     host = FakeConnection()
     host.expect(re.compile(".*del.*"), "0")
     host.expect(re.compile(".*grant.*"), "Error: no quorum")
-    with pytest.raises(CommandFailed, match="did not grant a lease"), grant_lease([host], lambda _event: None):
+    with (
+        pytest.raises(CommandFailed, match="did not grant a lease"),
+        grant_lease(etcd_client(cluster(), {"cp1": host}), lambda _event: None),
+    ):
         pass
 
 

@@ -1,0 +1,65 @@
+"""Query and change etcd with etcdctl, on a cluster's hosts or in a scratch environment."""
+
+import json
+import shlex
+from base64 import b64decode
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.transport.connection import Connection
+
+
+class Range(NamedTuple):
+    """Keys with their values, and etcd's current revision. `more` is whether a `--limit` has left keys out."""
+
+    entries: list[tuple[str, bytes]]
+    revision: int
+    more: bool
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdClient:
+    """An etcd client with a default timeout of `seconds`. Its methods raise CommandFailed."""
+
+    etcdctl: Callable[[Sequence[str], float], str]
+    """Runs etcdctl with these arguments and returns its output. It must wait longer than the given timeout."""
+    seconds: float
+
+    def run(self, *arguments: str, seconds: float | None = None) -> str:
+        """Run a command and return its output as text."""
+        seconds = seconds or self.seconds
+        return self.etcdctl((f"--command-timeout={seconds:.0f}s", *arguments), seconds)
+
+    def query(self, *arguments: str, seconds: float | None = None) -> Any:  # noqa: ANN401 - JSON
+        """Run a command and return etcd's response."""
+        return json.loads(self.run(*arguments, "--write-out=json", seconds=seconds))
+
+    def get(self, key: str, *options: str) -> Range:
+        """Read a key, or the keys that etcdctl's options select."""
+        response = self.query("get", key, *options)
+        entries = [
+            (b64decode(entry["key"]).decode(errors="replace"), b64decode(entry.get("value", "")))
+            for entry in response.get("kvs") or ()
+        ]
+        return Range(entries, response["header"]["revision"], response.get("more", False))
+
+    def position(self, first: str = "") -> tuple[int, int]:
+        """Return the current revision, and the number of live keys from the key `first` on."""
+        response = self.query("get", first, "--from-key", "--keys-only", "--limit=1")
+        return response["header"]["revision"], response.get("count", 0)
+
+
+def client_on(hosts: Sequence[Connection], etcdctl: str, seconds: float, failure: str) -> EtcdClient:
+    """Return a client that tries `etcdctl` on each host in turn. `failure` is the message of the last one's error."""
+
+    def run(arguments: Sequence[str], timeout: float) -> str:
+        command = f"{etcdctl} {shlex.join(arguments)}"
+        for host in hosts[:-1]:
+            with suppress(KbootstrapError):
+                return host.run(command, timeout=2 * timeout).require().text
+        return hosts[-1].run(command, timeout=2 * timeout).require(failure).text
+
+    return EtcdClient(run, seconds)
