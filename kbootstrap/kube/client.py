@@ -78,12 +78,9 @@ class Client:
 
     def find(self, path: str) -> Object | None:
         """Return an object, or None if it does not exist."""
-        try:
+        with _ignoring(HTTPStatus.NOT_FOUND):
             return self.get(path)
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
-            return None
+        return None
 
     def text(self, path: str) -> str:
         """Get a response that is not JSON, such as a log."""
@@ -99,11 +96,8 @@ class Client:
 
     def delete(self, path: str, **options: str) -> None:
         """Delete an object or a collection. It is not an error if it does not exist."""
-        try:
+        with _ignoring(HTTPStatus.NOT_FOUND):
             self._request("DELETE", _url(path, options))
-        except ApiError as error:
-            if error.status != HTTPStatus.NOT_FOUND:
-                raise
 
     def paginate(self, path: str, accept: str = _PREFER_JSON, **query: str) -> Iterator[Object]:
         """Yield the items of a list, page by page."""
@@ -118,13 +112,9 @@ class Client:
     def names(self, path: str, **selectors: str) -> Iterator[str]:
         """Yield the names of all objects in a list. Restart if the continue token expires, so names may repeat."""
         while True:
-            try:
+            with _ignoring(HTTPStatus.GONE):
                 for item in self.paginate(path, NAMES_ONLY, limit=str(NAMES_PAGE_SIZE), **selectors):
                     yield item["metadata"]["name"]
-            except ApiError as error:
-                if error.status != HTTPStatus.GONE:
-                    raise
-            else:
                 return
 
     def _request(
@@ -169,6 +159,15 @@ class Client:
 
     def _unreachable(self, request: str, error: Exception) -> Unreachable:
         return Unreachable(f"{self.api_name} does not respond: {error}", command=request)
+
+
+@contextmanager
+def _ignoring(status: HTTPStatus) -> Iterator[None]:
+    try:
+        yield
+    except ApiError as error:
+        if error.status != status:
+            raise
 
 
 def _url(path: str, query: Mapping[str, str]) -> str:
