@@ -29,6 +29,11 @@ _NO_SUCH_DIRECTORY = 3
 """rclone's exit code for a missing directory, and also for a missing bucket."""
 
 
+def rclone_environment() -> dict[str, str]:
+    """Return the environment without the variables that could select other accounts than those in the inventory."""
+    return {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_", "RESTIC_"))}
+
+
 @dataclass(frozen=True, slots=True)
 class TargetDirectory:
     """A cluster's directory at a backup target. Methods raise CommandFailed with the end of rclone's error output."""
@@ -145,8 +150,7 @@ class TargetDirectory:
         command = [self.binary, *_OPTIONS, "--config", str(self.config), *arguments]
         if self.host_keys:  # as a flag: rclone before 1.54 refuses it, but would ignore it in the configuration
             command.append(f"--sftp-known-hosts-file={self.host_keys}")
-        # Without the variables that could select other accounts than those in the inventory.
-        env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_"))}
+        env = rclone_environment()
         env["RCLONE_INPLACE"] = str(self.append_only)  # not a flag, which rclone before 1.63 would refuse
         try:
             return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False, env=env)

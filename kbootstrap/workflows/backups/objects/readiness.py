@@ -1,12 +1,12 @@
 """Wait for restored workloads, and find out why one is not ready."""
 
-import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.facts.kubernetes.nodes import replicas
 from kbootstrap.kube.client import ApiError, Object
+from kbootstrap.waiting import poll
 from kbootstrap.workflows.backups.objects import kinds
 from kbootstrap.workflows.backups.objects.api import Key, Kind, ObjectApi, Resource
 
@@ -29,19 +29,14 @@ def await_workloads(api: ObjectApi, keys: Collection[Key] | None, seconds: float
 
     Pods without a controller count only among `keys`. Raises ApiError or Unreachable if the last attempt fails.
     """
-    deadline = time.monotonic() + seconds
-    while True:
-        is_last = time.monotonic() >= deadline
-        try:
-            states = [(_count(item), item) for item in _read(api, keys)]
-            if is_last or all(one.ready == one.wanted for one, _ in states):
-                return [
-                    one if one.ready == one.wanted else replace(one, reason=_why(api, item)) for one, item in states
-                ]
-        except (ApiError, Unreachable):
-            if is_last:
-                raise
-        time.sleep(POLL_SECONDS)
+    states = poll(
+        lambda: [(_count(item), item) for item in _read(api, keys)],
+        seconds,
+        POLL_SECONDS,
+        until=lambda states: all(one.ready == one.wanted for one, _ in states),
+        ignoring=(ApiError, Unreachable),
+    )
+    return [one if one.ready == one.wanted else replace(one, reason=_why(api, item)) for one, item in states]
 
 
 def _resource(kind: Kind) -> Resource:

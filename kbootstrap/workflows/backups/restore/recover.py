@@ -113,10 +113,8 @@ class Recover:
         self.reinstalled = reinstalled_hosts(inventory, reachable, self.without)
         self._require_outage(run, inventory, reachable, status)
         gathered = gather(run)
-        pki, snapshot = (
-            hosts_keys(run.cluster, gathered),
-            run.resources.enter_context(private_dir()) / survivors.SNAPSHOT,
-        )
+        pki = hosts_keys(run.cluster, gathered)
+        snapshot = run.resources.enter_context(private_dir()) / survivors.SNAPSHOT
         chosen = self._fetch_newest(run, facts_of(gathered), status.emptied, snapshot)
         record = RestoreRecord(
             backup=f"the data of {chosen.host}",

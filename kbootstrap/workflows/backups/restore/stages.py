@@ -186,8 +186,9 @@ def data_stages(
     if converges:
         plan_ctx = build_plan(cluster, hosts, gathered, playbook, Path(), run.emit, pki=pki, extra_steps=steps)
     else:
-        tools = fetch_tools(cluster, hosts, facts_of(gathered), FALLBACK.files(release_of(cluster).etcd), run.emit)
-        plan_ctx = plan_foreign(cluster, hosts, facts_of(gathered), tools, playbook, steps)
+        seen = facts_of(gathered)
+        tools = fetch_tools(cluster, hosts, seen, FALLBACK.files(release_of(cluster).etcd), run.emit)
+        plan_ctx = plan_foreign(cluster, hosts, seen, tools, playbook, steps)
     title = f"end the maintenance of {', '.join(drained)}"
     resume = action(run, "maintenance", title, lambda: end_maintenance(cluster, hosts, drained))
     return [part(unfences=False), *([resume] if drained else []), part(unfences=True)]

@@ -1,6 +1,5 @@
 """Read the backups of volumes back: on their hosts for `backup verify`, and on this machine for `backup rehearse`."""
 
-import os
 import shutil
 import subprocess
 from collections.abc import Sequence
@@ -16,7 +15,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupUnusable
 from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.targets import TargetDirectory
+from kbootstrap.workflows.backups.archives.targets import TargetDirectory, rclone_environment
 from kbootstrap.workflows.backups.volumes.finding import VolumeBackup, backup_finder
 from kbootstrap.workflows.backups.volumes.runs import run_on_nodes
 from kbootstrap.workflows.hosts.phases import reported_phase
@@ -67,7 +66,7 @@ def _read_snapshot(restic: Path, target: TargetDirectory, backup: VolumeBackup, 
     """Decrypt every file and compare it with its hashes, without storing it. Raises BackupUnusable or CommandFailed."""
     repository = f"--repo=rclone:{target.path}/{SUBDIRECTORY}/{backup.repository.name}/"
     command = [str(restic), repository, "--password-file=/dev/stdin", "--no-lock", "--no-cache"]
-    env = {name: value for name, value in os.environ.items() if not name.startswith(("AWS_", "RCLONE_", "RESTIC_"))}
+    env = rclone_environment()
     env |= {"RCLONE_SFTP_KNOWN_HOSTS_FILE": str(target.host_keys)} if target.host_keys else {}
     with private_dir() as directory:
         (directory / "rclone").symlink_to(Path(shutil.which(target.binary) or target.binary).absolute())
