@@ -130,7 +130,7 @@ class KeepalivedConfig:
     interface: str
     advert_interval: float
     instances: tuple[VrrpInstance, ...]
-    looks: tuple[TrackingScript, ...]
+    scripts: tuple[TrackingScript, ...]
     lvs: "LvsConfig | None"
     script_group: str
     scale: float = 1.0
@@ -297,7 +297,7 @@ def _config(ctx: HostContext) -> KeepalivedConfig:
         interface=_interface(ctx),
         advert_interval=settings.advert_interval,
         instances=tuple(_instances(ctx)),
-        looks=tuple(_tracking_scripts(ctx)),
+        scripts=tuple(_tracking_scripts(ctx)),
         lvs=_lvs(ctx.cluster, ctx.cluster.lvs),
         script_group=ctx.distro.nobody_group,
         preempt_delay=SYNCED_PREEMPT_DELAY_SECONDS

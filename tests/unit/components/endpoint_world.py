@@ -91,6 +91,7 @@ class World:
         for name in ("answers", "bin", "run"):
             (self.directory / name).mkdir()
         self.write("bin/curl", CURL.format(directory=self.directory), 0o755)
+        self.write("bin/openssl", "#!/bin/sh\nexit 1\n", 0o755)  # so that curl makes every check
         self.write("bin/ss", SS.format(directory=self.directory), 0o755)
         self.write("bin/nginx", NGINX.format(directory=self.directory), 0o755)
         self.write("bin/master", MASTER, 0o755)
