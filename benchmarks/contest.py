@@ -1,8 +1,10 @@
 """Compare candidates in interleaved rounds, so that other load on the machine affects all of them alike."""
 
+import os
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 from statistics import median
 
 
@@ -56,6 +58,8 @@ class Outcome:
 
     contest: Comparison
     seconds: Mapping[str, list[float]]
+    cpu_seconds: Mapping[str, list[float]]
+    """Of the whole machine, and so of all hosts, with their daemons."""
 
     @property
     def subject(self) -> str:
@@ -75,14 +79,23 @@ class Outcome:
 def measure(contest: Comparison, rounds: int, log: Callable[[str], None]) -> Outcome:
     """Run every candidate once per round, in the same order: A B A B."""
     seconds: dict[str, list[float]] = {candidate.name: [] for candidate in contest.candidates}
+    cpu_seconds: dict[str, list[float]] = {name: [] for name in seconds}
     for number in range(1, rounds + 1):
         for candidate in contest.candidates:
             candidate.prepare()
+            used = _busy_seconds()
             began = time.perf_counter()
             for _ in range(contest.repeats):
                 candidate.run()
             took = (time.perf_counter() - began) / contest.repeats
+            cpu_seconds[candidate.name].append((_busy_seconds() - used) / contest.repeats)
             candidate.verify()
             seconds[candidate.name].append(took)
             log(f"{contest.name}, round {number} of {rounds}: {candidate.name} {took:.3f} s")
-    return Outcome(contest, seconds)
+    return Outcome(contest, seconds, cpu_seconds)
+
+
+def _busy_seconds() -> float:
+    """The CPU time that this machine has used since its boot."""
+    user, nice, system, _idle, _iowait, irq, softirq = map(int, Path("/proc/stat").read_text("ascii").split()[1:8])
+    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")

@@ -26,7 +26,7 @@ def contest(testbed: Testbed, peers: Peers, exchanges: Exchanges) -> Comparison:
         "noop",
         f"no-op run, {len(testbed.hosts)} hosts",
         (
-            Candidate("kbootstrap up", lambda: _up(testbed)),
+            Candidate("kbootstrap up", lambda: up_without_changes(testbed)),
             Candidate("parallel ssh, same facts", lambda: testbed.ssh.run_all(reading)),
             Candidate("importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=testbed.directory)),
             Candidate("`up` without startup", lambda: _up_here(testbed)),
@@ -36,7 +36,8 @@ def contest(testbed: Testbed, peers: Peers, exchanges: Exchanges) -> Comparison:
     )
 
 
-def _up(testbed: Testbed) -> None:
+def up_without_changes(testbed: Testbed) -> None:
+    """Run `up`. Raises CommandFailed if it changes anything."""
     output = testbed.kbootstrap("up", "--json")
     changes = json.loads(output.splitlines()[-1])["changes"]
     if changes:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from statistics import median
 from types import MappingProxyType
 
 from benchmarks.contest import Outcome
@@ -49,13 +50,17 @@ def _replace_table(page: str, marker: str, table: Iterable[Sequence[str]]) -> st
 
 
 def _ratios(outcomes: Sequence[Outcome]) -> Iterator[Sequence[str]]:
-    yield "task", "kbootstrap", "compared with", "their time", "ratio"
+    yield "task", "kbootstrap (CPU)", "compared with", "their time (CPU)", "ratio"
     for outcome in outcomes:
-        what = [outcome.contest.title, f"{digits(outcome.spread(outcome.subject).median)} s"]
+        what = [outcome.contest.title, _time(outcome, outcome.subject)]
         for name in list(outcome.seconds)[1:]:
             ratio, span = columns(outcome.ratio(name), times)
-            yield *what, name, f"{digits(outcome.spread(name).median)} s", f"{ratio} ({span})"
+            yield *what, name, _time(outcome, name), f"{ratio} ({span})"
             what = ["", ""]
+
+
+def _time(outcome: Outcome, name: str) -> str:
+    return f"{digits(outcome.spread(name).median)} s ({digits(median(outcome.cpu_seconds[name]))} s)"
 
 
 def _many(costs: Sequence[Costs]) -> Iterator[Sequence[str]]:

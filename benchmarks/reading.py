@@ -30,8 +30,8 @@ Exchanges = Mapping[str, Sequence[Exchange]]
 def plan_ctx(cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook | None = None) -> PlanContext:
     """Plan `up` or another playbook, without the checks that only decide whether a run may start."""
     wanted = {name: preflight_facts(cluster, cluster.host(name)) for name in connections}
-    looks = gather_initial_facts(cluster, connections, wanted)
-    return build_plan(cluster, connections, looks, playbook or builtin_playbook("up"), Path(), ignore)
+    gathered = gather_initial_facts(cluster, connections, wanted)
+    return build_plan(cluster, connections, gathered, playbook or builtin_playbook("up"), Path(), ignore)
 
 
 def as_up(cluster: Cluster, connections: Mapping[str, Connection]) -> PlanContext:

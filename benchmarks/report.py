@@ -89,6 +89,7 @@ def _value(outcome: Outcome) -> dict[str, object]:
             {
                 "name": name,
                 "seconds": seconds,
+                "cpu_seconds": outcome.cpu_seconds[name],
                 **asdict(outcome.spread(name)),
                 "subject_to_this": asdict(outcome.ratio(name)),
             }

@@ -13,7 +13,7 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import continuous, failover, fanout, many, micro, noop, replay, scale, sshd, timing_cost, up
+from benchmarks import continuous, failover, fanout, many, micro, noop, release, replay, scale, sshd, timing_cost, up
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
@@ -38,6 +38,7 @@ class Name(StrEnum):
     MICRO = "micro"
     FANOUT = "fanout"
     UP = "up"
+    RELEASE = "release"
     SCALE = "scale"
     MANY = "many"
     SSHD = "sshd"
@@ -64,8 +65,8 @@ def main(
 ) -> None:
     """Compare kbootstrap with other tools doing the same work. Needs root; the test hosts are removed afterwards."""
     sharing = [name for name in ROUNDS if name is not Name.SCALE]
-    if page and {*sharing} & {*(only or ())}:
-        raise typer.BadParameter(f"{', '.join(sharing)} share one table, so --page needs them all: omit --only")
+    if page and 0 < len({*sharing} & {*(only or ())}) < len(sharing):
+        raise typer.BadParameter(f"{', '.join(sharing)} share one table, so --page needs them all")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     progress = Console(stderr=True)
 
@@ -100,6 +101,9 @@ def _tables(
     """Run the benchmarks that have a table of their own. Return their values and their rows."""
     values: dict[str, Sequence[object]] = {}
     tables: dict[str, list[Sequence[str]]] = {}
+    if Name.RELEASE in names:
+        both = release.measure(rounds or release.ROUNDS, log)
+        values[Name.RELEASE], tables[Name.RELEASE] = both, [*release.rows(both)]
     copies = None
     if Name.CONTINUOUS in names:
         backups = continuous.measure(rounds or continuous.ROUNDS, log)

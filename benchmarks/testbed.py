@@ -33,6 +33,7 @@ class Testbed:
 
     spec: LabSpec
     directory: Path
+    program: Path = PROGRAM
 
     @property
     def lab(self) -> Lab:
@@ -61,8 +62,8 @@ class Testbed:
 
     @property
     def environment(self) -> dict[str, str]:
-        """The environment that isolates kbootstrap's state from the user's."""
-        return {"XDG_STATE_HOME": str(self.directory / "state")}
+        """The environment that isolates kbootstrap's state from the user's, and a release from this checkout."""
+        return {"XDG_STATE_HOME": str(self.directory / "state"), "PYTHONPATH": "", "PYTHONDONTWRITEBYTECODE": ""}
 
     def renew(self) -> None:
         """Replace all hosts with bare ones."""
@@ -76,7 +77,7 @@ class Testbed:
 
     def kbootstrap(self, *arguments: str, codes: Sequence[int] = (0,)) -> str:
         """Run kbootstrap and return its output. Raises CommandFailed if the exit code is not in `codes`."""
-        command = [str(PROGRAM), *arguments, "--inventory", str(self.inventory)]
+        command = [str(self.program), *arguments, "--inventory", str(self.inventory)]
         return run(command, cwd=self.directory, codes=codes, environment=self.environment)
 
 

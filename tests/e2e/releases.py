@@ -13,6 +13,7 @@ import pytest
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.lab.spec import Options
 from tests.e2e.testbed import Testbed
+from tests.e2e.versions import lab_release
 
 RELEASES = ("f6580be", "eadd81e", "30a5bd41")
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
@@ -26,10 +27,17 @@ INSTALL_SECONDS = 900
 
 def with_release(testbed: Testbed, commit: str) -> Testbed:
     """Return the testbed with a release as its CLI. PYTHONPATH must not make that import this checkout."""
-    return replace(testbed, program=_install(commit), environment={**testbed.environment, "PYTHONPATH": ""})
+    return replace(testbed, program=install_release(commit), environment={**testbed.environment, "PYTHONPATH": ""})
 
 
-def _install(commit: str) -> Path:
+def current_artifacts() -> dict[str, object]:
+    """Return the `artifacts` section with which a release installs the binaries of this version."""
+    release = lab_release()
+    projects = {entry.project for entry in release.entries.values() if not entry.optional} - {"kubernetes", "agnhost"}
+    return {"versions": {name: release.versions[name] for name in projects}}
+
+
+def install_release(commit: str) -> Path:
     """Install a release, with the library versions of its lock file, unless it is cached. Return its command."""
     environment = default_cache().root / "test-tools" / f"kbootstrap-{commit}-{sys.implementation.cache_tag}"
     if not (environment / "complete").exists():

@@ -30,13 +30,13 @@ from tests.e2e.observe import installed_state, running_units, vip_holders
 from tests.e2e.places.allowlist import not_allowed
 from tests.e2e.places.internet import Internet, stand_in
 from tests.e2e.probe import Probe, probing
-from tests.e2e.releases import LATEST, RELEASE_HOSTS, with_release
+from tests.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, with_release
 from tests.e2e.repairs import require_reported
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
 from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
 from tests.e2e.testbed import CHANGES, Testbed
-from tests.e2e.versions import NEWER, lab_release
+from tests.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.39.0/24")
 UNHEALTHY = 7
@@ -114,12 +114,8 @@ def taken(life: Life) -> Testbed:
 
     The release installs what this version has downloaded, because its pinned digests are not those of the stand-in.
     """
-    release = lab_release()
-    projects = {entry.project for entry in release.entries.values() if not entry.optional} - {"kubernetes", "agnhost"}
     hosts = {name: host for name, host in life.testbed.spec.hosts.items() if name != "w2"}
-    return _second_inventory(
-        life.testbed, "release", hosts, artifacts={"versions": {name: release.versions[name] for name in projects}}
-    )
+    return _second_inventory(life.testbed, "release", hosts, artifacts=current_artifacts())
 
 
 def _second_inventory(testbed: Testbed, directory: str, hosts: dict[str, HostSpec], **settings: object) -> Testbed:

@@ -39,7 +39,7 @@ def test_only_the_run_is_timed_and_repeats_are_divided_out(monkeypatch: pytest.M
 
 def test_ratios_are_of_the_same_round() -> None:
     """A machine twice as slow in the second round changes times, not ratios."""
-    outcome = Outcome(contest_of([]), {"a": [2.0, 4.0, 2.0], "b": [1.0, 2.0, 1.0]})
+    outcome = Outcome(contest_of([]), {"a": [2.0, 4.0, 2.0], "b": [1.0, 2.0, 1.0]}, {})
     assert outcome.ratio("b") == Spread(2.0, 2.0, 2.0)
     assert outcome.spread("a") == Spread(2.0, 2.0, 4.0)
 

@@ -12,6 +12,7 @@ OUTCOME = Outcome(
         "up", "bare hosts", (Candidate("ours", nothing), Candidate("floor", nothing), Candidate("other", nothing))
     ),
     {"ours": [3.0, 4.0, 5.0], "floor": [2.0, 2.0, 2.0], "other": [8.0, 8.0, 8.0]},
+    {"ours": [6.0, 7.0, 9.0], "floor": [3.0, 3.0, 3.0], "other": [9.0, 9.0, 9.0]},
 )
 COSTS = {name: [Costs(1000, {"plan": 1.5}, 441)] for name in BY_SIZE}
 
@@ -20,8 +21,8 @@ def test_figures_are_written_between_the_marks() -> None:
     before = PAGE.read_text()
     page = with_tables(before, [OUTCOME], COSTS)
     assert (
-        "| bare hosts | 4 s | floor | 2 s | 2 (1.5 .. 2.5) |\n|  |  | other | 8 s | 1/2 (1/2.67 .. 1/1.6) |\n<!--"
-        in page
+        "| bare hosts | 4 s (7 s) | floor | 2 s (3 s) | 2 (1.5 .. 2.5) |\n"
+        "|  |  | other | 8 s (9 s) | 1/2 (1/2.67 .. 1/1.6) |\n<!--" in page
     )
     assert "| 1,000 | 1.50 s |" in page
     assert [line for line in page.splitlines() if line.startswith("#")] == [
