@@ -30,6 +30,19 @@ def local_platform() -> tuple[str, str]:
     return platform.system().lower(), ARCHITECTURES.get(machine, machine)
 
 
+class Origin(StrEnum):
+    """Where artifacts may come from."""
+
+    AUTO = "auto"
+    """The cache, else upstream releases; a build only if the download has failed."""
+    RELEASE = "release"
+    """The upstream download URLs, or a mirror of them."""
+    BUILD = "build"
+    """Go modules, with the local Go toolchain."""
+    CACHE = "cache"
+    """Only what is in the cache already."""
+
+
 class ArtifactKind(StrEnum):
     """The type of an artifact's file."""
 

@@ -8,13 +8,13 @@ from pathlib import Path
 from threading import Event as Flag
 from threading import Lock, Semaphore
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef, local_platform
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef, Origin, local_platform
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.http.failures import Unavailable, translate_os_errors
 from kbootstrap.artifacts.images.pull import PullSource
 from kbootstrap.artifacts.release import ReleaseSource, downloads
-from kbootstrap.artifacts.source import ArtifactJob, Origin, Source, SourceSettings
+from kbootstrap.artifacts.source import ArtifactJob, Source, SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress, Sink, ignore

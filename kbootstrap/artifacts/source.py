@@ -2,27 +2,13 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from enum import StrEnum
 from pathlib import Path
 from typing import Protocol, Self
 
-from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.artifact import ArtifactRef, Origin
 from kbootstrap.artifacts.recipes import Download, Project
 from kbootstrap.events import Sink
 from kbootstrap.model.sections.registries import Registry
-
-
-class Origin(StrEnum):
-    """Where artifacts may come from."""
-
-    AUTO = "auto"
-    """The cache, else upstream releases; a build only if the download has failed."""
-    RELEASE = "release"
-    """The upstream download URLs, or a mirror of them."""
-    BUILD = "build"
-    """Go modules, with the local Go toolchain."""
-    CACHE = "cache"
-    """Only what is in the cache already."""
 
 
 @dataclass(frozen=True, slots=True)

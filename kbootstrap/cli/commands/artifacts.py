@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, ArtifactRef, Origin
 from kbootstrap.cli.arguments.options import Json, Wide, load, parse_version
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
@@ -45,10 +45,6 @@ class _System(StrEnum):
     DARWIN = "darwin"
 
 
-Source = StrEnum("Source", "AUTO RELEASE BUILD CACHE")
-"""The values of `artifacts.source.Origin`, whose module is too slow to import for completion. A test compares them."""
-
-
 def register(app: typer.Typer) -> None:
     group = typer.Typer(name="artifacts", no_args_is_help=True)
     add_command(group, fetch, exits=(8,))
@@ -80,7 +76,7 @@ def fetch(
         Path | None,
         typer.Option("--inventory", "-i", help="Use this inventory's versions, add-ons, mirrors and proxy."),
     ] = None,
-    source: Annotated[Source | None, typer.Option(help="Source of missing artifacts. Default: auto.")] = None,
+    source: Annotated[Origin | None, typer.Option(help="Source of missing artifacts. Default: auto.")] = None,
     mirror: Mirror = None,
     registry_mirror: Annotated[
         str | None, typer.Option(envvar="KBOOTSTRAP_REGISTRY_MIRROR", help="URL of a mirror of the image registries.")
@@ -90,13 +86,11 @@ def fetch(
     as_json: Json = False,
 ) -> None:
     """Download or build artifacts."""
-    from kbootstrap.artifacts.source import Origin
-
     console = Output()
     release, needed, settings = _defaults(inventory, kubernetes)
     wanted = _refs(release, names, system) if names or system != _System.LINUX else needed
     settings = replace(
-        settings, origin=Origin(source or settings.origin), mirror=mirror or settings.mirror, arch=arch, os=system
+        settings, origin=source or settings.origin, mirror=mirror or settings.mirror, arch=arch, os=system
     )
     if registry_mirror:
         settings = _with_registry_mirror(settings, registry_mirror)
@@ -117,7 +111,7 @@ def _defaults(
     inventory: Path | None, kubernetes: str | None
 ) -> tuple["ReleaseSet", Sequence[ArtifactRef], "SourceSettings"]:
     """The versions, the artifacts and the source of an inventory's cluster, or else those of every cluster."""
-    from kbootstrap.artifacts.source import Origin, SourceSettings
+    from kbootstrap.artifacts.source import SourceSettings
 
     if inventory is None:
         release = _release(kubernetes)
@@ -145,7 +139,6 @@ def _fetch(wanted: Sequence[ArtifactRef], settings: "SourceSettings", emit: Sink
     """Fetch the artifacts. With the source `release`, images that cannot be pulled are left to the hosts."""
     from kbootstrap.artifacts.http.failures import Unavailable
     from kbootstrap.artifacts.obtain import get_artifacts
-    from kbootstrap.artifacts.source import Origin
     from kbootstrap.artifacts.store.cache import default_cache
 
     images = [ref for ref in wanted if ref.kind is ArtifactKind.IMAGE and settings.origin is Origin.RELEASE]

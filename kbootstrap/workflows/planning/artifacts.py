@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 from operator import itemgetter
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import ARCHITECTURES, Artifact, ArtifactRef, Origin
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.obtain import get_artifacts, get_local_binaries
 from kbootstrap.artifacts.releases import ReleaseSet
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components import binaries
 from kbootstrap.distros.catalogue import distro_of

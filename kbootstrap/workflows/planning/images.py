@@ -5,11 +5,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact, ArtifactRef, Origin
 from kbootstrap.artifacts.http.client import matches_no_proxy
 from kbootstrap.artifacts.images.pull import cached_image, image_ref, pull_image
 from kbootstrap.artifacts.obtain import get_artifacts, local_crane
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.node.images import Imported, ImportedImages
 from kbootstrap.errors import ArtifactError

@@ -4,9 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import PurePosixPath
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact, ArtifactRef, Origin
 from kbootstrap.artifacts.obtain import get_artifacts
-from kbootstrap.artifacts.source import Origin
 from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages

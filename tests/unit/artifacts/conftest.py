@@ -3,7 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.artifact import Origin
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from tests.unit.artifacts.publisher import Publisher, publishing
 

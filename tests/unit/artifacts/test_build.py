@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef, Origin
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.go.module import GoCommand, GoModule, Replacement, copy_patched, wrapper_go_mod
@@ -23,7 +23,7 @@ from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.recipes import Image
-from kbootstrap.artifacts.source import ArtifactJob, Origin, SourceSettings
+from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Progress
@@ -283,7 +283,8 @@ from pathlib import Path
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.artifacts.obtain import get_artifacts
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.artifact import Origin
+from kbootstrap.artifacts.source import SourceSettings
 refs = [ArtifactRef("kubelet", "1.36.4")]
 settings = SourceSettings(origin=Origin.BUILD, lock_deadline=60.0)
 print(get_artifacts(refs, settings, Cache(Path(sys.argv[1])))[refs[0]].sha256)

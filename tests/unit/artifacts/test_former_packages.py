@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef, Origin
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.bundles.former_packages import unpack_former_packages
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.components.control_plane.backup import install_binaries
 from kbootstrap.errors import ArtifactError

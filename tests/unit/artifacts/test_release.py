@@ -15,14 +15,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.artifacts import release as release_module
-from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
+from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef, Origin
 from kbootstrap.artifacts.go.build import BuildSource
 from kbootstrap.artifacts.http.client import HttpClient
 from kbootstrap.artifacts.http.digests import find_digest
 from kbootstrap.artifacts.http.failures import Unavailable
 from kbootstrap.artifacts.http.transfer import DownloadTimeouts, fetch
 from kbootstrap.artifacts.obtain import get_artifacts, mirror_paths
-from kbootstrap.artifacts.source import Origin, SourceSettings
+from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress

@@ -5,9 +5,7 @@ import sys
 
 import pytest
 
-from kbootstrap.artifacts.source import Origin
 from kbootstrap.cli.arguments import completion
-from kbootstrap.cli.commands.artifacts import Source
 from kbootstrap.cli.commands.catalogue import COMMANDS
 from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.drills.catalogue import DRILLS
@@ -28,10 +26,6 @@ def test_the_catalogue_agrees_with_the_commands():
 def test_completion_has_all_roles_and_drills():
     assert sorted(completion.ROLES) == sorted(Role)
     assert [drill.name for drill in DRILLS] == completion.DRILLS
-
-
-def test_artifacts_fetch_accepts_every_origin():
-    assert list(Source) == list(Origin)
 
 
 def imported_by(code):
