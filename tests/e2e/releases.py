@@ -30,6 +30,11 @@ def with_release(testbed: Testbed, commit: str) -> Testbed:
     return replace(testbed, program=install_release(commit), environment={**testbed.environment, "PYTHONPATH": ""})
 
 
+def released_file(commit: str, path: str) -> bytes:
+    """Return a file of a release."""
+    return subprocess.check_output(["git", "-C", ROOT, "show", f"{commit}:{path}"])
+
+
 def current_artifacts() -> dict[str, object]:
     """Return the `artifacts` section with which a release installs the binaries of this version."""
     release = lab_release()

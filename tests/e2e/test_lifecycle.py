@@ -30,7 +30,7 @@ from tests.e2e.observe import installed_state, running_units, vip_holders
 from tests.e2e.places.allowlist import not_allowed
 from tests.e2e.places.internet import Internet, stand_in
 from tests.e2e.probe import Probe, probing
-from tests.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, with_release
+from tests.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, released_file, with_release
 from tests.e2e.repairs import require_reported
 from tests.e2e.test_restore import require_as_before, require_secret, write_after, write_before
 from tests.e2e.test_takeover import take_over
@@ -191,6 +191,13 @@ def test_takeover(taken: Testbed) -> None:
     taken.run("status").expect(0, "healthy")
     taken.run("up").expect(0, "Nothing to change")
     assert taken.ssh("cp2", f"cat {VERSION_RECORD}") == __version__
+
+
+def test_a_playbook_of_the_release_repairs_drift(taken: Testbed) -> None:
+    (taken.directory / "up.yml").write_bytes(released_file(LATEST, "playbooks/up.yml"))
+    taken.ssh("w1", "systemctl stop kube-proxy")
+    taken.run("playbook", "run", "up.yml").expect(0, "1 change")
+    assert taken.ssh("w1", "systemctl is-active kube-proxy") == "active"
 
 
 def test_the_backup_and_the_history_of_the_release_are_read(life: Life, taken: Testbed) -> None:
