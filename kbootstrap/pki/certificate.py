@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address
 
 from cryptography import x509
@@ -111,6 +112,7 @@ def served_chain(ca: CA, former: bytes) -> bytes:
     return ca.chain or b"".join(one.public_bytes(PEM) for one in chain if is_current)
 
 
+@lru_cache(maxsize=1024)  # a plan and its health check read each certificate several times
 def _parse_fields(certificate: x509.Certificate) -> CertificateInfo:
     def subject(oid: x509.ObjectIdentifier) -> tuple[str, ...]:
         return tuple(str(attribute.value) for attribute in certificate.subject.get_attributes_for_oid(oid))

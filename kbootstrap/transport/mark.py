@@ -71,4 +71,7 @@ class OutputFilter:
 
 def _overlap(output: bytes, mark: bytes) -> int:
     """Return how many trailing bytes may be the start of a marker."""
-    return next((size for size in range(len(mark) - 1, 0, -1) if output.endswith(mark[:size])), 0)
+    start = output.find(mark[0], 1 - len(mark))
+    while start >= 0 and not mark.startswith(output[start:]):
+        start = output.find(mark[0], start + 1)
+    return 0 if start < 0 else len(output) - start

@@ -19,7 +19,7 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import kube_controller_manager
 from kbootstrap.components.host.apparmor import APPARMOR_FACTS
-from kbootstrap.components.node import reservations
+from kbootstrap.components.node import cni_plugins, reservations
 from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.node.flannel import pod_cidr_fact
 from kbootstrap.components.node.markers import KUBEADM_DEFAULTS, MARKER_FACTS, MARKERS, has_fast_failover, markers_of
@@ -109,7 +109,7 @@ NODE_IMAGES = "images"
 COREDNS = "coredns"
 VERSION_PLAYBOOKS = frozenset({"upgrade", "downgrade"})
 """The playbooks that change the Kubernetes version."""
-REUSED_FACTS: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver())
+REUSED_FACTS: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver(), *cni_plugins.FACTS)
 """The facts that both rounds of fact gathering need and that cannot change between them."""
 
 ExtraSteps = Callable[[Phase, HostContext], Sequence[Step]]
