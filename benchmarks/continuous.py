@@ -14,6 +14,7 @@ from benchmarks.contest import Spread
 from benchmarks.report import columns, digits
 from benchmarks.testbed import temporary_testbed
 from benchmarks.writer import RATE, Writer
+from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.components.control_plane import backup, etcd
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment, parse_segment
@@ -21,7 +22,6 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Track
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.backups.archives.targets import target_sources
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.hosts.parallel import on_all
 from tests.e2e.object_store import ObjectStore, bucket_target

@@ -17,12 +17,12 @@ from tempfile import TemporaryDirectory
 from benchmarks.continuous import DAY_SECONDS
 from benchmarks.writer import RATE
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.backups.serving.replay import read_keys
 from kbootstrap.components.control_plane.backup import BackupScript
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.installed.changes import ROUND_SECONDS
-from kbootstrap.workflows.backups.serving.replay import read_keys
 from tests.e2e.small_cluster import KUBERNETES, segment_lines, segment_path, small_cluster, write_segment
-from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.unit.backups.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
 
 ROUNDS = 3
 SECRETS = 2000

@@ -81,8 +81,8 @@ JSON_FIELDS = {
     "workflows.access.issued.IssuedKubeconfig": (
         "id user groups admin revocable issued issued_by expires ca_key revoked deferred direct"
     ),
-    "workflows.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
-    "workflows.backups.operations.CopyCheck": "place=location id ok reason",
+    "operations.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
+    "backups.operations.CopyCheck": "place=location id ok reason",
     "workflows.status.backups.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients"
     ),
@@ -90,13 +90,13 @@ JSON_FIELDS = {
         "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters"
     ),
     "workflows.status.backup_windows.Window": "since until first_revision last_revision locations",
-    "workflows.certificates.check.Certificates": "listed unread",
-    "workflows.backups.inventory.references.Reference": "kind name keys present copy",
-    "workflows.certificates.check.CheckedCertificate": "host path purpose days_left issuer faults",
+    "workflows.status.certificates.Certificates": "listed unread",
+    "backups.inventory.references.Reference": "kind name keys present copy",
+    "workflows.status.certificates.CheckedCertificate": "host path purpose days_left issuer faults",
     "workflows.history.PastRun": "run at who command outcome changes seconds error",
     "workflows.hosts.gather.ReadFailure": "why=reason hint",
     "workflows.operation.record.Unfinished": "kind arguments run who since hosts target progress error paused",
-    "workflows.backups.rehearse.Rehearsal": (
+    "backups.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes"
     ),
     "workflows.status.balancing.Forwarding": "host address server",

@@ -10,7 +10,7 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
-from kbootstrap.workflows.backups.archives.protobuf import encode, field
+from kbootstrap.backups.archives.protobuf import encode, field
 
 DATA, HEADERS, SETTINGS, PING, WINDOW_UPDATE = 0, 1, 4, 6, 8
 ACK = END_STREAM = 1

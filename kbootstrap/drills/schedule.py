@@ -5,8 +5,8 @@ from pathlib import PurePath
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.operations.schedules import Installation, host_of
 from kbootstrap.render.renderer import render
-from kbootstrap.workflows.schedules import Installation, host_of
 
 COMMAND = "drill suite"
 

@@ -1,1 +1,1 @@
-"""The workflows behind the commands: which playbook runs, and with which guards."""
+"""What the operations share: the runner, access to the hosts, planning, convergence, guards and health."""

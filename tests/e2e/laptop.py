@@ -24,7 +24,7 @@ from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES
+from kbootstrap.backups.serving.etcd import ETCD_BINARIES
 from tests.e2e.testbed import Testbed
 
 CHECKOUT = Path(__file__).parents[2]

@@ -11,6 +11,8 @@ from pathlib import Path
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.backups.serving.apiserver import USER, is_ready
+from kbootstrap.backups.serving.scratch import LOOPBACK, free_ports, wait_until_ready
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.components.cluster.service_cidrs import service_cidrs
 from kbootstrap.facts.fact import Facts
@@ -19,8 +21,6 @@ from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrS
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
-from kbootstrap.workflows.backups.serving.apiserver import USER, is_ready
-from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, free_ports, wait_until_ready
 from kbootstrap.workflows.converge.service_cidr import stranded_services
 from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.e2e.versions import lab_release

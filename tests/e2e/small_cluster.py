@@ -16,6 +16,12 @@ import pyrage  # type: ignore[import-untyped]
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.backups.archives.changes import Changes, Value
+from kbootstrap.backups.serving.apiserver import start_apiserver
+from kbootstrap.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _prepare_member
+from kbootstrap.backups.serving.maintenance import disarm_alarms
+from kbootstrap.backups.serving.replay import replay
+from kbootstrap.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
 from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.kube.client import ApiAccess, Client
 from kbootstrap.model.cluster import Cluster
@@ -23,14 +29,8 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.backups.archives.changes import Changes, Value
-from kbootstrap.workflows.backups.serving.apiserver import start_apiserver
-from kbootstrap.workflows.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _prepare_member
-from kbootstrap.workflows.backups.serving.maintenance import disarm_alarms
-from kbootstrap.workflows.backups.serving.replay import replay
-from kbootstrap.workflows.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
 from tests.e2e.versions import DEFAULT, lab_release
-from tests.unit.workflows.restore.backups import CLUSTER, MADE, BackupFactory
+from tests.unit.backups.restore.backups import CLUSTER, MADE, BackupFactory
 
 KUBERNETES = DEFAULT
 INVENTORY = Cluster(CLUSTER, Version.parse(KUBERNETES), ())

@@ -20,12 +20,12 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 import yaml
 
+from kbootstrap.backups.operations import take_backups as make_backup
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.events import Sink, ignore
 from kbootstrap.lab.spec import standard
 from kbootstrap.probes.kinds import API_WRITES
 from kbootstrap.probes.recording import Observation
-from kbootstrap.workflows.backups.operations import take_backups as make_backup
 from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until

@@ -8,14 +8,14 @@ from datetime import UTC, datetime
 
 import pytest
 
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.archives.targets import target_sources
+from kbootstrap.backups.serving.replay import require_same_keys
+from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.opening import open_backup
-from kbootstrap.workflows.backups.archives.targets import target_sources
-from kbootstrap.workflows.backups.serving.replay import require_same_keys
-from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from tests.e2e.conftest import wait_until
 
 MOMENTS = 20

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.workflows.backups.archives import protobuf
+from kbootstrap.backups.archives import protobuf
 from tests import kms_plugin
 from tests.e2e.conftest import wait_until
 from tests.e2e.journey import IDENTITY

@@ -8,17 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.backups.archives.errors import BackupDamaged, BackupUnusable, Unproven, WrongKey
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.rehearse import Rehearsal, rehearse
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, ensure_key
-from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupUnusable, Unproven, WrongKey
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.rehearse import Rehearsal, rehearse
 from tests.e2e.observe import showing
 from tests.e2e.small_cluster import KUBERNETES, small_cluster
-from tests.unit.workflows.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.unit.backups.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
 
 SECRETS = 1200
 """Enough objects for more than two pages of a list."""

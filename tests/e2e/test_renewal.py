@@ -20,11 +20,11 @@ from kbootstrap.facts.kubernetes.renewal import OFFERS
 from kbootstrap.facts.system.units import STAMPS, inputs_digest
 from kbootstrap.lab.spec import standard
 from kbootstrap.model.load import load_inventory
+from kbootstrap.operations.certificates.renew import Renew
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
-from kbootstrap.workflows.certificates.renew import Renew
 from kbootstrap.workflows.runner import Operator, run_operation
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.observe import running_units

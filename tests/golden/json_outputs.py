@@ -12,6 +12,8 @@ from unittest.mock import Mock, patch
 
 from kbootstrap import events
 from kbootstrap.artifacts.store import index
+from kbootstrap.backups import listing, operations
+from kbootstrap.backups.rehearse import Rehearsal
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.commands import access, backup, bundle, certs, etcd, history, lab, preflight, status, up
 from kbootstrap.cli.terminal import console, failures
@@ -23,11 +25,9 @@ from kbootstrap.lab.lab import Lab
 from kbootstrap.probes.reports import report as probe_report
 from kbootstrap.workflows import history as run_history
 from kbootstrap.workflows.access import operations as access_operations
-from kbootstrap.workflows.backups import listing, operations
-from kbootstrap.workflows.backups.rehearse import Rehearsal
-from kbootstrap.workflows.certificates import check
 from kbootstrap.workflows.converge import saved_plan
 from kbootstrap.workflows.preflight import report
+from kbootstrap.workflows.status import certificates as check
 from kbootstrap.workflows.status import status as cluster_status
 from tests.golden.screens import SCREENS
 from tests.unit.drills.reports import examples

@@ -10,6 +10,7 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.store.cache import CachedFile
+from kbootstrap.backups.operations import CopyCheck
 from kbootstrap.cli.commands import (
     access,
     artifacts,
@@ -35,10 +36,9 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.upgrade.upgrade import Rollout
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.access.store import Binding, Records
-from kbootstrap.workflows.backups.operations import CopyCheck
-from kbootstrap.workflows.certificates.check import Certificates
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
 from kbootstrap.workflows.history import PastRun
@@ -46,12 +46,12 @@ from kbootstrap.workflows.hosts.gather import ReadFailure
 from kbootstrap.workflows.hosts.lost import lost_host_advice
 from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
 from kbootstrap.workflows.status.backups import summarize
+from kbootstrap.workflows.status.certificates import Certificates
 from kbootstrap.workflows.status.diagnosis import diagnose
-from kbootstrap.workflows.upgrade.upgrade import Rollout
 from tests.unit.drills.reports.examples import suite
-from tests.unit.workflows import looks, rollouts
+from tests.unit.operations.certificates import test_check as test_certificates
+from tests.unit.workflows import preflight_facts, rollouts
 from tests.unit.workflows.access.world import EXAMPLE
-from tests.unit.workflows.certificates import test_check as test_certificates
 from tests.unit.workflows.status import test_status
 
 DOMAIN = "k8s-production.example.net"
@@ -197,7 +197,7 @@ def _plan(console: Output) -> None:
 
 
 def _preflight(console: Output) -> None:
-    identity = looks.identity(looks.cluster().hosts[0])
+    identity = preflight_facts.identity(preflight_facts.cluster().hosts[0])
     swap = ("swap is on, and the kubelet does not start", "swapoff --all, and take it out of /etc/fstab")
     clock = Problem.of("cp2", "clock-skew", "its clock is 4.2 s behind", "start chrony", warning=True)
     found = (
@@ -210,7 +210,7 @@ def _preflight(console: Output) -> None:
 
 
 def _preflight_of_many(console: Output) -> None:
-    identity = looks.identity(looks.cluster().hosts[0])
+    identity = preflight_facts.identity(preflight_facts.cluster().hosts[0])
     swap = ("resources-swap", "swap is on, and the kubelet does not start", "swapoff --all")
     found = (HostReport(f"w{n}", identity, (Problem.of(f"w{n}", *swap),) if n > 900 else ()) for n in range(1, 1001))
     preflight.show(long(PreflightReport(tuple(found), 32.0)), console)
@@ -278,7 +278,7 @@ SCREENS: Mapping[str, Callable[[Output], None]] = {
     "bundle-show": _contents,
     "certs-check": _certificates,
     "drill-history": _drill_history,
-    "drill-list": lambda console: drill.show_drills(looks.cluster(), console),
+    "drill-list": lambda console: drill.show_drills(preflight_facts.cluster(), console),
     "drill-run": lambda console: console.print(terminal.terminal(long(suite()))),
     "etcd-status": _etcd_status,
     "history": _history,

@@ -19,16 +19,16 @@ from pydantic import BaseModel
 
 import kbootstrap
 from kbootstrap.artifacts.bundles.contents import BundleManifest
+from kbootstrap.backups.archives.manifest import Listing
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Event
 from kbootstrap.formats import JSON_FIELDS, TEMPLATE_ALIASES, TYPE_NAMES, json_fields, type_name
 from kbootstrap.lab.lab import _State
 from kbootstrap.model.cluster import PasswordSource, Ssh, Taint
 from kbootstrap.render.renderer import render_text
-from kbootstrap.workflows.backups.archives.manifest import Listing
 from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from tests.golden.json_outputs import OUTPUTS
-from tests.unit.workflows import looks
+from tests.unit.workflows import preflight_facts
 
 FILES = Path(__file__).parent / "json"
 STORED_MODELS = (BundleManifest, Listing, RestoreRecord, _State)
@@ -121,7 +121,7 @@ def test_aliases_belong_to_existing_classes(path: str) -> None:
 
 
 def test_template_variables(update_golden: bool) -> None:
-    cluster = looks.cluster()
+    cluster = preflight_facts.cluster()
     host = replace(
         cluster.hosts[0],
         ssh=Ssh(sudo_password=PasswordSource()),

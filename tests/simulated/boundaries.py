@@ -17,6 +17,8 @@ import pytest
 
 from kbootstrap.artifacts import obtain
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.backups.objects import readiness
+from kbootstrap.backups.serving import on_host, placement
 from kbootstrap.cli.commands import verify
 from kbootstrap.engine.delivery import ArtifactDelivery
 from kbootstrap.errors import Unreachable
@@ -25,8 +27,6 @@ from kbootstrap.facts import fact
 from kbootstrap.kube.client import Client
 from kbootstrap.probes import application, process
 from kbootstrap.transport import ssh
-from kbootstrap.workflows.backups.objects import readiness
-from kbootstrap.workflows.backups.serving import on_host, placement
 from kbootstrap.workflows.hosts import access, power
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network

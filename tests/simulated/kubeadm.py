@@ -7,13 +7,13 @@ from tempfile import mkdtemp
 
 import yaml
 
-from kbootstrap.workflows.adoption.discover import to_yaml
+from kbootstrap.operations.adoption.discover import to_yaml
 from tests.simulated.boundaries import workspace
 from tests.simulated.clusters import KEY, KEY_FILE, OLD, add_application, address, bare, running
 from tests.simulated.world.apiserver import merged, plural
 from tests.simulated.world.controllers import IMAGES, MANIFESTS
 from tests.simulated.world.host import binary
-from tests.unit.workflows.adoption.recorded import CP1, Recorded
+from tests.unit.operations.adoption.recorded import CP1, Recorded
 
 HOSTS = ("cp1", "w1")
 _UNITS = "/usr/lib/systemd/system"

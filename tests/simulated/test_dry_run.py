@@ -5,10 +5,10 @@ from functools import cache
 
 import pytest
 
+from kbootstrap.backups.operations import PruneBackups
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.facts.installed.runs import OWNER_FILE
 from kbootstrap.formats import to_value
-from kbootstrap.workflows.backups.operations import PruneBackups
 from kbootstrap.workflows.operation.proposal import Proposal
 from tests.simulated.clusters import KEY_FILE, NEW, running
 

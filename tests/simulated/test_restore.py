@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kbootstrap.workflows.backups.serving import placement
+from kbootstrap.backups.serving import placement
 from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
 from kbootstrap.workflows.operation.record import RECORD
 from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets

@@ -33,7 +33,7 @@ class BundleOptions:
         if self.bundle is None:
             return cluster
         from kbootstrap.artifacts.bundles.signature import read_public_keys
-        from kbootstrap.workflows.bundles.use import use_bundle
+        from kbootstrap.operations.bundles.use import use_bundle
 
         trusted = read_public_keys(self.signer)
         with show_progress(Output(stderr=True), "load the bundle") as emit:

@@ -87,7 +87,7 @@ def revoke(
     A revoked kubeconfig never works again; you can issue a new one for the same name. Exits with 7 if one of the
     user's kubeconfigs still works.
     """
-    from kbootstrap.workflows.certificates.revocation import Revoke
+    from kbootstrap.operations.certificates.revocation import Revoke
 
     cluster = options.load(inventory, prompts=not yes)
     operation = Revoke(name)

@@ -14,7 +14,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.private import private_dir
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.adoption.adopt import Adopt
+    from kbootstrap.operations.adoption.adopt import Adopt
     from kbootstrap.workflows.operation.proposal import Outcome, Proposal
 
 LAST_STEP = (
@@ -44,8 +44,8 @@ def adopt(
     One host at a time, with the same version, keys and data. With --limit, it stops before the last step, until which
     --undo hands hosts back.
     """
-    from kbootstrap.workflows.adoption.adopt import Adopt
-    from kbootstrap.workflows.adoption.undo import UndoAdoption
+    from kbootstrap.operations.adoption.adopt import Adopt
+    from kbootstrap.operations.adoption.undo import UndoAdoption
 
     options.require_file(inventory)
     cluster, screen = options.load(inventory, foreign=True), Screen(dry_run=dry_run, verbose=verbose, json_=json_)

@@ -25,7 +25,7 @@ from kbootstrap.table import Cell, Column, Table
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from kbootstrap.workflows.backups.operations import CopyCheck
+    from kbootstrap.backups.operations import CopyCheck
     from kbootstrap.workflows.status.backups import Overview, StoredBackup
 
 
@@ -56,10 +56,10 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
+    from kbootstrap.backups.install import InstallBackups
+    from kbootstrap.backups.operations import TakeBackups
     from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.model.sections.kms import backup_notice
-    from kbootstrap.workflows.backups.install import InstallBackups
-    from kbootstrap.workflows.backups.operations import TakeBackups
     from kbootstrap.workflows.operation.request import Kind, Request
 
     cluster = options.load(inventory, foreign=True)
@@ -91,7 +91,7 @@ def list_(
 
     Exits with 7 if there is no valid backup.
     """
-    from kbootstrap.workflows.backups.listing import list_backups
+    from kbootstrap.backups.listing import list_backups
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
@@ -187,7 +187,7 @@ def verify(
 
     Without an ID, the nodes also read back their volumes' backups. Exits with 7 if a copy is damaged.
     """
-    from kbootstrap.workflows.backups.operations import verify_backups
+    from kbootstrap.backups.operations import verify_backups
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
@@ -222,7 +222,7 @@ def prune(
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     Append-only targets are pruned from this machine, with their `prune_account`.
     """
-    from kbootstrap.workflows.backups.operations import PruneBackups
+    from kbootstrap.backups.operations import PruneBackups
 
     cluster = options.load(inventory, foreign=True)
     operation = PruneBackups()
@@ -250,8 +250,8 @@ def schedule(
 
     A change is written to the inventory and applied to the hosts.
     """
-    from kbootstrap.workflows.backups.listing import next_backup_times
-    from kbootstrap.workflows.backups.schedule import ScheduleBackups
+    from kbootstrap.backups.listing import next_backup_times
+    from kbootstrap.backups.schedule import ScheduleBackups
 
     when, off = one_schedule(when, off=off)
     if when is not None or off:

@@ -20,10 +20,10 @@ from kbootstrap.grouping import grouped
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.backups.objects.api import Key
+    from kbootstrap.backups.objects.readiness import Workload
+    from kbootstrap.backups.objects.restore import ObjectRestore
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.backups.objects.api import Key
-    from kbootstrap.workflows.backups.objects.readiness import Workload
-    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
@@ -51,11 +51,11 @@ def kubectl(
 
     Example: kbootstrap backup kubectl --to 14:02 -- get deploy -n shop. Once kubectl runs, its exit code is returned.
     """
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection
-    from kbootstrap.workflows.backups.archives.opening import open_backup
-    from kbootstrap.workflows.backups.archives.targets import target_sources
-    from kbootstrap.workflows.backups.objects import backup as workflow
-    from kbootstrap.workflows.backups.serving.serve import scratch_apiserver, scratch_etcd
+    from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.opening import open_backup
+    from kbootstrap.backups.archives.targets import target_sources
+    from kbootstrap.backups.objects import backup as workflow
+    from kbootstrap.backups.serving.serve import scratch_apiserver, scratch_etcd
 
     workflow.require_kubectl_arguments(arguments or ())
     cluster, key, console = (
@@ -90,10 +90,10 @@ def diff(
     Values of Secrets are masked. Status, events, leases and objects that controllers generate are left out. Exits with
     2 if there are differences, and with 1 if a kind could not be compared.
     """
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection
-    from kbootstrap.workflows.backups.archives.targets import target_sources
-    from kbootstrap.workflows.backups.objects.diff import diff_backup
-    from kbootstrap.workflows.backups.objects.scope import Scope
+    from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.targets import target_sources
+    from kbootstrap.backups.objects.diff import diff_backup
+    from kbootstrap.backups.objects.scope import Scope
 
     scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)

@@ -15,7 +15,7 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.backups.rehearse import Rehearsal
+    from kbootstrap.backups.rehearse import Rehearsal
 
 BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")]
 Identity = Annotated[
@@ -77,10 +77,10 @@ def rehearse(
     Runs on this machine or on a host, and reads the restored data and volumes. What is equal to the cluster's data
     is proven. Exits with 9 if the backup or a volume is damaged.
     """
-    from kbootstrap.workflows.backups.archives.errors import BackupUnusable
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection
-    from kbootstrap.workflows.backups.archives.targets import target_sources
-    from kbootstrap.workflows.backups.rehearse import rehearse as workflow
+    from kbootstrap.backups.archives.errors import BackupUnusable
+    from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.targets import target_sources
+    from kbootstrap.backups.rehearse import rehearse as workflow
 
     if schedule is not None and to is not None:
         raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
@@ -89,7 +89,7 @@ def rehearse(
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
-        from kbootstrap.workflows.backups import rehearsal_schedule as timers
+        from kbootstrap.backups import rehearsal_schedule as timers
 
         paths = inventory.absolute(), key, origin, keys.absolute() if keys else None
         console.print(
@@ -128,7 +128,7 @@ def runbook(
 
     The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
-    from kbootstrap.workflows.backups.restore.runbook import runbook as workflow
+    from kbootstrap.backups.restore.runbook import runbook as workflow
 
     options.require_file(inventory)
     text = workflow(options.load(inventory, foreign=True), inventory.absolute())
@@ -149,9 +149,9 @@ def export_keys(
     Writes the cluster's keys, the inventory and the targets' secrets to one file, encrypted like a backup. No secrets
     are printed. With --identity, checks that this key decrypts the file.
     """
+    from kbootstrap.backups.archives.export import export_keys, read_exported_keys
+    from kbootstrap.backups.restore.runbook import runbook as render_runbook
     from kbootstrap.model.sections.kms import backup_notice
-    from kbootstrap.workflows.backups.archives.export import export_keys, read_exported_keys
-    from kbootstrap.workflows.backups.restore.runbook import runbook as render_runbook
 
     options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -68,7 +68,7 @@ def create(
     The bundle contains kbootstrap and its Python dependencies, binaries, images, charts and OS packages.
     """
     from kbootstrap.artifacts.bundles.reading import open_bundle
-    from kbootstrap.workflows.bundles import create as workflow
+    from kbootstrap.operations.bundles import create as workflow
 
     cluster = options.load(inventory, local=False, strict=True)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
@@ -104,7 +104,7 @@ def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) 
 def verify(bundle: File, signer: Signer = None) -> None:
     """Verify a bundle's signature and checksums."""
     from kbootstrap.artifacts.bundles.signature import read_public_keys
-    from kbootstrap.workflows.bundles.use import open_verified
+    from kbootstrap.operations.bundles.use import open_verified
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle verify {bundle}") as emit:
@@ -138,7 +138,7 @@ def load(bundle: File, signer: Signer = None) -> None:
     Later runs then do not need `--bundle`.
     """
     from kbootstrap.artifacts.bundles.signature import read_public_keys
-    from kbootstrap.workflows.bundles.use import load_bundle, open_verified
+    from kbootstrap.operations.bundles.use import load_bundle, open_verified
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle load {bundle}") as emit:

@@ -30,7 +30,7 @@ from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.certificates.check import Certificates
+    from kbootstrap.workflows.status.certificates import Certificates
 
 
 def register(app: typer.Typer) -> None:
@@ -60,7 +60,7 @@ def check(
 
     Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
     """
-    from kbootstrap.workflows.certificates.check import check_certificates
+    from kbootstrap.workflows.status.certificates import check_certificates
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):
@@ -89,8 +89,8 @@ def renew(
 
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
-    from kbootstrap.workflows.certificates.renew import Renew
-    from kbootstrap.workflows.certificates.scheduled import ScheduledRenewal
+    from kbootstrap.operations.certificates.renew import Renew
+    from kbootstrap.operations.certificates.scheduled import ScheduledRenewal
 
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if scheduled and (everything or limit):
@@ -121,8 +121,8 @@ def schedule(
 
     Installs a systemd timer that runs `certs renew --scheduled`. Without WHEN, shows the current schedule.
     """
-    from kbootstrap.workflows.certificates import scheduled
-    from kbootstrap.workflows.schedules import host_of
+    from kbootstrap.operations.certificates import scheduled
+    from kbootstrap.operations.schedules import host_of
 
     when, off = one_schedule(when, calendar, at_hour(every, 3), off=off)
     if when is not None:

@@ -93,7 +93,7 @@ def compact(
 
 
 def _maintain(cluster: "Cluster", screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
-    from kbootstrap.workflows import etcd_maintenance as workflow
+    from kbootstrap.operations import etcd_maintenance as workflow
 
     wanted = workflow.Maintenance(compact, defrag, force)
     return screen.report(screen.operate(f"{wanted.command} {cluster.name}", cluster, wanted))

@@ -29,7 +29,7 @@ def discover(
     from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.model.load import load_document
     from kbootstrap.model.yaml.document import parse_document
-    from kbootstrap.workflows.adoption import discover as workflow
+    from kbootstrap.operations.adoption import discover as workflow
 
     to_stdout = inventory == options.STDIO
     if not to_stdout:

@@ -23,9 +23,9 @@ from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.backups.inventory.references import Reference
     from kbootstrap.facts.installed.inventory import InventoryCopy
     from kbootstrap.model.cluster import Ssh
-    from kbootstrap.workflows.backups.inventory.references import Reference
 
 _PRIVATE_KEY = re.compile(rb"^(-----BEGIN [A-Z ]*PRIVATE KEY-----|AGE-SECRET-KEY-)", re.MULTILINE)
 
@@ -99,9 +99,9 @@ def recover(
 
     Also lists the files and environment variables that it refers to, and where copies of the missing ones may be.
     """
+    from kbootstrap.backups.inventory.recover import from_backup, from_host
+    from kbootstrap.backups.inventory.references import list_references
     from kbootstrap.model.yaml.document import encoding_of, parse_document
-    from kbootstrap.workflows.backups.inventory.recover import from_backup, from_host
-    from kbootstrap.workflows.backups.inventory.references import list_references
 
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:

@@ -51,7 +51,7 @@ def _require_names(*names: str) -> None:
 
 def _write(text: str, path: Path, *, merge: bool, is_default: bool, force: bool) -> list[Note]:
     """Write a kubeconfig to a file, and return a note about the keys that it replaced, if any."""
-    from kbootstrap.workflows.certificates.kubeconfig_file import write_kubeconfig
+    from kbootstrap.operations.certificates.kubeconfig_file import write_kubeconfig
 
     copy = write_kubeconfig(text, path, current=merge, alone=is_default and not merge, force=force)
     return [Note(f"this replaced a key in {path}; the earlier file is now {copy}", level="warning")] if copy else []
@@ -68,8 +68,8 @@ def _write_oidc(
     force: bool,
 ) -> None:
     """Write a kubeconfig for kubelogin. The arguments are the options of `kubeconfig`."""
-    from kbootstrap.workflows.certificates.membership import find_tenant
-    from kbootstrap.workflows.certificates.oidc import choose_issuer, oidc_kubeconfig
+    from kbootstrap.operations.certificates.membership import find_tenant
+    from kbootstrap.operations.certificates.oidc import choose_issuer, oidc_kubeconfig
 
     cluster = options.load(inventory)
     issuer, name = choose_issuer(cluster, issuer), name or cluster.name
@@ -154,8 +154,8 @@ def kubeconfig(
     the user yourself.
     """
     from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER
-    from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
-    from kbootstrap.workflows.certificates.membership import Membership, membership
+    from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
+    from kbootstrap.operations.certificates.membership import Membership, membership
 
     if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
         raise InvalidInput(

@@ -18,8 +18,8 @@ from kbootstrap.events import Note, Sink, ignore
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.nodes.assessment import NodeAssessment
-    from kbootstrap.workflows.nodes.departure import Departure
+    from kbootstrap.operations.nodes.assessment import NodeAssessment
+    from kbootstrap.operations.nodes.departure import Departure
     from kbootstrap.workflows.operation.proposal import Proposal
 
 Names = Annotated[
@@ -56,8 +56,8 @@ def drain(
 
     Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
     """
+    from kbootstrap.operations.nodes.drain import Drain
     from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.nodes.drain import Drain
 
     cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -83,8 +83,8 @@ def fence(
 
     Once the host is confirmed to be off, its node has the out-of-service taint until `node resume`.
     """
+    from kbootstrap.operations.nodes.fence import Fence
     from kbootstrap.workflows.hosts.gather import with_short_timeout
-    from kbootstrap.workflows.nodes.fence import Fence
 
     cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
     screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
@@ -113,7 +113,7 @@ def resume(
 
     The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
     """
-    from kbootstrap.workflows.nodes.resume import Resume
+    from kbootstrap.operations.nodes.resume import Resume
 
     cluster = source.apply_to(options.load(inventory, foreign=True))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -144,9 +144,9 @@ def replace(
 
     The host's etcd member is also replaced. After a failure, run it again to resume.
     """
+    from kbootstrap.operations.nodes.assessment import NodeRequest
+    from kbootstrap.operations.nodes.departure import Departure
     from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.nodes.assessment import NodeRequest
-    from kbootstrap.workflows.nodes.departure import Departure
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     request = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
@@ -175,9 +175,9 @@ def remove(
 
     The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
     """
+    from kbootstrap.operations.nodes.assessment import NodeRequest
+    from kbootstrap.operations.nodes.departure import Departure
     from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.nodes.assessment import NodeRequest
-    from kbootstrap.workflows.nodes.departure import Departure
 
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)

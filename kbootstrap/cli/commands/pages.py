@@ -13,7 +13,7 @@ from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.pages.forwarding import OpenPage
+    from kbootstrap.operations.pages.forwarding import OpenPage
 
 
 def register(app: typer.Typer) -> None:
@@ -37,8 +37,8 @@ def open_(
     Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. Only the console needs the
     Kubernetes API.
     """
-    from kbootstrap.workflows.pages.catalogue import find_page
-    from kbootstrap.workflows.pages.forwarding import open_page
+    from kbootstrap.operations.pages.catalogue import find_page
+    from kbootstrap.operations.pages.forwarding import open_page
 
     cluster = options.load(inventory)
     if page is None:
@@ -57,7 +57,7 @@ def open_(
 
 
 def _show(opened: "OpenPage", *, admin: bool) -> None:
-    from kbootstrap.workflows.pages.login import TOKEN_MINUTES
+    from kbootstrap.operations.pages.login import TOKEN_MINUTES
 
     typer.echo(opened.url)
     aside = Output(stderr=True, aside=True)
@@ -68,7 +68,7 @@ def _show(opened: "OpenPage", *, admin: bool) -> None:
 
 
 def _list_pages(cluster: "Cluster", *, as_json: bool) -> None:
-    from kbootstrap.workflows.pages.catalogue import known_pages
+    from kbootstrap.operations.pages.catalogue import known_pages
 
     pages = known_pages()
     if as_json:

@@ -38,7 +38,7 @@ def clean(
     While this runs, images can be pulled but not pushed.
     """
     from kbootstrap.model.values.units import MAX_DAYS
-    from kbootstrap.workflows.registry.clean import Clean
+    from kbootstrap.operations.registry.clean import Clean
 
     cluster = _with_registry(options.load(inventory))
     cleaning = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=min(untagged, MAX_DAYS)))
@@ -65,7 +65,7 @@ def restore(
 
     Newer images in the registry are kept.
     """
-    from kbootstrap.workflows.registry.restore import RestoreImages
+    from kbootstrap.operations.registry.restore import RestoreImages
 
     cluster = _with_registry(options.load(inventory))
     screen = Screen(dry_run=False, verbose=False, json_=False)

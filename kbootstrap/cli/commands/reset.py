@@ -15,9 +15,9 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.grouping import grouped
 
 if TYPE_CHECKING:
+    from kbootstrap.operations.reset.reset import Reset
     from kbootstrap.workflows.operation.proposal import Proposal
     from kbootstrap.workflows.operation.run import Run
-    from kbootstrap.workflows.reset.reset import Reset
 
 
 def register(app: typer.Typer) -> None:
@@ -42,7 +42,7 @@ def reset(
 
     Asks for confirmation first, and reports anything left behind.
     """
-    from kbootstrap.workflows.reset.reset import Reset
+    from kbootstrap.operations.reset.reset import Reset
 
     cluster = options.load(inventory, prompts=not (yes or dry_run))
     operation = Reset(cluster, tuple(limit or ()), keep_data, packages)

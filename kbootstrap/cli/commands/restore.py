@@ -31,9 +31,9 @@ from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note
 
 if TYPE_CHECKING:
+    from kbootstrap.backups.restore.restore import Restore
+    from kbootstrap.backups.restore.undo import Undo
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.backups.restore.restore import Restore
-    from kbootstrap.workflows.backups.restore.undo import Undo
     from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
     from kbootstrap.workflows.operation.run import Run
 
@@ -101,12 +101,12 @@ def restore(
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
     --object, recreates only those objects, in the running cluster.
     """
-    from kbootstrap.workflows.backups.archives.finding import BackupSelection
-    from kbootstrap.workflows.backups.objects.restore import ObjectRestore
-    from kbootstrap.workflows.backups.objects.scope import Scope
-    from kbootstrap.workflows.backups.restore.restore import Restore
-    from kbootstrap.workflows.backups.restore.snapshots import snapshot_name
-    from kbootstrap.workflows.backups.restore.undo import Undo
+    from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.objects.restore import ObjectRestore
+    from kbootstrap.backups.objects.scope import Scope
+    from kbootstrap.backups.restore.restore import Restore
+    from kbootstrap.backups.restore.snapshots import snapshot_name
+    from kbootstrap.backups.restore.undo import Undo
 
     if (snapshot := snapshot_name(backup)) and any((namespaces, objects, origin, to, keys)):
         raise InvalidInput(
@@ -155,7 +155,7 @@ def restore(
 
 def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
-    from kbootstrap.workflows.backups.restore.workloads import restored_workloads
+    from kbootstrap.backups.restore.workloads import restored_workloads
 
     cluster = screen.run.cluster
     if result:
@@ -189,7 +189,7 @@ class RestoreScreen(Screen):
         self, cluster: "Cluster", operation: "Operation", show: Callable[[], None], *, yes: bool
     ) -> "Outcome":
         """Run an operation that replaces etcd's data. `show` says what it does."""
-        from kbootstrap.workflows.backups.restore.stages import drained_hosts
+        from kbootstrap.backups.restore.stages import drained_hosts
         from kbootstrap.workflows.operation.proposal import Prompt
 
         def review(run: "Run", proposal: "Proposal") -> None:

@@ -53,9 +53,9 @@ def resume(
 
     Runs the command that the hosts have recorded, with all its options. Of several operations, it takes the newest.
     """
+    from kbootstrap.operations.resumption import Resumption
     from kbootstrap.workflows.operation.admission import way_on
     from kbootstrap.workflows.operation.run import Mode
-    from kbootstrap.workflows.resumption import Resumption
     from kbootstrap.workflows.runner import Operator, run_operation
 
     more = [*(more or ()), *(word for name in without or () for word in ("--without", name))]

@@ -15,7 +15,7 @@ from kbootstrap.cli.terminal.output import Output
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.rotation.rotate import Rotate
+    from kbootstrap.operations.rotation.rotate import Rotate
 
 
 class Keys(StrEnum):
@@ -60,7 +60,7 @@ def rotate(
     All hosts first trust the old and the new keys, then switch, and then drop the old ones. After a pause or a
     failure, `resume` continues.
     """
-    from kbootstrap.workflows.rotation.rotate import Rotate
+    from kbootstrap.operations.rotation.rotate import Rotate
 
     cluster = options.load(inventory)
     rotation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)

@@ -48,7 +48,7 @@ def support_bundle(
     Writes status, versions, journals and configuration into one archive, with secrets masked. Changes nothing, and
     works when the cluster is down. Unreachable hosts are listed and skipped.
     """
-    from kbootstrap.workflows.support.bundle import collect_diagnostics, new_archive
+    from kbootstrap.operations.support.bundle import collect_diagnostics, new_archive
 
     duration = re.fullmatch(r"([1-9][0-9]{0,3})([smhd])", since)
     if duration is None:

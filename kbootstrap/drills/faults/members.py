@@ -6,6 +6,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.restore.recover import Recover
+from kbootstrap.backups.restore.restore import Restore
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.control_plane.joining import joining_member
 from kbootstrap.components.endpoint import health as endpoint
@@ -18,9 +21,6 @@ from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.restore.recover import Recover
-from kbootstrap.workflows.backups.restore.restore import Restore
 from kbootstrap.workflows.hosts import backup_program
 from kbootstrap.workflows.hosts.member_setup import member_setups
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS

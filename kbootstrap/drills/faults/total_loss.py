@@ -10,6 +10,10 @@ from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.archives.targets import target_sources
+from kbootstrap.backups.restore.restore import Restore
 from kbootstrap.components.control_plane import backup, etcd
 from kbootstrap.drills.faults.members import BACKUP_SECONDS, RESTORE_SECONDS
 from kbootstrap.drills.model.context import DrillContext
@@ -23,10 +27,6 @@ from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.throttle import IDLE_RATE
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.opening import open_backup
-from kbootstrap.workflows.backups.archives.targets import target_sources
-from kbootstrap.workflows.backups.restore.restore import Restore
 from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
 from kbootstrap.workflows.runner import Operator, run_operation
 

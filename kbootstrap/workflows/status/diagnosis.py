@@ -18,7 +18,6 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.certificates.check import renewal_advice
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
 from kbootstrap.workflows.converge.mixed_versions import require_version_in_use
 from kbootstrap.workflows.converge.versions import kubelet_versions
@@ -27,6 +26,7 @@ from kbootstrap.workflows.operation.admission import way_on
 from kbootstrap.workflows.operation.request import Kind
 from kbootstrap.workflows.status.advice import RESTORE_FILES
 from kbootstrap.workflows.status.causes import causes_first, is_expiry
+from kbootstrap.workflows.status.certificates import renewal_advice
 from kbootstrap.workflows.status.etcd_diagnosis import diagnose_etcd, failed_defrags, lost_hosts_advice
 from kbootstrap.workflows.status.fencing import diagnose_fencing
 from kbootstrap.workflows.status.foreign_diagnosis import unready_daemon_sets, with_working_advice

@@ -36,9 +36,9 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.steps.unit import STARTS_AT_BOOT
-from kbootstrap.workflows.certificates.check import unusable_credentials
 from kbootstrap.workflows.converge.versions import VERSIONS
 from kbootstrap.workflows.hosts.etcd import HASH, STATUS
+from kbootstrap.workflows.status.certificates import unusable_credentials
 
 _DRIFTED = DriftedFiles()
 _DEFRAG = UnitState(defrag.SERVICE)

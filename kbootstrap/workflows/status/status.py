@@ -45,7 +45,6 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import needs_renewal
 from kbootstrap.pki.paths import CA_CERTIFICATES
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.certificates.check import renew_before
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
 from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES
 from kbootstrap.workflows.hosts.etcd import HAS_DATA, current_list
@@ -69,6 +68,7 @@ from kbootstrap.workflows.status.balancing import (
     unused_apiservers,
     unused_by_directors,
 )
+from kbootstrap.workflows.status.certificates import renew_before
 from kbootstrap.workflows.status.data_loss import KnownRevision, emptied_members
 from kbootstrap.workflows.status.foreign import ForeignChecks, dns_queries, foreign_checks, foreign_facts
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts

@@ -8,7 +8,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.grouping import named
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.workflows.certificates.check import renewal_advice
+from kbootstrap.workflows.status.certificates import renewal_advice
 from kbootstrap.workflows.status.foreign_diagnosis import foreign_design, foreign_expiries
 from kbootstrap.workflows.status.hang_diagnosis import past_hangs
 from kbootstrap.workflows.status.status import Status

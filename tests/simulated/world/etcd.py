@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
-from kbootstrap.workflows.backups.archives.protobuf import encode
+from kbootstrap.backups.archives.protobuf import encode
 from tests.simulated.shell.disk import to_text
 from tests.simulated.world import systemd
 from tests.simulated.world.host import DAEMONS, Host, Process

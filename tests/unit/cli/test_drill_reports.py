@@ -12,11 +12,11 @@ from kbootstrap.cli.main import run
 from kbootstrap.drills.results.store import drills_dir, save_result
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Sudo
-from kbootstrap.workflows.schedules import find_installation, host_of
+from kbootstrap.operations.schedules import find_installation, host_of
 from kbootstrap.workflows.timers import RemoteSystemd
 from tests.fakes import FakeConnection
 from tests.unit.drills.reports.examples import suite
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 
 RUN = "20261121-100000-abcd"
 ALLOWED = ("--yes-break-production", "demo")

@@ -10,9 +10,9 @@ from kbootstrap.cli.arguments.registration import USAGE
 from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.certificates import kubeconfig as workflow
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.workflows import runner
-from kbootstrap.workflows.certificates import kubeconfig as workflow
 
 NOW = datetime.now(UTC)
 CA = create_ca("kubernetes-ca", "demo", NOW, 400)

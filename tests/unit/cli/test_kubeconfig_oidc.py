@@ -9,8 +9,8 @@ import yaml
 from kbootstrap.cli.arguments.registration import USAGE
 from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
+from kbootstrap.operations.certificates import oidc
 from kbootstrap.pki.ca import CA
-from kbootstrap.workflows.certificates import oidc
 
 SETTINGS = """\
 tenants: {shop: {namespaces: [shop, shop-test]}}

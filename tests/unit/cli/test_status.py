@@ -15,7 +15,7 @@ from kbootstrap.facts.installed.drills import DrillMarker
 from kbootstrap.workflows.history import PastRun
 from kbootstrap.workflows.status.status import Status, build_status
 from tests.unit.drills.reports.examples import BEGAN, refused, result
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 
 MARK = DrillMarker("r7", "vip-power-off", "ada@ops", "2026-11-21T10:00:00+00:00")
 

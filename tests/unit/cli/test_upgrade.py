@@ -11,12 +11,12 @@ from kbootstrap.errors import CheckFailed
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions
 from kbootstrap.workflows import runner
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
 from kbootstrap.workflows.guards.blockers import AllowedLosses
 from kbootstrap.workflows.operation.proposal import Outcome
-from kbootstrap.workflows.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions
 from tests.unit.model.inventories import BASE
 from tests.unit.workflows.rollouts import ctx, everywhere, rollout, tasks_of
 

@@ -6,6 +6,7 @@ from pathlib import PurePosixPath
 
 import pytest
 
+from kbootstrap.backups.restore.steps import STOPPED_UNITS
 from kbootstrap.components.binaries import OPT
 from kbootstrap.components.control_plane.backup import FAILURE_SERVICE, SERVICE, TIMER
 from kbootstrap.components.daemons import credentials, issuer
@@ -21,7 +22,6 @@ from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.verify import layout
-from kbootstrap.workflows.backups.restore.steps import STOPPED_UNITS
 from tests.golden import contexts
 from tests.golden.contexts import SHOWN, TOPOLOGIES, pki, steps
 

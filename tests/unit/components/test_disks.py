@@ -19,14 +19,14 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.host import Disks, HostPreparation
 from kbootstrap.steps.command import Command
 from kbootstrap.workflows.preflight.disks import check_disks
-from tests.unit.workflows import looks
+from tests.unit.workflows import preflight_facts
 
 SSD = "/mnt/ssd"
 USABLE = Placement(file_system="ext4", mounts_at_boot=True)
 
 
 def cluster_with(**keys: str | None) -> Cluster:
-    plain = looks.cluster()
+    plain = preflight_facts.cluster()
     return replace(plain, settings=plain.settings.model_copy(update={"host": HostPreparation(disks=Disks(**keys))}))
 
 
@@ -81,7 +81,7 @@ def test_only_installed_daemons_are_disrupted(disk: str | None, now: Placement, 
 def test_preflight_reports_unusable_disks(changed: dict[str, Any], message: str, fatal: bool) -> None:
     cluster = cluster_with(etcd=SSD)
     host = cluster.host("cp1")
-    facts = looks.facts(cluster, host, {disks.ETCD.fact(cluster, host): replace(USABLE, **changed)})
+    facts = preflight_facts.facts(cluster, host, {disks.ETCD.fact(cluster, host): replace(USABLE, **changed)})
     [finding] = check_disks(cluster, host, facts)
     assert message in finding.message
     assert finding.fatal == fatal
@@ -90,9 +90,9 @@ def test_preflight_reports_unusable_disks(changed: dict[str, Any], message: str,
 def test_free_space_is_checked_on_the_disk() -> None:
     cluster = cluster_with(etcd=SSD)
     host = cluster.host("cp1")
-    full = replace(looks.FREE_SPACE, mount=SSD, free_bytes=10**6)
+    full = replace(preflight_facts.FREE_SPACE, mount=SSD, free_bytes=10**6)
     changed = {disks.ETCD.fact(cluster, host): USABLE, DiskSpace(PurePosixPath(SSD, "etcd")): full}
-    [finding] = check_disks(cluster, host, looks.facts(cluster, host, cast(Any, changed)))
+    [finding] = check_disks(cluster, host, preflight_facts.facts(cluster, host, cast(Any, changed)))
     assert finding.message.startswith("/mnt/ssd has 1 MB free")
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import yaml
 
+from kbootstrap.backups.serving.apiserver import USER
 from kbootstrap.components.binaries import HELM, KUBECTL
 from kbootstrap.components.cluster import charts, kubectl, manifests
 from kbootstrap.engine.plan import Plan, make_plan
@@ -22,7 +23,6 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.workflows.backups.serving.apiserver import USER
 from kbootstrap.workflows.converge.losses import confirm_losses
 from kbootstrap.workflows.planning.planner import _gather_step_facts
 from tests.e2e.small_cluster import SmallCluster, small_cluster

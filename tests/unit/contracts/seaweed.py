@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.workflows.backups.serving.scratch import free_ports
+from kbootstrap.backups.serving.scratch import free_ports
 from tests.e2e.conftest import wait_until
 from tests.e2e.upstream import BUILD_SECONDS, tools_directory
 

@@ -17,7 +17,7 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons
-from kbootstrap.workflows.bundles import create
+from kbootstrap.operations.bundles import create
 from kbootstrap.workflows.planning.addon_images import addon_images
 from kbootstrap.workflows.planning.helm import Helm
 from kbootstrap.workflows.planning.images import ImageChooser

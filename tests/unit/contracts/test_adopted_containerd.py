@@ -7,12 +7,12 @@ from dataclasses import replace
 from kbootstrap.components.node.containerd import CONFIG, containerd
 from kbootstrap.layouts.comparison import differences, flatten_containerd
 from kbootstrap.layouts.setup import ContainerdDump, HostSetup
+from kbootstrap.operations.adoption.containerd import DROP_IN
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.adoption.containerd import DROP_IN
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.contracts.cached import program
-from tests.unit.workflows.adoption.recorded import Recorded
-from tests.unit.workflows.adoption.test_translation import obstacles, translated
+from tests.unit.operations.adoption.recorded import Recorded
+from tests.unit.operations.adoption.test_translation import obstacles, translated
 
 TUNED = """\
 version = 2

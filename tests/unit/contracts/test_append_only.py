@@ -9,10 +9,10 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from kbootstrap.backups.archives.pruning import prune_target
+from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.facts.installed.backups import Location
 from kbootstrap.model.sections.backup import Keep
-from kbootstrap.workflows.backups.archives.pruning import prune_target
-from kbootstrap.workflows.backups.archives.targets import target_sources
 from tests.golden.contexts import cluster
 from tests.unit.components.control_plane.test_backup_segments import OTHER, OWN, History
 from tests.unit.contracts.seaweed import seaweed_server

@@ -20,6 +20,12 @@ import jinja2
 import pyrage
 import pytest
 
+from kbootstrap.backups.archives.errors import BackupUnusable, Unproven
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.serving.replay import read_keys, require_same_keys
+from kbootstrap.backups.serving.scratch import free_ports
+from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
@@ -29,12 +35,6 @@ from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
-from kbootstrap.workflows.backups.archives.errors import BackupUnusable, Unproven
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.opening import open_backup
-from kbootstrap.workflows.backups.serving.replay import read_keys, require_same_keys
-from kbootstrap.workflows.backups.serving.scratch import free_ports
-from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from tests.e2e.conftest import wait_until
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.contracts.cached import program

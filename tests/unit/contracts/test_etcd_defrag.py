@@ -18,9 +18,9 @@ from kbootstrap.engine.lock import parse_owner_file, run_start_time
 from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import Defrag
+from kbootstrap.operations import etcd_maintenance
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows import etcd_maintenance
 from tests.local_host import GROUP, USER, shell
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program

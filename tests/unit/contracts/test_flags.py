@@ -10,8 +10,8 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT
+from kbootstrap.operations.upgrade.flags import flag_trials
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.upgrade.flags import flag_trials
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.contracts.cached import programs
 

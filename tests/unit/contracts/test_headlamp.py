@@ -11,10 +11,10 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.errors import CheckFailed
+from kbootstrap.operations.pages.login import TOKEN_MINUTES, create_token
 from kbootstrap.verify.suites.cluster import test_headlamp as suite
 from kbootstrap.verify.support.kube import Object
 from kbootstrap.waiting import poll_until_empty
-from kbootstrap.workflows.pages.login import TOKEN_MINUTES, create_token
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
 from tests.unit.model.test_addons import ADDONS, objects
 

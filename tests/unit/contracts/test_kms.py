@@ -9,6 +9,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from kbootstrap.backups import rehearse as rehearsal
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.serving.apiserver import START_SECONDS, count_objects, start_apiserver
+from kbootstrap.backups.serving.scratch import LocalScratch, wait_until_ready
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed import kms
@@ -17,15 +21,11 @@ from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.kube.client import ApiError
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import ApiServer
+from kbootstrap.operations.rotation.api import Hosts
+from kbootstrap.operations.rotation.reencryption import reencrypt, refresh_kms_values
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import new_secret, secretbox
 from kbootstrap.pki.kms import configured_encryption
-from kbootstrap.workflows.backups import rehearse as rehearsal
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.serving.apiserver import START_SECONDS, count_objects, start_apiserver
-from kbootstrap.workflows.backups.serving.scratch import LocalScratch, wait_until_ready
-from kbootstrap.workflows.rotation.api import Hosts
-from kbootstrap.workflows.rotation.reencryption import reencrypt, refresh_kms_values
 from tests.e2e.small_cluster import INVENTORY, small_cluster
 from tests.golden import contexts
 from tests.kms_plugin import Plugin

@@ -27,13 +27,13 @@ from kbootstrap.components.control_plane import authorization, kube_apiserver
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.reference.ports import KUBECONFIG_WEBHOOK
+from kbootstrap.operations.certificates.kubeconfig import KubeconfigOptions, make_kubeconfig
 from kbootstrap.pki import paths
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
 from kbootstrap.workflows.access.issued import RBAC, IssuedKubeconfig, rbac_objects
-from kbootstrap.workflows.certificates.kubeconfig import KubeconfigOptions, make_kubeconfig
 from tests.golden.contexts import cluster, ctx, pki
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program

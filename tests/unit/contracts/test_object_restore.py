@@ -9,17 +9,17 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.backups.objects.api import Key, Listing, ObjectApi
+from kbootstrap.backups.objects.apply import apply_steps
+from kbootstrap.backups.objects.backup import read_unlisted
+from kbootstrap.backups.objects.diff import compare
+from kbootstrap.backups.objects.kinds import TRANSIENT
+from kbootstrap.backups.objects.plan import ObjectStep, plan_objects
+from kbootstrap.backups.objects.readiness import await_workloads
+from kbootstrap.backups.objects.scope import Scope, object_arguments, select_for_restore
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import ChangeMade, Event, Note, Sink, ignore
 from kbootstrap.kube.client import ApiError
-from kbootstrap.workflows.backups.objects.api import Key, Listing, ObjectApi
-from kbootstrap.workflows.backups.objects.apply import apply_steps
-from kbootstrap.workflows.backups.objects.backup import read_unlisted
-from kbootstrap.workflows.backups.objects.diff import compare
-from kbootstrap.workflows.backups.objects.kinds import TRANSIENT
-from kbootstrap.workflows.backups.objects.plan import ObjectStep, plan_objects
-from kbootstrap.workflows.backups.objects.readiness import await_workloads
-from kbootstrap.workflows.backups.objects.scope import Scope, object_arguments, select_for_restore
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, made
 

@@ -22,8 +22,8 @@ from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.masking.text import mask
 from kbootstrap.model.objects.manifests import Object
+from kbootstrap.operations.nodes.volumes import LostClaim, recreate_claims
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.nodes.volumes import LostClaim, recreate_claims
 from kbootstrap.workflows.planning.charts import ChartPlanner
 from kbootstrap.workflows.planning.helm import Helm
 from tests.golden import contexts

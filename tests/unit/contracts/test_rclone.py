@@ -12,13 +12,13 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
+from kbootstrap.backups.listing import list_from_here
 from kbootstrap.components.control_plane.backup import rclone_config, script_variables
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.workflows.backups.archives.targets import TargetDirectory, target_sources
-from kbootstrap.workflows.backups.listing import list_from_here
 from kbootstrap.workflows.status.backups import summarize
 from tests.golden.contexts import cluster, ctx, host
 from tests.unit.components.control_plane.backup_world import World, make_world

@@ -10,21 +10,21 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from kbootstrap.workflows.backups.restore import survivors
-from kbootstrap.workflows.backups.restore.survivors import (
+from kbootstrap.backups.restore import survivors
+from kbootstrap.backups.restore.survivors import (
     SNAPSHOT,
     Survivor,
     choose_survivor,
     read_survivor,
     take_snapshot,
 )
-from kbootstrap.workflows.backups.restore.wal import LogEnd
-from kbootstrap.workflows.backups.serving.on_host import host_scratch
+from kbootstrap.backups.restore.wal import LogEnd
+from kbootstrap.backups.serving.on_host import host_scratch
+from tests.unit.backups.rehearsal.test_on_host import LocalHost
 from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command, running
 from tests.unit.transport.conftest import free_port
-from tests.unit.workflows.rehearsal.test_on_host import LocalHost
 
 pytestmark = pytest.mark.slow
 

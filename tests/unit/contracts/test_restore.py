@@ -6,14 +6,14 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.restore.claims import plan_volumes
+from kbootstrap.backups.serving.serve import scratch_etcd
+from kbootstrap.backups.volumes.restore import PROVISIONER
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.opening import open_backup
-from kbootstrap.workflows.backups.restore.claims import plan_volumes
-from kbootstrap.workflows.backups.serving.serve import scratch_etcd
-from kbootstrap.workflows.backups.volumes.restore import PROVISIONER
 from tests.e2e.small_cluster import INVENTORY
 from tests.fakes import FakeConnection
 from tests.golden import contexts

@@ -8,23 +8,23 @@ from unittest.mock import Mock
 
 import pytest
 
+from kbootstrap.backups import rehearse as rehearsal
+from kbootstrap.backups.archives import changes, opening, replay_cache
+from kbootstrap.backups.archives.errors import BackupDamaged, BackupIncomplete
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.moments import parse_moment
+from kbootstrap.backups.archives.sources import DirectoryPath
+from kbootstrap.backups.restore.database import served
+from kbootstrap.backups.restore.validation import require_free_space
+from kbootstrap.backups.serving.replay import read_keys
+from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.errors import CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.pki.encryption import Encryption, Provider
-from kbootstrap.workflows.backups import rehearse as rehearsal
-from kbootstrap.workflows.backups.archives import changes, opening, replay_cache
-from kbootstrap.workflows.backups.archives.errors import BackupDamaged, BackupIncomplete
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.archives.moments import parse_moment
-from kbootstrap.workflows.backups.archives.sources import DirectoryPath
-from kbootstrap.workflows.backups.restore.database import served
-from kbootstrap.workflows.backups.restore.validation import require_free_space
-from kbootstrap.workflows.backups.serving.replay import read_keys
-from kbootstrap.workflows.backups.serving.serve import scratch_etcd
 from tests.e2e.small_cluster import INVENTORY, small_cluster, write_segment
 from tests.golden import contexts
+from tests.unit.backups.restore.backups import BACKUP, MADE, tar_of
 from tests.unit.contracts.cached import program
-from tests.unit.workflows.restore.backups import BACKUP, MADE, tar_of
 
 RUN = Mock(cluster=INVENTORY, emit=ignore, dry_run=True)
 KEYS = [b"/large/%d" % number for number in range(40)]

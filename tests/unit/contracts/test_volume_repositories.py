@@ -9,18 +9,18 @@ from datetime import UTC, datetime, timedelta
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
+from kbootstrap.backups.archives.errors import WrongKey
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.volumes.checks import rehearse_volumes, verify_volumes
+from kbootstrap.backups.volumes.pruning import prune_volumes
+from kbootstrap.backups.volumes.restore import (
+    volume_stage,
+)
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.kubernetes.volumes import parse_volume
 from kbootstrap.render.renderer import render_in
-from kbootstrap.workflows.backups.archives.errors import WrongKey
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.volumes.checks import rehearse_volumes, verify_volumes
-from kbootstrap.workflows.backups.volumes.pruning import prune_volumes
-from kbootstrap.workflows.backups.volumes.restore import (
-    volume_stage,
-)
 from tests.debian_programs import unpacked
 from tests.e2e.releases import ROOT
 from tests.unit.contracts.seaweed import seaweed_server

@@ -16,6 +16,9 @@ import pytest
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.volumes import runs
+from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.control_plane.backup import rclone_config
 from kbootstrap.engine.lock import new_owner
@@ -25,9 +28,6 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.backups.archives.finding import BackupSelection
-from kbootstrap.workflows.backups.volumes import runs
-from kbootstrap.workflows.backups.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.operation.run import Run

@@ -23,7 +23,7 @@ from kbootstrap.steps.file import File
 from kbootstrap.workflows.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
 from kbootstrap.workflows.preflight.distro import CONFLICTS, ENFORCING, check_distro
 from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.workflows.looks import facts
+from tests.unit.workflows.preflight_facts import facts
 
 CLUSTER = TOPOLOGIES["vip"]
 ROCKY: dict[str, Any] = {"os": "rocky", "os_version": "9.6", "os_like": ("rhel",), "missing_tools": ("apt-get",)}

@@ -7,6 +7,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 import yaml
 
+from kbootstrap.backups.inventory.references import list_references
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster.admin_groups import admin_objects
 from kbootstrap.components.cluster.tenants import tenant_objects
@@ -20,7 +21,6 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import MASKED, Step
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.backups.inventory.references import list_references
 from kbootstrap.workflows.planning.artifacts import read_daemon_files, read_inventory_files
 from tests.golden.contexts import ctx
 from tests.local_host import due, make

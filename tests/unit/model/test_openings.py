@@ -10,7 +10,7 @@ from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.reference.openings import INPUT, PODS, host_openings, parse_openings
 from kbootstrap.model.sections.settings import Settings
 from tests.golden.contexts import TOPOLOGIES
-from tests.unit.workflows.looks import VIP, cluster, host
+from tests.unit.workflows.preflight_facts import VIP, cluster, host
 
 OUTSIDER, POD, CLIENT = "198.18.0.14", "10.244.3.7", "198.18.5.9"
 ADDRESSES = {"outsider": OUTSIDER, "pod": POD, "client": CLIENT}

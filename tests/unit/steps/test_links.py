@@ -4,9 +4,9 @@ from pathlib import Path, PurePosixPath
 
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.operations.reset.steps import delete_directories
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.file import Directory
-from kbootstrap.workflows.reset.steps import delete_directories
 from tests.local_host import GROUP, USER, due, make, read_here
 
 

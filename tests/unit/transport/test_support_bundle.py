@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.cli.main import run
-from kbootstrap.workflows.support import bundle, hosts
+from kbootstrap.operations.support import bundle, hosts
 from tests.local_host import USER
 from tests.unit.transport.conftest import Server, free_port
 

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.backups.inventory.references import list_references
 from kbootstrap.masking.text import register_secrets
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.verify.reports.report import CLUSTER, OutcomeStatus, Report
 from kbootstrap.verify.verification import scope, verify
-from kbootstrap.workflows.backups.inventory.references import list_references
 from tests.unit.verify.world import DIRECTORY, Answer, RecordedHost, recorded_host
 
 pytestmark = pytest.mark.slow

@@ -18,7 +18,7 @@ from kbootstrap.workflows import history
 from kbootstrap.workflows.history import lock_owners, merge_runs, release_locks
 from kbootstrap.workflows.hosts import gather
 from tests.fakes import FakeConnection
-from tests.unit.workflows import looks
+from tests.unit.workflows import preflight_facts
 
 BEGAN = JournalEntry("r1", "2026-11-21T03:46:41+00:00", "root@vm", "up", "started", 650)
 ENDED = replace(BEGAN, at="2026-11-21T03:47:20+00:00", outcome="ok", seconds=39.0)
@@ -73,5 +73,5 @@ def test_host_that_hangs_after_login_is_reported_after_a_timeout(monkeypatch) ->
     monkeypatch.setattr(gather, "read_facts", lambda *_: Facts())
     monkeypatch.setattr(gather, "connect_unidentified", lambda _: nullcontext((hosts, {"w2": Unreachable("is off")})))
     monkeypatch.setattr(gather, "MIN_WAIT_SECONDS", 0.2)
-    found = history.read_history(looks.cluster())
+    found = history.read_history(preflight_facts.cluster())
     assert ([run.run for run in found.runs], sorted(found.unread)) == (["r1"], ["cp1", "w2"])

@@ -7,11 +7,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from kbootstrap.backups.archives.chains import ChainIndex
+from kbootstrap.backups.archives.sources import DirectoryPath
 from kbootstrap.facts.installed.backups import Location
 from kbootstrap.facts.installed.changes import DAMAGED, HostChanges, parse_segment
 from kbootstrap.facts.installed.moments import query_moments
-from kbootstrap.workflows.backups.archives.chains import ChainIndex
-from kbootstrap.workflows.backups.archives.sources import DirectoryPath
 from kbootstrap.workflows.status.backup_windows import restorable_windows
 from tests.unit.components.control_plane.backup_world import make_world
 

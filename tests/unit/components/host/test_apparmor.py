@@ -16,7 +16,7 @@ from kbootstrap.steps.package import Packages
 from kbootstrap.workflows.preflight.kernel import check_kernel
 from tests.golden.contexts import ctx
 from tests.local_host import shell
-from tests.unit.workflows.looks import cluster, facts
+from tests.unit.workflows.preflight_facts import cluster, facts
 
 ONLINE, OFFLINE = cluster(), cluster(Settings.model_validate({"artifacts": {"source": "cache"}}))
 

@@ -18,9 +18,9 @@ from kbootstrap.model.overrides import Override
 from kbootstrap.model.sections.host import HostPreparation
 from kbootstrap.model.sections.host_files import host_path
 from kbootstrap.model.values.fields import InvalidValue
+from kbootstrap.operations.bundles import create
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory
-from kbootstrap.workflows.bundles import create
 from tests.golden.contexts import SHOWN, TOPOLOGIES, ctx, steps
 from tests.unit.components.host.test_system import VIP, with_settings
 

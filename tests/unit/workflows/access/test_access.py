@@ -9,10 +9,10 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError, Unreachable
 from kbootstrap.events import ignore
+from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.workflows.access import store
 from kbootstrap.workflows.access.issued import IssuedKubeconfig, rbac_objects
-from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
 from kbootstrap.workflows.runner import Operator, run_operation
 from tests.unit.workflows.access.world import CA, CLUSTER, EXAMPLE, World
 

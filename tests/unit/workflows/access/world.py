@@ -14,18 +14,18 @@ import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, ignore
+from kbootstrap.operations.certificates import kubeconfig
+from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
+from kbootstrap.operations.certificates.revocation import Revocation, Revoke
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.transport.connection import Result
 from kbootstrap.workflows import runner
 from kbootstrap.workflows.access import operations, store
 from kbootstrap.workflows.access.issued import IssuedKubeconfig
-from kbootstrap.workflows.certificates import kubeconfig
-from kbootstrap.workflows.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
-from kbootstrap.workflows.certificates.revocation import Revocation, Revoke
 from kbootstrap.workflows.runner import Operator, run_operation
 from tests.fakes import FakeConnection
 from tests.local_host import GROUP, USER, api_says, shell
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 
 CLUSTER = cluster()
 CA = create_ca("kubernetes-ca", "demo", datetime.now(UTC), 365)

@@ -15,6 +15,7 @@ from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.events import ignore
+from kbootstrap.operations.upgrade.upgrade import DRAIN_GUARDS
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge import apply
 from kbootstrap.workflows.converge.apply import playbook_stage
@@ -23,7 +24,6 @@ from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
 from kbootstrap.workflows.planning.planner import PlanContext
-from kbootstrap.workflows.upgrade.upgrade import DRAIN_GUARDS
 from tests.golden.contexts import TOPOLOGIES
 from tests.local_host import LocalConnection
 

@@ -16,7 +16,7 @@ from kbootstrap.workflows.preflight.software import IS_MANAGED
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.model.test_openings import managed
 from tests.unit.steps.test_firewall import file, with_policies
-from tests.unit.workflows.looks import cluster, findings, host, host_facts, initial_facts, warnings
+from tests.unit.workflows.preflight_facts import cluster, findings, host, host_facts, initial_facts, warnings
 
 CLUSTER = cluster()
 WITH_LVS = replace(

@@ -15,7 +15,7 @@ from kbootstrap.workflows.preflight.machine import _is_available, _module_guard
 from kbootstrap.workflows.preflight.runtimes import _is_installed
 from kbootstrap.workflows.preflight.software import IN_CONTAINER
 from tests.local_host import read_here
-from tests.unit.workflows.looks import cluster, host_facts
+from tests.unit.workflows.preflight_facts import cluster, host_facts
 
 NO_RBD: dict[Fact[Any], object] = {_is_available("rbd"): False}
 NO_PACKAGES: dict[Fact[Any], object] = {InstalledPackages(): {}}

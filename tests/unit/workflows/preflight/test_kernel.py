@@ -14,7 +14,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.workflows.preflight import kernel
 from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED
 from tests.local_host import read_here
-from tests.unit.workflows.looks import cluster, facts
+from tests.unit.workflows.preflight_facts import cluster, facts
 
 Changed = dict[Fact[Any], object]
 LXC: Changed = {kernel.READS_KERNEL_LOG: False, kernel.can_have("kernel.panic", "10"): False}

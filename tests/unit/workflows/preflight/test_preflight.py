@@ -42,7 +42,7 @@ from kbootstrap.workflows.preflight.software import (
 )
 from tests.golden.contexts import TOPOLOGIES
 from tests.local_host import read_here, shell
-from tests.unit.workflows.looks import (
+from tests.unit.workflows.preflight_facts import (
     FREE_SPACE,
     GB,
     VIP,

@@ -25,7 +25,7 @@ from kbootstrap.workflows.preflight.machine import machine_facts
 from kbootstrap.workflows.preflight.network import network_facts
 from kbootstrap.workflows.preflight.peers import check_peers, peer_facts
 from kbootstrap.workflows.preflight.software import IS_MANAGED, RUNNING, check_software
-from tests.unit.workflows.looks import cluster, findings, host, host_facts, initial_facts
+from tests.unit.workflows.preflight_facts import cluster, findings, host, host_facts, initial_facts
 
 SETTINGS = Settings.model_validate(
     {

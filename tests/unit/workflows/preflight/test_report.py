@@ -8,7 +8,7 @@ from kbootstrap.facts.installed.pki import ClusterRemnants, pki_facts
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.workflows.planning.planner import InitialFacts
 from kbootstrap.workflows.preflight.report import host_reports, unusable_keys
-from tests.unit.workflows.looks import cluster, host_facts
+from tests.unit.workflows.preflight_facts import cluster, host_facts
 
 CLUSTER = cluster()
 

@@ -9,7 +9,7 @@ from kbootstrap.facts.system.unit_overrides import CommandOverrides
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.preflight.software import IS_MANAGED, check_software
 from tests.local_host import shell
-from tests.unit.workflows.looks import cluster, facts
+from tests.unit.workflows.preflight_facts import cluster, facts
 
 NAME = "systemd/system/kubelet.service.d/10-own.conf"
 

@@ -18,7 +18,7 @@ from kbootstrap.workflows.preflight.network import check_network
 from kbootstrap.workflows.preflight.software import IS_MANAGED
 from tests.golden.contexts import ctx
 from tests.local_host import read_here
-from tests.unit.workflows.looks import VIP, cluster, facts
+from tests.unit.workflows.preflight_facts import VIP, cluster, facts
 
 SECOND_VIP = IPv4Address("198.19.0.100")
 

@@ -24,7 +24,7 @@ from kbootstrap.workflows.probing.etcd_writes import etcd_client, grant_lease, w
 from kbootstrap.workflows.probing.routes import TUNNEL_RATE, Routes
 from tests.fakes import FakeConnection
 from tests.unit.probes.server import OK, Reaction, Request, Server, serving
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 
 STAGE = ProbeNamespace("kbootstrap-probe-0a1b2c", 30000)
 ETCDCTL = "/usr/local/bin/etcdctl --command-timeout=10s "

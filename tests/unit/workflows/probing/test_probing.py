@@ -27,7 +27,7 @@ from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.fakes import FakeConnection
 from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
 from tests.unit.probes.test_application import CONTROL_PLANE, node
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 
 POD = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 SETTINGS = ProbeSettings(rate=20)

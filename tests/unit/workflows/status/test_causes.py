@@ -10,7 +10,7 @@ from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.renewal import TimerError
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.workflows.status.diagnosis import diagnose, etcd_problems
-from tests.unit.workflows.looks import FREE_SPACE
+from tests.unit.workflows.preflight_facts import FREE_SPACE
 from tests.unit.workflows.status.test_status import CLUSTER, certificate, everywhere, problems, status
 
 

@@ -14,7 +14,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.status import all_facts, build_full_status
-from tests.unit.workflows.looks import VIP, cluster
+from tests.unit.workflows.preflight_facts import VIP, cluster
 from tests.unit.workflows.status.test_runtime import CIDRS, NODES, good
 from tests.unit.workflows.status.test_status import NOW, view
 

@@ -23,7 +23,7 @@ from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.foreign import Addresses, NetworkDaemonSets
 from kbootstrap.workflows.status.status import all_facts, build_full_status
 from kbootstrap.workflows.status.weak_points import weak_points
-from tests.unit.workflows.looks import cluster
+from tests.unit.workflows.preflight_facts import cluster
 from tests.unit.workflows.status.test_status import NOW, RUNNING, certificate, good, member, node, view
 from tests.unit.workflows.status.test_status import status as own_status
 

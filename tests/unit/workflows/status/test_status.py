@@ -36,7 +36,7 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.workflows.hosts.gather import ReadFailure
 from kbootstrap.workflows.status.diagnosis import diagnose
 from kbootstrap.workflows.status.status import Status, build_status, status_facts
-from tests.unit.workflows.looks import FREE_SPACE, VIP, cluster, identity
+from tests.unit.workflows.preflight_facts import FREE_SPACE, VIP, cluster, identity
 
 CLUSTER = cluster()
 NOW = datetime(2026, 11, 21, 4, 0, tzinfo=UTC)

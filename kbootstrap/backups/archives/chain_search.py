@@ -1,0 +1,165 @@
+"""Find and fetch the chain of changes that leads to a moment, and route around its damaged or missing pieces."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from datetime import datetime, timedelta
+from pathlib import Path
+
+from kbootstrap.artifacts.store.cache import sha256_of
+from kbootstrap.backups.archives.ambiguity import concurrent_clusters, several_clusters
+from kbootstrap.backups.archives.archive import check_archive
+from kbootstrap.backups.archives.chains import Chain, ChainIndex, Route, describe_gaps
+from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing, BackupUnusable
+from kbootstrap.backups.archives.moments import Moment, describe_moment, describe_time
+from kbootstrap.backups.archives.sources import (
+    LATEST,
+    FetchedBackup,
+    Source,
+    backup_time,
+    fetch_backup,
+)
+from kbootstrap.errors import Advice, KbootstrapError
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.installed.backups import BackupCopy, Location
+from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, Segment, parse_segment
+from kbootstrap.workflows.hosts.parallel import on_all
+
+_MAX_LAG = timedelta(seconds=MAX_LAG_SECONDS)
+"""How much older than the newest recorded change the chain for `latest` may be."""
+_MAX_FAULTS = 10
+"""The number of damaged or missing pieces that are listed."""
+
+
+class ChainSearch:
+    """The snapshots and recorded changes of a cluster at some locations. Files are fetched into `directory`."""
+
+    def __init__(self, cluster: str, sources: Sequence[Source], directory: Path, emit: Sink) -> None:
+        self._cluster, self._sources, self._directory, self._emit = cluster, sources, directory, emit
+        self._faults: list[str] = []
+        self._sizes = on_all({source.name: source for source in sources}, lambda _name, one: self._list_segments(one))
+        names = {name for sizes in self._sizes.values() for name in sizes}
+        self._segments = {segment for segment in map(parse_segment, names) if segment}
+        self._fetched: set[Segment] = set()
+
+    def fetch(self, backup_id: str, moment: Moment | None, *, ask: bool) -> tuple[FetchedBackup, Chain] | None:
+        """Fetch a snapshot (`backup_id`, or any for `latest`) and the segments from it to a moment, or the newest.
+
+        Return None if no moment is given and no change is newer than the newest snapshot. Raises BackupUnusable, with
+        the last good moment, if the moment cannot be reached; with `ask` also if several clusters have it.
+        """
+        listed = [(source, copy) for source in self._sources for copy in self._list_snapshots(source)]
+        times = {copy.id: copy.created for _, copy in listed}
+        if backup_id not in (LATEST, *times):
+            raise BackupMissing(f"there is no backup {backup_id}", hint="with --to, the backup can be left out")
+        # Files are checked when they are fetched; a copy without doubts counts for all.
+        ordered = sorted((copy for _, copy in listed if backup_id in (LATEST, copy.id)), key=lambda one: not one.doubt)
+        snapshots = {copy.id: replace(copy, complete=True, verified=None) for copy in ordered}
+        if error := several_clusters(snapshots.values(), self._segments, moment):
+            if ask:
+                raise error
+            self._emit(Note(f"{error.message}, and the newest is used:\n{error.output}", level="warning"))
+        end = max((segment.until for segment in self._segments), default=None)
+        if moment is None and (end is None or any(time + timedelta(seconds=1) > end for time in times.values())):
+            return None
+        for lenient in (False, True):
+            while True:
+                index = ChainIndex(snapshots.values(), self._segments, lenient=lenient)
+                chain = index.newest_chain() if moment is None else index.chain_to(moment)
+                if chain is None or (moment is None and end and end - chain.segments[-1].until > _MAX_LAG):
+                    break
+                if backup_id == LATEST and (rivals := index.rivals(chain)):
+                    raise concurrent_clusters([chain.segments[-1], *rivals], snapshots.values())
+                if not self._fetch_segments(chain.segments):
+                    continue
+                name = chain.snapshot.id
+                if backup := self._fetch_snapshot(name, [source for source, copy in listed if copy.id == name]):
+                    if lenient:
+                        cause = chain.snapshot.doubt or "the keys, the recipients or the version changed after it"
+                        self._emit(Note(f"this moment needs {name}, and may not restore: {cause}", level="warning"))
+                    return backup, Chain(backup.listing, chain.segments)
+                del snapshots[name], times[name]
+        raise self._unreachable(snapshots, times, moment or end or 0)
+
+    def _list_snapshots(self, source: Source) -> list[BackupCopy]:
+        try:
+            copies = Location(records=dict(source.records())).copies()
+        except BackupMissing:
+            raise
+        except KbootstrapError as error:
+            self._report(f"{source.name}: {error.message}")
+            return []
+        return [copy for copy in copies if backup_time(self._cluster, copy.id)]
+
+    def _list_segments(self, source: Source) -> Mapping[str, int]:
+        try:
+            return source.segments()
+        except KbootstrapError as error:
+            if len(self._sources) == 1:  # its snapshot alone would be taken for the latest state
+                raise
+            self._report(f"the recorded changes at {source.name} are left out: {error.message}")
+            return {}
+
+    def _report(self, fault: str) -> None:
+        self._faults.append(fault)
+        if len(self._faults) <= _MAX_FAULTS:
+            self._emit(Note(fault, level="warning"))
+
+    def _fetch_snapshot(self, backup_id: str, sources: Sequence[Source]) -> FetchedBackup | None:
+        for source in sources:
+            try:
+                backup = fetch_backup(source, backup_id, self._directory, self._emit)
+                check_archive(self._directory, backup_id, self._cluster)
+            except KbootstrapError as error:
+                self._report(f"{source.name}: {error.message}")
+            else:
+                return backup
+        return None
+
+    def _fetch_segments(self, segments: Sequence[Segment]) -> bool:
+        """Fetch an intact copy of each segment, and return whether all have one. The others are forgotten."""
+        for source in self._sources:
+            sizes = self._sizes[source.name]
+            due = [segment for segment in segments if segment not in self._fetched and segment.name in sizes]
+            if due:
+                source.fetch_segments({segment.name: sizes[segment.name] for segment in due}, self._directory)
+            for segment in due:
+                file = self._directory / segment.name
+                if file.exists() and sha256_of(file).startswith(segment.digest):
+                    self._fetched.add(segment)
+                else:
+                    self._report(f"{source.name}: {segment.name} is {'corrupt' if file.exists() else 'missing'}")
+                    file.unlink(missing_ok=True)
+        lost = set(segments) - self._fetched
+        self._segments -= lost
+        return not lost
+
+    def _last_good_chain(self, snapshots: Mapping[str, BackupCopy], until: datetime) -> Route | None:
+        """Return the chain that ends last before a time, among those whose segments are intact."""
+        while True:
+            chain = ChainIndex(snapshots.values(), self._segments).newest_chain(until)
+            if chain is None or self._fetch_segments(chain.segments):
+                return chain
+
+    def _unreachable(
+        self, snapshots: Mapping[str, BackupCopy], times: Mapping[str, datetime], moment: Moment
+    ) -> BackupUnusable:
+        """Return the error for a moment that cannot be restored, with the pieces at fault and the last good moment."""
+        if isinstance(moment, int):
+            until = max((one.until for one in self._segments if one.last < moment), default=None)
+        else:
+            until = moment
+        offers = [(time, f"pass {name} as the backup, without --to") for name, time in times.items()]
+        if until and (chain := self._last_good_chain(snapshots, until)):
+            end = chain.segments[-1].until
+            offers.append((end, f"pass --to {end.astimezone().isoformat(timespec='milliseconds')}"))
+        good, option = max((offer for offer in offers if until and offer[0] <= until), default=(None, ""))
+        faults = [*self._faults, *(describe_gaps(self._segments, good) if good else ())][:_MAX_FAULTS]
+        searched = ", ".join(source.name for source in self._sources) or "no host was reachable"
+        disabled = () if any(self._sizes.values()) else ("no changes were recorded: that needs `backup.continuous`",)
+        return (BackupIncomplete if faults else BackupMissing)(
+            f"the backups cannot restore {describe_moment(moment)}",
+            output="\n".join((f"looked in: {searched}", *faults, *disabled)),
+            hint=f"the last good moment is {describe_time(good)}: {option}"
+            if good
+            else Advice("{} shows what can be restored", "backup list"),
+        )

@@ -1,0 +1,114 @@
+"""Choose a snapshot and the segments of changes that lead from it to a moment."""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import partial
+from itertools import accumulate
+from typing import NamedTuple
+
+from kbootstrap.backups.archives.manifest import Listing
+from kbootstrap.backups.archives.moments import Moment, describe_time
+from kbootstrap.facts.installed.backups import BackupCopy
+from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
+from kbootstrap.facts.installed.moments import query_moments, unbroken_chains
+
+_ROUNDING = timedelta(seconds=1)
+"""A snapshot's time is rounded down by up to this much."""
+_ROUND = timedelta(seconds=ROUND_SECONDS)
+_SKEW = timedelta(seconds=2)
+"""The tolerated difference between the hosts' clocks."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chain:
+    """A snapshot, and the segments to replay on it, in order."""
+
+    snapshot: Listing
+    segments: tuple[Segment, ...]
+
+
+class Route(NamedTuple):
+    """A chain that has yet to be fetched."""
+
+    snapshot: BackupCopy
+    segments: tuple[Segment, ...]
+
+
+class ChainIndex:
+    """The snapshots and segments that are available, with the links between them.
+
+    With `lenient`, it also has the moments that are not offered, because the snapshot's keys or version may not fit.
+    """
+
+    def __init__(
+        self, snapshots: Collection[BackupCopy], segments: Collection[Segment], *, lenient: bool = False
+    ) -> None:
+        self._segments = {segment.name: segment for segment in sorted(segments, key=_until, reverse=True)}
+        self._parents: dict[str, Segment] = {}
+        self._bases: dict[str, list[BackupCopy]] = {}
+        copies = {copy.id: copy for copy in snapshots}
+        for word, name, other in query_moments("links", snapshots, self._segments, lenient=int(lenient)):
+            if word == "parent":
+                self._parents[name] = self._segments[other]
+            else:
+                self._bases.setdefault(name, []).insert(0, copies[other])
+
+    def chain_to(self, moment: Moment) -> Route | None:
+        """Return the best chain that reaches a moment; None if there is none."""
+        if isinstance(moment, int):
+            ends = [one for one in self._segments.values() if one.after <= moment <= one.last]
+        else:  # a long segment is from a recorder that caught up, and has only the times of arrival
+            covering = (one for one in self._segments.values() if one.since - _SKEW <= moment <= one.until)
+            ends = sorted(covering, key=lambda one: (one.since > moment, one.until - one.since))
+        return self._first_chain(ends, moment)
+
+    def newest_chain(self, until: datetime | None = None) -> Route | None:
+        """Return the chain that ends last, optionally no later than `until`; None if there is none."""
+        return self._first_chain([one for one in self._segments.values() if until is None or one.until <= until], None)
+
+    def _first_chain(self, ends: Sequence[Segment], moment: Moment | None) -> Route | None:
+        visited: set[str] = set()
+        for end in ends:
+            path: list[Segment] = []
+            segment: Segment | None = end
+            while segment and segment.name not in visited:
+                visited.add(segment.name)
+                path.append(segment)
+                for snapshot in self._bases.get(segment.name, ()):
+                    if _precedes(snapshot, end.until if moment is None else moment):
+                        return Route(snapshot, tuple(reversed(path)))
+                segment = self._parents.get(segment.name)
+        return None
+
+    def rivals(self, chain: Route) -> list[Segment]:
+        """Return the segments that another etcd cluster recorded at the same time as the end of a chain."""
+        since, until = chain.segments[-3:][0].since + _SKEW, chain.segments[-1].until - _SKEW
+        return [
+            one
+            for one in self._segments.values()
+            # Only its last round counts: a recorder that has caught up did not run for the rest.
+            if one.cluster_id != chain.snapshot.cluster_id
+            and since < one.until
+            and max(one.since, one.until - _ROUND) < until
+        ]
+
+
+def describe_gaps(segments: Collection[Segment], since: datetime) -> Iterator[str]:
+    """Describe the periods that no chain has, from a time on."""
+    chains = unbroken_chains((segment.name for segment in segments), lenient=1)
+    for one, following in zip(accumulate(chains, partial(max, key=_until)), chains[1:], strict=False):
+        if max(one.until, since - timedelta(minutes=1)) < following.since:
+            is_same = one.cluster_id == following.cluster_id and one.last < following.after
+            revisions = f" (revisions {one.last + 1} to {following.after})" if is_same else ""
+            period = f"{describe_time(one.until)} to {describe_time(following.since)}"
+            yield f"the changes from {period}{revisions} are missing"
+
+
+def _until(segment: Segment) -> datetime:
+    return segment.until
+
+
+def _precedes(snapshot: BackupCopy, moment: Moment) -> bool:
+    """Whether a snapshot certainly has nothing from after the moment."""
+    return snapshot.revision <= moment if isinstance(moment, int) else snapshot.created + _ROUNDING <= moment

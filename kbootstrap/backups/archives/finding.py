@@ -1,0 +1,87 @@
+"""Find and fetch the backup that a user selects: a snapshot, or a moment between snapshots."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+
+from kbootstrap.backups.archives.chain_search import ChainSearch
+from kbootstrap.backups.archives.chains import Chain
+from kbootstrap.backups.archives.moments import Moment, parse_moment
+from kbootstrap.backups.archives.sources import (
+    LATEST,
+    FetchedBackup,
+    Source,
+    backup_time,
+    choose_backup,
+    fetch_backup,
+    list_complete,
+    open_sources,
+)
+from kbootstrap.backups.archives.targets import TargetDirectory
+from kbootstrap.events import Sink, ignore
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.private import private_dir
+from kbootstrap.workflows.hosts.phases import reported_phase
+
+
+@dataclass(frozen=True, slots=True)
+class BackupSelection:
+    """Which backup to open. `identity` is the age private key, and `origin` a directory, a host or a target.
+
+    An ID alone selects that snapshot. `latest` includes the changes recorded since, and `to` those up to a time or
+    revision. `keys` is an export of the cluster's keys (see export.py), for a backup that lacks them.
+    """
+
+    identity: Path
+    backup_id: str = LATEST
+    origin: str | None = None
+    targets: Sequence[Source] = ()
+    keys: Path | None = None
+    to: str | None = None
+    volumes_at: str | None = None
+    """The time of the volumes' backups, if not that of the moment."""
+    ask: bool = False
+    """Whether to refuse to choose between clusters of the same name, instead of taking the newest."""
+
+
+@dataclass(frozen=True, slots=True)
+class FoundBackup:
+    """A snapshot on this machine, still encrypted, and the chain of segments beside it that leads to `moment`."""
+
+    fetched: FetchedBackup
+    chain: Chain | None = None
+    moment: Moment | None = None
+
+
+@contextmanager
+def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Iterator[FoundBackup]:
+    """Fetch the selected backup for the duration of the context. Raises InvalidInput or BackupUnusable."""
+    moment = None if selection.to is None else parse_moment(selection.to, datetime.now(UTC))
+    with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
+        with reported_phase(emit, "fetch"):
+            name = _name_in_backup(cluster, selection.backup_id, sources)
+            places, found = sources if name == cluster.name else _under_name(sources, name), None
+            if moment is not None or selection.backup_id == LATEST:
+                found = ChainSearch(name, places, directory, emit).fetch(selection.backup_id, moment, ask=selection.ask)
+            if found is None:
+                source, backup_id = choose_backup(name, selection.backup_id, places, emit)
+                backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
+            else:
+                backup = FoundBackup(*found, moment)
+        yield backup
+
+
+def _name_in_backup(cluster: Cluster, wanted: str, sources: Sequence[Source]) -> str:
+    """Return the name that the cluster had in the wanted backup; for `latest`, the last name that has any."""
+    for name in (cluster.name, *cluster.former_names) if cluster.former_names else ():
+        listed = (one for source in _under_name(sources, name) for one in list_complete(source, ignore))
+        if any(backup_time(name, one) for one in (listed if wanted == LATEST else [wanted])):
+            return name
+    return cluster.name
+
+
+def _under_name(sources: Sequence[Source], name: str) -> list[Source]:
+    """Point the targets at the directory of a cluster name."""
+    return [one.of_cluster(name) if isinstance(one, TargetDirectory) else one for one in sources]

@@ -1,0 +1,104 @@
+"""Read the copy of the inventory from a host, a backup or a key export, without an inventory."""
+
+import json
+import os
+import re
+import tarfile
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+from kbootstrap.backups.archives.age import decrypt
+from kbootstrap.backups.archives.archive import INVENTORY, MANIFEST
+from kbootstrap.backups.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
+from kbootstrap.backups.archives.export import METADATA
+from kbootstrap.backups.inventory.login import log_in
+from kbootstrap.components.control_plane.backup import DIRECTORY
+from kbootstrap.components.host.hosts_file import HOSTS_FILE
+from kbootstrap.errors import CommandFailed
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.inventory import INVENTORY_HOSTS, InventoryCopy, StoredInventory
+from kbootstrap.facts.system.paths import STATE_DIR, PathState
+from kbootstrap.grouping import named
+from kbootstrap.model.cluster import Ssh
+from kbootstrap.private import private_dir
+from kbootstrap.transport.connection import Connection
+
+_ARCHIVE = re.compile(r"(?P<cluster>.+?)(?:-keys(?=-\w+\.tar))?-(?P<time>\d{8}T\d{6}Z)(?:-[a-z0-9-]+)?\.tar\.age")
+"""The file name of a backup, CLUSTER-TIME-HOST, or of a key export, CLUSTER-keys-TIME."""
+_ARCHIVE_HINT = "pass a backup's ID.tar.age, the directory that has it, or the file from `backup export-keys`"
+
+
+def from_host(destination: str, ssh: Ssh) -> InventoryCopy:
+    """Read the copy on the host `[user@]host[:port]`. Raises Unreachable, InvalidInput, or CommandFailed if none."""
+    with log_in(destination, ssh, "write [user@]host[:port], or the path of a backup") as (connection, _):
+        return read_copy(connection)
+
+
+def read_copy(connection: Connection) -> InventoryCopy:
+    """Read a host's copy of the inventory. Raises CommandFailed, which says where else to look, if it has none."""
+    paths = [PathState(path) for path in (STATE_DIR, INVENTORY_HOSTS, HOSTS_FILE)]
+    facts = read_facts(connection, (StoredInventory(), *paths))
+    if copy := facts[StoredInventory()]:
+        return replace(copy, source=f"{connection.name}:{copy.source}")
+    state, holders, hosts_file = (facts[path] for path in paths)
+    if not state.exists:
+        hint = "kbootstrap has not installed this host, or it was reset: use a control-plane host or a backup"
+    elif holders.content:
+        hint = f"recover it from one of: {', '.join(holders.content.decode(errors='replace').splitlines())}"
+    else:
+        block = re.search(r"(?s)# BEGIN kbootstrap\n(.*?)# END", hosts_file.content.decode(errors="replace"))
+        others = [f"{address} ({name})" for address, name in re.findall(r"(\S+) (\S+)", block[1] if block else "")]
+        hint = (
+            f"try another control-plane or etcd host, or a backup (etcd hosts keep them in {DIRECTORY}); "
+            "earlier releases stored the inventory only if backups were configured"
+        )
+        hint += f"\nthe cluster's hosts: {named(others)}" if others else ""
+    raise CommandFailed("this host has no copy of the inventory", host=connection.name, hint=hint)
+
+
+def from_backup(path: Path, identity: Path, emit: Sink) -> InventoryCopy:
+    """Read the copy in a backup or key export, or in the newest intact one of a directory. Raises BackupUnusable."""
+    *newer, oldest = _newest_first(path) if os.access(path, os.R_OK) and path.is_dir() else [path]
+    for file in newer:
+        try:
+            return _read_archive(file, identity)
+        except BackupDamaged as error:
+            emit(Note(f"{error.message}; trying an older one", level="warning"))
+    return _read_archive(oldest, identity)
+
+
+def _newest_first(directory: Path) -> list[Path]:
+    """List the backups and key exports in a directory and its subdirectories, as a target has one for each cluster."""
+    files = (*directory.glob("*.tar.age"), *directory.glob("*/*.tar.age"))
+    found = {file: match for file in files if (match := _ARCHIVE.fullmatch(file.name))}
+    if not found:
+        raise BackupMissing(f"{directory} contains no backup", hint=_ARCHIVE_HINT)
+    files_by_time = sorted(found, key=lambda file: (found[file]["time"], file), reverse=True)
+    newest = {found[file]["cluster"]: file for file in reversed(files_by_time)}
+    if len(newest) > 1:
+        raise BackupUnusable(
+            f"{directory} contains backups of several clusters",
+            output="\n".join(f"{cluster}: {file}" for cluster, file in sorted(newest.items())),
+            hint="pass one of these files",
+        )
+    return files_by_time
+
+
+def _read_archive(file: Path, identity: Path) -> InventoryCopy:
+    """Read the inventory in an encrypted archive. age detects damage, so a backup's `ID.json` is not needed."""
+    if not os.access(file, os.R_OK) or not file.is_file():
+        raise BackupMissing(f"{file} is not a readable file or directory", hint=_ARCHIVE_HINT)
+    with private_dir() as directory:
+        try:
+            decrypt(file, directory / "plain.tar", identity)
+            with tarfile.open(directory / "plain.tar", "r:") as archive:
+                small = (one for one in archive if one.isfile() and one.name in (INVENTORY, MANIFEST, METADATA))
+                members = {one.name: content.read() for one in small if (content := archive.extractfile(one))}
+            made = json.loads(members.get(MANIFEST) or members[METADATA])["made"]
+            return InventoryCopy(members[INVENTORY], str(file), datetime.fromisoformat(made).astimezone(UTC))
+        except BackupDamaged as error:
+            raise BackupDamaged(error.message, output=error.output, hint=_ARCHIVE_HINT) from None
+        except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
+            raise BackupDamaged(f"{file} is neither a backup nor a key export", hint=_ARCHIVE_HINT) from None

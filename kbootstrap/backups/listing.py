@@ -1,0 +1,72 @@
+"""`backup list`: query the hosts for their backups and those at the targets."""
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from kbootstrap.backups.archives.targets import target_sources
+from kbootstrap.backups.hosts import etcd_hosts
+from kbootstrap.backups.volumes.runs import last_volume_runs
+from kbootstrap.components.control_plane.etcd import STATUS
+from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.backups import BackupListing
+from kbootstrap.facts.installed.changes import DAMAGED, RecordedChanges, parse_segment
+from kbootstrap.facts.installed.moments import unbroken_chains
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES, refresh
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.status.backups import Overview, summarize
+
+
+def list_backups(cluster: Cluster, emit: Sink) -> Overview:
+    """Query all reachable etcd hosts for their backups. One of them lists the targets, or else this machine."""
+    with etcd_hosts(cluster, emit) as connections:
+        first = next(iter(connections))
+        is_fresh = _refresh_targets(cluster, connections[first], emit)
+        seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, CHANGES, STATUS)))
+    found = {name: facts[BACKUPS] for name, facts in seen.items()}
+    members = [facts[STATUS] for facts in seen.values()]
+    changes = {name: facts[CHANGES] for name, facts in seen.items()}
+    if not is_fresh:
+        found[first], changes[first] = list_from_here(cluster, found[first], changes[first], emit)
+    refreshed = first if cluster.settings.backup.targets else None
+    overview = summarize(found, refreshed, members, datetime.now(UTC), changes)
+    return replace(overview, volumes=last_volume_runs(cluster, emit))
+
+
+def next_backup_times(cluster: Cluster, emit: Sink) -> dict[str, str]:
+    """When each etcd host's backup timer fires next; empty for a host without a timer."""
+    with etcd_hosts(cluster, emit) as connections:
+        return on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS].next_run)
+
+
+def _refresh_targets(cluster: Cluster, host: Connection, emit: Sink) -> bool:
+    """Have a host list the backups at the targets again, and return whether it could."""
+    try:
+        if cluster.settings.backup.targets:
+            refresh(host)
+    except KbootstrapError as error:
+        emit(Note(f"some targets could not be listed: {error.output or error.message}", host.name, "warning"))
+        return False
+    return True
+
+
+def list_from_here(
+    cluster: Cluster, listing: BackupListing, recorded: RecordedChanges, emit: Sink
+) -> tuple[BackupListing, RecordedChanges]:
+    """Replace a host's record of the targets with what this machine finds there. A bare host has no record."""
+    locations, chains = dict(listing.locations), dict(recorded.chains)
+    owner = "" if recorded.owner is None else recorded.owner or "-"
+    with target_sources(cluster, emit) as targets:
+        for target in targets:
+            try:
+                copies = target.location().copies()
+                names = [name for name in target.segments() if parse_segment(name.removesuffix(DAMAGED))]
+            except CommandFailed as error:
+                emit(Note(f"{error.message}; the list has what it held before", level="warning"))
+                continue
+            emit(Note(f"{target.name} was listed from this machine"))
+            locations[target.name], chains[target.name] = copies, unbroken_chains(names, owner=owner)
+    return replace(listing, locations=locations), replace(recorded, chains=chains)

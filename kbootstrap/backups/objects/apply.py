@@ -1,0 +1,173 @@
+"""Write planned objects to the cluster.
+
+An object is created without owner references, because the garbage collector deletes an object whose owners' UIDs do not
+exist. As soon as its owners exist, it is finished: it gets their new UIDs, and its original field managers, so that
+later server-side applies do not conflict with the restore.
+"""
+
+import re
+import time
+from collections import defaultdict
+from collections.abc import Sequence
+from copy import deepcopy
+from http import HTTPStatus
+
+from kbootstrap.backups.objects import kinds
+from kbootstrap.backups.objects.api import USER, Key, Listing, ObjectApi, version_of
+from kbootstrap.backups.objects.plan import (
+    UNFINISHED,
+    ObjectStep,
+    is_default_account,
+    is_unfinished,
+    owner_keys,
+)
+from kbootstrap.backups.objects.rollouts import has_first_manifest
+from kbootstrap.events import ChangeMade, Note, Sink
+from kbootstrap.kube.client import ApiError, Object
+from kbootstrap.workflows.hosts.phases import HERE
+
+PHASE = "objects"
+
+RETRY_SECONDS = 60.0
+"""Time for a new CRD to be served, or for the pods of a restored admission webhook to start."""
+PAUSE_SECONDS = 1.0
+
+_TRANSIENT_STATUSES = (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT, HTTPStatus.TOO_MANY_REQUESTS)
+_TRANSIENT_MESSAGES = re.compile("status unknown for quota|error looking up service account")
+
+
+def apply_steps(
+    steps: Sequence[ObjectStep], backup: Listing, api: ObjectApi, emit: Sink, seconds: float
+) -> dict[Key, str]:
+    """Apply the steps in order, and return the reason for each object that was not restored. Raises Unreachable.
+
+    An object that the API rejects does not stop the others. Transient errors are retried for `seconds`.
+    """
+    writer = _Writer([step for step in steps if step.action != "skip"], backup, api, emit)
+    writer.advance_all()
+    deadline = time.monotonic() + seconds
+    while any(map(_is_transient, writer.errors.values())) and time.monotonic() < deadline:
+        time.sleep(PAUSE_SECONDS)
+        writer.advance_all()
+    failures = {key: error.message for key, error in writer.errors.items()}
+    for key, step in writer.unwritten.items():
+        missing = ", ".join(str(other) for other in step.after if other in writer.unwritten)
+        failures.setdefault(key, f"not created, because its controller would replace the missing {missing}")
+    return failures
+
+
+class _Writer:
+    """The progress of a restore. Each object is first unwritten, then unfinished, and then done."""
+
+    def __init__(self, steps: Sequence[ObjectStep], backup: Listing, api: ObjectApi, emit: Sink) -> None:
+        self.steps, self.backup, self.api, self.emit = steps, backup, api, emit
+        self.unwritten = {step.key: step for step in steps if step.action != "finish"}
+        self.unfinished = {step.key for step in steps if step.action == "finish"}
+        self.errors: dict[Key, ApiError] = {}
+        self.dependents: dict[Key, list[ObjectStep]] = defaultdict(list)
+        for step in steps:
+            for owner in self._owners(step.key):
+                self.dependents[owner].append(step)
+
+    def advance_all(self) -> None:
+        for step in self.steps:
+            self._advance(step)
+            for dependent in self.dependents[step.key]:
+                if dependent.key in self.unfinished:
+                    self._advance(dependent)
+
+    def _advance(self, step: ObjectStep) -> None:
+        """Write and finish an object as far as the objects that it waits for allow, and record an error."""
+        key = step.key
+        if key in self.errors and not _is_transient(self.errors[key]):
+            return
+        self.errors.pop(key, None)
+        try:
+            if key in self.unwritten and self.unwritten.keys().isdisjoint(step.after):
+                if self._write(step):
+                    self.unfinished.add(key)
+                del self.unwritten[key]
+            if key in self.unfinished and self.unwritten.keys().isdisjoint(self._owners(key)):
+                self._finish(key)
+                self.unfinished.remove(key)
+        except ApiError as error:
+            self.errors[key] = error
+
+    def _write(self, step: ObjectStep) -> bool:
+        """Create, overwrite or bind an object, and return whether it has to be finished."""
+        key = step.key
+        if step.action == "bind":
+            self.api.send("PATCH", f"{self._path(key)}?fieldManager={USER.common_name}", step.manifest)
+        elif (live := self.api.find(self._path(key))) is None:
+            self._send("POST", self._path(key).rpartition("/")[0], key, deepcopy(step.manifest))
+        elif step.action == "overwrite" or is_default_account(live):
+            kept = ("resourceVersion", "ownerReferences", "finalizers")
+            manifest = deepcopy(step.manifest)
+            manifest["metadata"] |= {name: live["metadata"].get(name) for name in kept}
+            self._send("PUT", self._path(key), key, manifest)
+        elif not is_unfinished(live):
+            self.emit(Note(f"{key} is skipped: something else has just created it", level="warning"))
+            return False
+        self.emit(ChangeMade(PHASE, HERE, f"{step.action} {key}"))
+        return step.action != "bind"
+
+    def _send(self, method: str, path: str, key: Key, manifest: Object) -> None:
+        """Send a manifest. A Service gives up the addresses and node ports that the API cannot allocate."""
+        while True:
+            try:
+                self.api.send(method, f"{path}?fieldManager={UNFINISHED}", manifest)
+            except ApiError as error:
+                if key.group_kind != kinds.SERVICE or not (
+                    lost := _give_up_allocation(manifest["spec"], error.message)
+                ):
+                    raise
+                self.emit(Note(f"{key}: {lost} is taken; a new one is assigned", level="warning"))
+            else:
+                return
+
+    def _finish(self, key: Key) -> None:
+        stored, path = self.backup.objects[key], self._path(key)
+        references = [
+            {**reference, "uid": owner["metadata"]["uid"]}
+            for owner_key, reference in self._owners(key).items()
+            if (owner := self.api.find(self._path(owner_key))) and not kinds.is_terminating(owner)
+        ]
+        managers = stored["metadata"].get("managedFields") or [{}]  # the API ignores an empty list
+        patch: Object = {"metadata": {"managedFields": managers, "ownerReferences": references or None}}
+        query = f"?fieldManager={USER.common_name}"
+        if key.group_kind == kinds.JOB and kinds.is_finished(stored):
+            self.api.send("PATCH", f"{path}/status{query}", {"status": stored["status"]})
+            patch["spec"] = {"suspend": stored["spec"].get("suspend", False)}
+        if kinds.partition(stored) and has_first_manifest(live := self.api.get(path)):
+            if not live["status"].get("currentRevision"):
+                raise ApiError(f"GET {path}", HTTPStatus.CONFLICT, b"the StatefulSet controller has not seen it yet")
+            self._send("PUT", path, key, live | {"spec": stored["spec"]})
+        self.api.send("PATCH", f"{path}{query}", patch)
+
+    def _owners(self, key: Key) -> dict[Key, Object]:
+        return dict(owner_keys(self.backup.objects[key], self.backup))
+
+    def _path(self, key: Key) -> str:
+        """Return an object's path, in the API version in which it was read from the backup."""
+        version = version_of(self.backup.objects[key]) if key in self.backup.objects else ""
+        return self.backup.resources[key.group_kind].path(key.namespace, key.name, version)
+
+
+def _give_up_allocation(spec: Object, error: str) -> str:
+    """Remove from a Service's spec the address or port that an error is about, and describe it; empty if none is."""
+    if "failed to allocate IP" in error and "clusterIP" in spec:
+        spec.pop("clusterIPs", None)
+        return f"the address {spec.pop('clusterIP')}"
+    if "HealthCheck NodePort" in error and "healthCheckNodePort" in spec:
+        return f"the node port {spec.pop('healthCheckNodePort')}"
+    if (port := re.search(r"spec\.ports\[(\d+)\]\.nodePort", error)) and "nodePort" in spec["ports"][int(port[1])]:
+        return f"the node port {spec['ports'][int(port[1])].pop('nodePort')}"
+    return ""
+
+
+def _is_transient(error: ApiError) -> bool:
+    return (
+        error.status in _TRANSIENT_STATUSES
+        or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+        or bool(_TRANSIENT_MESSAGES.search(error.message))
+    )

@@ -1,0 +1,158 @@
+"""Find the backup of a volume that belongs to a moment of etcd. retention.jq.j2 keeps what this chooses."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from itertools import product
+
+from kbootstrap.backups.archives.errors import BackupUnusable
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.moments import parse_moment
+from kbootstrap.backups.archives.sources import LATEST
+from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
+from kbootstrap.backups.volumes.index import Repository, Snapshot, parse_indexes
+from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY
+from kbootstrap.components.control_plane.backup import remote_path
+from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.steps.step import quote
+from kbootstrap.transport.connection import Connection
+
+_SAME_RUN = timedelta(hours=1)
+"""How long after a snapshot of etcd a backup of an earlier release may still be of the same run."""
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeBackup:
+    """A snapshot of a volume, and where it is. `cluster` is the name that the cluster had then."""
+
+    target: str
+    cluster: str
+    repository: Repository
+    snapshot: Snapshot
+
+    @property
+    def time(self) -> datetime:
+        """The time as it is shown, so that it can be passed to --volumes-at."""
+        return self.snapshot.time.astimezone(UTC).replace(microsecond=0)
+
+    def describe(self) -> str:
+        """Say in a few words what it is, and where."""
+        host = self.repository.indexes[0].host
+        return f"{self.snapshot.size} as of {self.time:%Y-%m-%d %H:%M:%S} UTC, taken on {host}, from {self.target}"
+
+
+def fitting_backups(found: Sequence[VolumeBackup], at: datetime, selection: BackupSelection) -> Sequence[VolumeBackup]:
+    """Select the backups that are not too late for etcd's data as of `at`. Raises InvalidInput for `volumes_at`."""
+    if selection.volumes_at is not None:
+        until = _parse_time(selection.volumes_at)
+        return [one for one in found if one.time <= until]
+    earlier = [one for one in found if one.snapshot.time <= at]
+    if selection.to is not None:  # what happened after it must not come back
+        return earlier
+    if selection.backup_id == LATEST:
+        return found
+    # Without a record of its run, the first later backup fits if no earlier one is closer.
+    limit = min([_SAME_RUN, *(abs(one.time - at) for one in found)])
+    return [one for one in found if (one.snapshot.run or one.time - limit) <= at]
+
+
+def _parse_time(text: str) -> datetime:
+    try:
+        moment = parse_moment(text, datetime.now(UTC))
+    except InvalidInput as error:
+        error.message = error.message.replace("--to", "--volumes-at", 1)
+        raise
+    if isinstance(moment, int):
+        raise InvalidInput(
+            f"--volumes-at: {text} is not a time", hint="volumes have no revisions: write 14:02 or '2h ago'"
+        )
+    return moment
+
+
+@dataclass(frozen=True, slots=True)
+class BackupFinder:
+    """Searches the targets for backups of volumes. One that has failed is recorded in `unreadable`, and skipped."""
+
+    cluster: Cluster
+    at: datetime
+    selection: BackupSelection
+    remotes: Mapping[str, TargetDirectory]
+    unreadable: dict[str, CommandFailed] = field(default_factory=dict)
+
+    @property
+    def targets(self) -> list[str]:
+        names = list(self.cluster.settings.backup.targets)
+        return [self.selection.origin] if self.selection.origin in names else names
+
+    def choose(self, volume: str, host: Connection | None) -> tuple[VolumeBackup | None, str]:
+        """Return a PersistentVolume's newest fitting backup, or else its oldest, and a remark.
+
+        Targets of type `local` are read on `host`. Raises CommandFailed if none fits, and something cannot be read;
+        and WrongKey if the private key opens none.
+        """
+        found, failures = self._list(volume, host)
+        fitting = fitting_backups(found, self.at, self.selection)
+        if failures and not fitting:
+            raise next(iter(failures.values()))
+        if not found:
+            return None, f"there is none at {', '.join(self.targets)}"
+        best_first = sorted(fitting or found, key=lambda one: one.snapshot.time, reverse=bool(fitting))
+        usable = self._decryptable(best_first)
+        nearest = usable[0]
+        copies = (one for one in usable if one.snapshot.run and one.snapshot.run == nearest.snapshot.run)
+        backup = min((nearest, *copies), key=lambda one: one.repository.is_damaged)
+        remarks = {
+            "LATER than requested: there is no earlier backup": not fitting,
+            "a closer one needs another private key": nearest is not best_first[0],
+            "its repository is damaged, so files may be missing": backup.repository.is_damaged,
+            f"{', '.join(failures)} cannot be read in full, and may have a newer one": bool(failures),
+        }
+        return backup, "; ".join(text for text, applies in remarks.items() if applies)
+
+    def _decryptable(self, backups: Sequence[VolumeBackup]) -> list[VolumeBackup]:
+        failures = {}
+        for place, repository in {(one.target, one.repository.name): one.repository for one in backups}.items():
+            try:
+                repository.password(self.selection.identity)
+            except BackupUnusable as error:
+                failures[place] = error
+        if usable := [one for one in backups if (one.target, one.repository.name) not in failures]:
+            return usable
+        raise next(iter(failures.values()))
+
+    def _list(self, volume: str, host: Connection | None) -> tuple[list[VolumeBackup], dict[str, CommandFailed]]:
+        found, damaged, pattern = [], {}, f"{volume}.*.json"
+        for target, name in product(self.targets, (self.cluster.name, *self.cluster.former_names)):
+            if target in self.unreadable:
+                continue
+            try:
+                repositories, valid = parse_indexes(self._read(target, name, pattern, host))
+            except CommandFailed as error:
+                self.unreadable[target] = error
+                continue
+            for one in (one for one in repositories if one.volume == volume):
+                found += [VolumeBackup(target, name, one, snapshot) for snapshot in one.snapshots]
+            if not valid:
+                message = f"backup target {target}: a file {name}/{SUBDIRECTORY}/{pattern} is damaged"
+                damaged[target] = CommandFailed(message, hint="delete that file, or use another target with --from")
+        return found, self.unreadable | damaged
+
+    def _read(self, target: str, name: str, pattern: str, host: Connection | None) -> str:
+        settings = self.cluster.settings.backup.targets[target]
+        if target in self.remotes:
+            return self.remotes[target].of_cluster(name).concatenate(SUBDIRECTORY, pattern)
+        if settings.type != "local" or host is None:
+            raise CommandFailed(f"backup target {target} cannot be read from this machine", hint="install rclone")
+        directory = quote(f"{remote_path(target, settings, name).partition(':')[2]}/{SUBDIRECTORY}")
+        find = f"find {directory} -maxdepth 1 -name {quote(pattern)} -exec awk 1 {{}} +"
+        command = f"ls {quote(settings.path)} >/dev/null && {{ [ ! -e {directory} ] || {find}; }}"
+        return host.run(command).require(f"backup target {target} cannot be read").text
+
+
+@contextmanager
+def backup_finder(cluster: Cluster, at: datetime, selection: BackupSelection) -> Iterator[BackupFinder]:
+    """Yield a finder for the volumes that belong to etcd's data as of `at`."""
+    with target_sources(cluster) as sources:
+        yield BackupFinder(cluster, at, selection, {source.name: source for source in sources})

@@ -1,0 +1,1 @@
+"""The work of single commands, built on `workflows` and `backups`."""

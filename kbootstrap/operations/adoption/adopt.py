@@ -1,0 +1,217 @@
+"""`adopt`: hand the hosts of a kubeadm cluster to kbootstrap one at a time.
+
+While the inventory has `managed_by`, every host can go back. Replacing the inventory is the point of no return; the
+last step, which replaces kube-proxy and CoreDNS, follows it.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+from kbootstrap.backups.listing import list_backups
+from kbootstrap.backups.operations import TakeBackups
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.node import containerd, kubelet
+from kbootstrap.engine.plan import Plan
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.engine.selectors import apply_limit
+from kbootstrap.errors import Advice, PreflightFailed
+from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.facts.fact import Facts, read_facts
+from kbootstrap.facts.installed.baseline import BASELINE
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.unit_overrides import CommandOverrides
+from kbootstrap.grouping import named
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.setup import ARCHIVE, IN_ADOPTION, IS_FOREIGN
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.load import load_inventory
+from kbootstrap.operations.adoption import steps
+from kbootstrap.operations.adoption.differences import Difference, planned_differences
+from kbootstrap.operations.adoption.health import require_healthy, require_reachable, wait_until_healthy
+from kbootstrap.operations.adoption.local_files import replace_inventory, require_writable
+from kbootstrap.operations.adoption.survey import IS_DONE, Survey, survey
+from kbootstrap.operations.adoption.undo import require_before_last_step
+from kbootstrap.pki.ca import Pki
+from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.converge.inventory_copy import storing_inventory
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
+from kbootstrap.workflows.preflight.software import IS_MANAGED, RUNNING
+from kbootstrap.workflows.status.ready import require_healthy_after
+
+BACKUP_AGE = timedelta(days=1)
+_LACKS_UP = Succeeds(f"[ -d {ARCHIVE} ] && [ ! -e {BASELINE} ]")
+
+
+@dataclass(slots=True)
+class Adopt:
+    """Takes over the hosts in the limit. Without a limit, it replaces the inventory at `path`, and does the last step.
+
+    `discarded` names the settings to leave out. `scratch` is a private directory that lasts for the run.
+    """
+
+    path: Path
+    scratch: Path
+    limit: tuple[str, ...] = ()
+    discarded: tuple[str, ...] = ()
+    inventory: str = field(default="", init=False)
+    """The new inventory; empty if the file has it already."""
+    remaining: tuple[str, ...] = field(default=(), init=False)
+    """The hosts that kubeadm still has afterward."""
+    differences: Sequence[Difference] = field(default=(), init=False)
+    unmanaged: Sequence[tuple[str, str]] = field(default=(), init=False)
+    """Each host and path of a file that stays in use, although the inventory lacks it."""
+    request = Request(Kind.ADOPT)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(optional=[host.name for host in cluster.hosts])
+
+    def propose(self, run: Run) -> Proposal:
+        cluster, connections = run.cluster, run.connections
+        if layout_of(cluster).converges:
+            return _propose_rest(run)
+        require_reachable(run, run.unreachable)
+        require_before_last_step(run)
+        found = survey(cluster, self.path, self.scratch, connections, self.discarded, run.emit)
+        done, begun = found.hosts_with(IS_DONE), found.hosts_with(IN_ADOPTION)
+        order = _order(cluster, self.limit, done, begun)
+        require_healthy(cluster, connections, set(begun) - set(done))
+        planned = _check_up(run, found.adopted, found.pki, run.emit)
+        pending = [name for name in order if name not in begun]
+        self.differences = planned_differences(found.draft.found, planned, connections, pending)
+        self.unmanaged = found.draft.unmanaged
+        if not begun:
+            _require_backup(run)
+        self.inventory = found.adopted.inventory
+        self.remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
+        limits = (word for name in (order if self.limit else ()) for word in ("--limit", name))
+        run.request = replace(run.request, rollback=("adopt", "--undo", *limits))
+        certificates = _plan(found.adopted, steps.CERTIFICATES, connections, found.gathered, found.pki, run.emit)
+        stages = [playbook_stage(run, found.adopted, certificates), *(_turn(run, found, name) for name in order)]
+        if self.limit:
+            return Proposal(stages)
+        require_writable(self.path, found.draft.files)
+        stages.append(action(run, "inventory", f"replace {self.path}", lambda: self._commit(run, found)))
+        return _with_up(run, found.adopted, [*stages, _last_step(run)], Prompt.CLUSTER_NAME)
+
+    def _commit(self, run: Run, found: Survey) -> None:
+        """Pass the point of no return, unless the hosts have come to fail a check of `up`."""
+        _check_up(run, found.adopted, None, ignore)
+        replace_inventory(self.path, found.adopted.inventory, found.draft.files)
+        run.cluster, run.request = load_inventory(self.path), replace(run.request, rollback=())
+        run.memory["last-step"] = "begun"  # stores the record at once, without its rollback
+
+
+def _propose_rest(run: Run) -> Proposal:
+    """Propose what is left of an adoption whose inventory no longer has `managed_by`."""
+    wanted = (IS_FOREIGN, IS_DONE, steps.IS_FINAL, _LACKS_UP)
+    seen = on_all(run.connections, lambda _name, host: read_facts(host, wanted))
+    foreign = [name for name, facts in seen.items() if facts[IS_FOREIGN]]
+    require_reachable(run, run.unreachable.keys() - run.cluster.away, is_adopted=not foreign)
+    if waiting := [name for name in foreign if not seen[name][IS_DONE]]:
+        raise PreflightFailed(
+            f"the inventory has no `cluster.managed_by`, but kubeadm still has {named(waiting)}",
+            hint=Advice("add `managed_by: kubeadm` again: {} removes it when all hosts are taken over", "adopt"),
+        )
+    if not (foreign or run.previous or any(facts[_LACKS_UP] for facts in seen.values())):
+        return Proposal(())
+    if not (foreign and any(facts[steps.IS_FINAL] for facts in seen.values())):  # else nodes may lack a kube-proxy
+        _check_up(run, run.cluster, None, run.emit)
+    return _with_up(run, run.cluster, [_last_step(run)] if foreign else [], Prompt.NONE)
+
+
+def _check_up(run: Run, adopted: Cluster, pki: Pki | None, emit: Sink) -> PlanContext:
+    """Make all checks of the `up` that ends the adoption, and fetch its artifacts."""
+    request = PlaybookRequest(builtin_playbook("up"), limit=run.limit, assume=as_adopted, pki=pki)
+    planned = check_and_plan(adopted, run.connections, request, emit)
+    if planned.skipped:
+        raise planned.skipped
+    return planned
+
+
+def as_adopted(_host: str, facts: Facts) -> Facts:
+    """Return a host's preflight facts without the traces of kubeadm that the adoption removes."""
+    replaced = (containerd.UNIT, kubelet.UNIT, etcd.UNIT)
+    running = tuple(replace(one, managed=one.managed or one.unit in replaced) for one in facts[RUNNING])
+    return facts.merged(Facts({IS_FOREIGN: False, IS_MANAGED: True, RUNNING: running, CommandOverrides(): ()}))
+
+
+def _turn(run: Run, found: Survey, name: str) -> Stage:
+    """Return the stage that takes over a host. It is planned again when it is due: earlier stages do a part of it."""
+    plan = partial(_plan, found.adopted, steps.TURN, {name: run.connections[name]}, found.gathered, found.pki, run.emit)
+
+    def apply(_shown: Plan) -> Plan:
+        done = apply_late_plan(run, found.adopted, plan())
+        wait_until_healthy(run.cluster, run.connections, name, run.emit)
+        return done
+
+    return Stage(plan().plan, apply)
+
+
+def _last_step(run: Run) -> Stage:
+    def work() -> Plan:
+        adopted = run.cluster
+        gathered = gather_initial_facts(adopted, run.connections)
+        planned = _plan(adopted, steps.LAST_STEP, run.connections, gathered, None, run.emit)
+        # Stored first: another machine needs it to resume.
+        with storing_inventory(run, adopted, run.connections, builtin_playbook("up")):
+            return apply_late_plan(run, adopted, planned)
+
+    return action(run, "last-step", "replace kube-proxy and CoreDNS", work, reported=False)
+
+
+def _with_up(run: Run, adopted: Cluster, stages: Sequence[Stage], prompt: Prompt) -> Proposal:
+    """Propose the stages and then `up` and a backup. The health check follows the end of the operation."""
+    health = ExitStack()
+
+    def work() -> Plan:
+        request = PlaybookRequest(builtin_playbook("up"), limit=run.limit)
+        planned = check_and_plan(run.cluster, run.connections, request, run.emit)
+        health.enter_context(require_healthy_after(run.cluster, run.connections, planned, run.emit))
+        return apply_late_plan(run, run.cluster, planned)
+
+    up = action(run, "up", "apply the inventory, as `up` does", work, reported=False)
+    backup = TakeBackups().propose(run).stages if adopted.settings.backup.on else ()
+    return Proposal([*stages, up, *backup], prompt, around=lambda: health, health=adopted)
+
+
+def _order(cluster: Cluster, limit: Sequence[str], done: Collection[str], begun: Collection[str]) -> list[str]:
+    """Return the hosts to take over: one whose turn was interrupted, then the workers, etcd and the control plane."""
+    wanted = {host.name for host in apply_limit(cluster, limit)} | set(begun)
+    hosts = sorted(cluster.hosts, key=lambda host: (host.name not in begun, host.is_control_plane, host.is_etcd))
+    return [host.name for host in hosts if host.name in wanted and host.name not in done]
+
+
+def _plan(
+    cluster: Cluster,
+    playbook: Playbook,
+    connections: Mapping[str, Connection],
+    gathered: Mapping[str, InitialFacts],
+    pki: Pki | None,
+    emit: Sink,
+) -> PlanContext:
+    return build_plan(cluster, connections, gathered, playbook, Path(), emit, pki=pki, extra_steps=steps.adoption_steps)
+
+
+def _require_backup(run: Run) -> None:
+    """Raise PreflightFailed without a recent backup that was rehearsed. A dry run, often days ahead, only warns."""
+    found = list_backups(run.cluster, ignore) if run.cluster.settings.backup.on or not run.dry_run else None
+    if not found or not any(
+        one.rehearsed and one.rehearsed.ok and one.valid and found.seen_at - one.created < BACKUP_AGE
+        for one in found.backups
+    ):
+        message = "there is no rehearsed backup of the last 24 hours"
+        hint = Advice("{}, then {}", "backup run", "backup rehearse --identity backup.key")
+        if not run.dry_run:
+            raise PreflightFailed(f"{message}; nothing was changed", hint=hint)
+        run.emit(Note(f"would block the run: {message}; {hint}", level="warning"))

@@ -1,0 +1,225 @@
+"""Create an air-gap bundle with everything that an inventory needs."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from importlib.metadata import version
+from importlib.resources import files
+from itertools import product
+from pathlib import Path
+
+from kbootstrap.artifacts import bundles
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, with_architecture
+from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
+from kbootstrap.artifacts.bundles.licences import deb_license
+from kbootstrap.artifacts.bundles.reading import Bundle
+from kbootstrap.artifacts.bundles.sbom import render_sbom
+from kbootstrap.artifacts.bundles.wheels import NAME, collect_wheels
+from kbootstrap.artifacts.bundles.writing import write_bundle
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.deb.packages import fetch_packages
+from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, package_index, repository_path
+from kbootstrap.artifacts.deb.sources import read_os_release
+from kbootstrap.artifacts.store.cache import Cache, default_cache
+from kbootstrap.components.cluster import addon_files
+from kbootstrap.components.host.packages import ALL
+from kbootstrap.errors import ArtifactError
+from kbootstrap.events import Note, Progress, Sink
+from kbootstrap.grouping import grouped
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
+from kbootstrap.operations.bundles.builder import BundleBuilder
+from kbootstrap.workflows.planning.addon_images import addon_images
+from kbootstrap.workflows.planning.artifacts import (
+    cluster_proxy,
+    fetch_artifacts,
+    release_of,
+    source_settings,
+    wanted_artifacts,
+)
+from kbootstrap.workflows.planning.charts import ChartPlanner
+from kbootstrap.workflows.planning.helm import local_helm
+from kbootstrap.workflows.planning.images import fetch_image
+from kbootstrap.workflows.planning.local_commands import local_binary
+from kbootstrap.workflows.planning.manifests import load_user_objects
+from kbootstrap.workflows.planning.registry_images import user_images
+from kbootstrap.workflows.planning.remote_charts import fetch_chart
+from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
+
+CONTROL_MACHINE = ("python3-venv", "openssh-client")
+"""The OS packages that kbootstrap itself needs."""
+PYTHON, OLDEST_PYTHON = "python3", (3, 11)
+INSTALLER = "install.sh"
+SBOM_FILE = "bill.cdx.json"
+_NO_IMAGES = (
+    "the images that your manifests and charts use are not in the bundle, as the inventory has no `registry` for them"
+)
+LOCK_SECONDS = 600.0
+"""How long to wait for another process that is creating a bundle."""
+
+
+@dataclass(frozen=True, slots=True)
+class BundleOptions:
+    """The options for creating a bundle.
+
+    `kubernetes` lists the versions of an upgrade path, including the inventory's. `releases` lists the distribution
+    releases of the hosts and the control machine (`bookworm`); the default is this machine's. Files contained in
+    `since` are omitted. `key` is the signing key. `architectures` are those of the hosts and the control machine.
+    """
+
+    kubernetes: tuple[Version, ...] = ()
+    releases: tuple[str, ...] = ()
+    since: Bundle | None = None
+    key: Path | None = None
+    architectures: tuple[str, ...] = (Architecture.AMD64,)
+
+
+def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: Sink) -> BundleManifest:
+    """Write a bundle to `target`. Downloads completed before an interruption are reused.
+
+    Raises ArtifactError, CommandFailed.
+    """
+    cache = default_cache()
+    os_release = read_os_release()
+    releases = options.releases or (os_release.get("VERSION_CODENAME", ""),)
+    versions = tuple(sorted({cluster.kubernetes, *options.kubernetes}))
+    clusters = [replace(cluster, kubernetes=version) for version in versions]
+    architectures = options.architectures
+    found: dict[Artifact, str | None] = {}
+    for one in clusters:
+        for artifact, arch in _fetch_all(one, architectures, cache, emit):
+            found.setdefault(artifact, arch)  # an image that has only one platform is the same file for all
+    packages = {key: _fetch_packages(cluster, *key, cache, emit) for key in product(releases, architectures)}
+    with cache.work_directory("bundle", LOCK_SECONDS, lambda: emit(Progress(target.name, 0, None, "steps"))) as work:
+        builder = BundleBuilder(grouped(cache.contents(), lambda stored: stored.artifact.sha256))
+        for artifact, arch in found.items():
+            builder.add(_bundle_path(artifact, arch), artifact, _licence(artifact), arch)
+        for (release, arch), debs in packages.items():
+            directory = repository_path(release, arch)
+            emit(Progress(f"packages for {release}", 0, None, "steps"))
+            for deb in debs:
+                builder.add(f"{directory}/{file_name(deb)}", deb, deb_license(deb.path), arch)
+            builder.add_document(f"{directory}/{PACKAGES}", package_index(debs).encode(), work)
+            emit(Progress(f"packages for {release}", 1, 1, "steps"))
+        emit(Progress(NAME, 0, None, "steps"))
+        pythons = _python_versions({release: debs for (release, _), debs in packages.items()})
+        for wheel in collect_wheels(pythons, architectures, work):
+            builder.add_wheel(wheel)
+        emit(Progress(NAME, 1, 1, "steps"))
+        builder.add_document(INSTALLER, files(bundles).joinpath(INSTALLER).read_bytes(), work)
+        contents = BundleManifest(
+            made_by=f"{NAME} {version(NAME)}",
+            cluster=cluster.name,
+            kubernetes=tuple(map(str, versions)),
+            arch=",".join(architectures),
+            releases=releases,
+            since=options.since.digest if options.since else None,
+            items=tuple(builder.items.values()),
+        )
+        builder.add_document(SBOM_FILE, render_sbom(contents, _modules(), os_release.get("ID", "")), work)
+        contents = contents.model_copy(update={"items": _installer_first(builder.items.values())})
+        return write_bundle(target, contents, _new_files(builder, options.since), work, emit, options.key)
+
+
+def _fetch_all(
+    cluster: Cluster, architectures: Sequence[str], cache: Cache, emit: Sink
+) -> Iterator[tuple[Artifact, str | None]]:
+    """Fetch all binaries, images and charts, including those that hosts would otherwise download.
+
+    Each comes with its architecture, or with None if it suits all.
+    """
+    release = release_of(cluster)
+    of_addons = addon_files.charts(cluster, release)
+    charts = [*of_addons.values(), *cluster.settings.charts.values()]
+    tools = [*(["helm"] if charts else []), *(["crane"] if cluster.settings.registry.on else [])]
+    wanted = wanted_artifacts(cluster, *tools)
+    found = [(one, arch) for arch in architectures for one in fetch_artifacts(cluster, wanted, arch, emit).values()]
+    planning = None
+    if charts:
+        helm = local_helm(cluster, emit)
+        yield from ((fetch_chart(chart, cluster, helm, cache), None) for chart in charts if chart.is_remote)
+        planning = ChartPlanner(cluster, (), None, helm, cache=cache, addon_charts=of_addons)
+        for name, arch in product(addon_images(cluster, helm, cache), architectures):
+            found.append((fetch_image(name, None, replace(source_settings(cluster), arch=arch), cache, emit), arch))
+    yield from found
+    yield from (
+        (fetch_manifest(name, one, cluster, cache), None) for name, one in cluster.settings.manifests.items() if one.url
+    )
+    if cluster.settings.registry.on:
+        emit(Progress("images of manifests and charts", 0, None, "steps"))
+        manifests = load_user_objects(cluster, cache, emit)
+        sent = [artifact.reference for artifact, _ in found if artifact.reference]
+        images = user_images(
+            cluster, manifests, planning, sent, architectures, cache, local_binary(cluster, release.ref("crane"), emit)
+        )
+        yield from ((image.archive, None) for image in images)
+        emit(Progress("images of manifests and charts", 1, 1, "steps"))
+    elif cluster.settings.manifests or cluster.settings.charts:
+        emit(Note(_NO_IMAGES, level="warning"))
+
+
+def _fetch_packages(cluster: Cluster, release: str, arch: str, cache: Cache, emit: Sink) -> tuple[Artifact, ...]:
+    """Fetch all .deb packages that hosts and the control machine may need, down to libc: any may be missing there."""
+    proxy = cluster_proxy(cluster)
+    environment = proxy.environment if proxy else None
+    own = {name for settings in cluster.all_settings for name in settings.host.packages}
+    wanted = (*ALL, *CONTROL_MACHINE, *sorted(own))
+    return fetch_packages(
+        wanted, release=release, arch=arch, installed={}, cache=cache, emit=emit, environment=environment
+    ).debs
+
+
+def _bundle_path(artifact: Artifact, arch: str | None) -> str:
+    name = with_architecture(f"{artifact.ref.name}-{artifact.ref.version}", arch)
+    name = name.replace(":", "-")  # a digest, or a registry's port
+    match artifact.ref.kind:
+        case ArtifactKind.IMAGE:
+            return f"images/{name}.tar.gz"
+        case ArtifactKind.CHART:  # two repositories may have different charts with the same name
+            return f"charts/{artifact.sha256[:8]}/{name}.tgz"
+        case ArtifactKind.MANIFEST:
+            return f"manifests/{artifact.sha256}.yaml"
+        case _:
+            return f"binaries/{name}.gz"
+
+
+def _licence(artifact: Artifact) -> str | None:
+    catalogue = load_catalogue()
+    entry = catalogue.entries().get(artifact.ref.name)
+    return catalogue.projects[entry.project].licence if entry and entry.kind is artifact.ref.kind else None
+
+
+def _modules() -> dict[str, str]:
+    """Return the Go module of each binary, keyed by binary name."""
+    recipes = [project.go for project in load_catalogue().projects.values() if project.go]
+    return {command: recipe.module for recipe in recipes for command in recipe.commands}
+
+
+def _python_versions(debs_by_release: Mapping[str, Sequence[Artifact]]) -> set[str]:
+    """Return the Python versions of these distribution releases that kbootstrap supports, e.g. `3.11`.
+
+    Raises ArtifactError.
+    """
+    found = {
+        ".".join(deb.ref.version.split(".")[:2])
+        for debs in debs_by_release.values()
+        for deb in debs
+        if deb.ref.name == PYTHON
+    }
+    usable = {version for version in found if tuple(map(int, version.split("."))) >= OLDEST_PYTHON}
+    if not usable:
+        raise ArtifactError(
+            f"kbootstrap does not support the Python version of {', '.join(debs_by_release)}",
+            hint="also pass --release for the machine that will run kbootstrap",
+        )
+    return usable
+
+
+def _installer_first(items: Iterable[BundleItem]) -> tuple[BundleItem, ...]:
+    """Sort the installer's files (documents, wheels) to the start of the bundle, since it may be on a slow disk."""
+    return tuple(sorted(items, key=lambda item: (item.kind != "document", item.kind != "wheel", item.path)))
+
+
+def _new_files(builder: BundleBuilder, since: Bundle | None) -> Mapping[str, Path]:
+    """Return the files to write to the bundle: all but those that the earlier bundle `since` put into the cache."""
+    known = {item.sha256 for item in since.contents.items if item.keys} if since else set()
+    return {path: file for path, file in builder.files.items() if builder.items[path].sha256 not in known}

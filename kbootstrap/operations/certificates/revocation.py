@@ -1,0 +1,75 @@
+"""`access revoke`: end the permissions of kubeconfigs."""
+
+from dataclasses import dataclass, field, replace
+
+from kbootstrap.engine.journal import current_time
+from kbootstrap.errors import Advice, CheckFailed, InvalidInput, KbootstrapError
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.validation.schema_errors import did_you_mean
+from kbootstrap.operations.certificates.kubeconfig import access_needs, control_planes
+from kbootstrap.workflows.access.issued import IssuedKubeconfig
+from kbootstrap.workflows.access.operations import UNRECORDED, record_in_history, require_records
+from kbootstrap.workflows.access.store import Records, write_bindings, write_locally, write_to_hosts
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+
+
+@dataclass(frozen=True, slots=True)
+class Revocation:
+    """The kubeconfigs of a name that are now revoked, those that still work, and the hosts that lack the record."""
+
+    revoked: tuple[IssuedKubeconfig, ...]
+    irrevocable: tuple[IssuedKubeconfig, ...]
+    unrecorded: tuple[str, ...]
+
+
+@dataclass(slots=True)
+class Revoke:
+    """Revokes the kubeconfigs of a user, or the one with this ID, unique user name or unique group.
+
+    Raises InvalidInput if there is none, and CheckFailed if the revocation is recorded, but not in effect.
+    """
+
+    name: str
+    result: Revocation = field(init=False)
+    request = Request(Kind.ACCESS)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return access_needs(cluster)
+
+    def propose(self, run: Run) -> Proposal:
+        found = require_records(run.cluster, control_planes(run))
+        known = found.unexpired()
+        named = [one for one in known if self.name in (one.user, one.id, one.identity, one.object_name)]
+        if not named:
+            suggestion = did_you_mean(self.name, [record.user for record in known])
+            hint = f"did you mean {suggestion!r}?" if suggestion else Advice(f"see {{}}; {UNRECORDED}", "access list")
+            raise InvalidInput(f"no unexpired kubeconfig has the user or ID {self.name!r}", hint=hint)
+        title = f"revoke the kubeconfigs of {self.name}"
+        return Proposal([action(run, "revoke", title, lambda: self._revoke(run, found, named), reported=False)])
+
+    def _revoke(self, run: Run, found: Records, named: list[IssuedKubeconfig]) -> None:
+        connections, command, now = control_planes(run), ("access", "revoke", self.name), current_time()
+        revoked = tuple(replace(record, revoked=record.revoked or now) for record in named if record.revocable)
+        write_locally(run.cluster, revoked)
+        stored = write_to_hosts(connections, found, revoked)
+        try:
+            write_bindings(connections, found, revoked)
+        except KbootstrapError as error:
+            record_in_history(connections, " ".join(command), len(revoked), error.message)
+            raise CheckFailed(
+                f"{self.name} is not revoked yet: {error.message}",
+                output=error.output,
+                hint=Advice("see {}; when the API works, {} or {} completes it", "status", command, "up"),
+            ) from error
+        if any(found.is_bound(record) or record not in named for record in revoked):
+            record_in_history(connections, " ".join(command), len(revoked))
+        if found.unchecked and any(record.direct for record in revoked):
+            raise CheckFailed(
+                f"{self.name} is not revoked yet: the apiserver of {', '.join(found.unchecked)} ignores revocations",
+                hint=Advice("{} completes it; if not, see 'How revocation works' in `kbootstrap manual access`", "up"),
+            )
+        irrevocable = tuple(record for record in named if not record.revocable and found.state(record) == "valid")
+        unrecorded = tuple(host.name for host in run.cluster.control_planes if host.name not in stored)
+        self.result = Revocation(revoked, irrevocable, unrecorded)

@@ -1,0 +1,99 @@
+"""`node resume`: return a drained or fenced host to service.
+
+The inventory is applied to the host first, because other runs have skipped it: its daemons must not start with an
+outdated configuration or version.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+
+from kbootstrap.engine.plan import Plan
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.errors import PreflightFailed
+from kbootstrap.events import Note
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.nodes.drain import named_host, steps_stage
+from kbootstrap.operations.nodes.out_of_service import may_be_fenced, remove_taint
+from kbootstrap.workflows.converge.apply import playbook_stage
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.guards.balancers import return_to_proxies
+from kbootstrap.workflows.guards.context import GuardContext
+from kbootstrap.workflows.guards.drain import uncordon_drained
+from kbootstrap.workflows.guards.lvs import return_to_lvs
+from kbootstrap.workflows.hosts.maintenance import end_maintenance, record_maintenance
+from kbootstrap.workflows.operation.admission import way_on
+from kbootstrap.workflows.operation.proposal import Proposal, action
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+
+PHASE = "resume"
+
+
+@dataclass(frozen=True, slots=True)
+class Resume:
+    """Applies the inventory to the host, waits for its gates, and lets clients and pods return.
+
+    After a failure the host is still in maintenance. On a host that is not, this undoes an interrupted drain.
+    """
+
+    name: str
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.NODE_RESUME, f"node resume {self.name}", (self.name,))
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs((named_host(cluster, self.name).name,), including=(self.name,))
+
+    def propose(self, run: Run) -> Proposal:
+        cluster, name, entry = run.cluster, self.name, run.maintenance.get(self.name)
+        for one in run.unfinished:
+            if one.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in one.hosts:
+                message = f"{one.description}; nothing was changed"
+                raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-unfinished")
+        ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
+        title = "remove the out-of-service taint once its former pods are gone"
+        untaint = [action(run, "untaint", title, partial(remove_taint, ctx), host=name)] if may_be_fenced(ctx) else []
+        if not (entry or untaint):
+            run.emit(Note("is not in maintenance, and not fenced", name))
+        if not layout_of(cluster).converges:
+            return Proposal(untaint)
+        request = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
+        catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, request, run.emit))
+        last = steps_stage(ctx, PHASE, dict(_steps(ctx)))
+        if entry is None:
+            last = last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))
+            return Proposal([catch_up, *untaint, last])
+
+        def apply(plan: Plan) -> None:
+            record_maintenance(cluster, run.connections, replace(entry, resuming=True))
+            catch_up.apply(plan)
+
+        return Proposal([replace(catch_up, apply=apply), *untaint, last])
+
+
+def resume_playbook() -> Playbook:
+    """Return the playbook of `up` without its cluster objects, followed by the gates and the VIPs of resume.yml."""
+    up, gates = builtin_playbook("up"), builtin_playbook("resume").phases
+    postponed = {name for phase in gates for name in phase.components}
+
+    def before_gates(phase: Phase) -> Phase:
+        if phase.hosts == "first-control-plane":  # one of them would uncordon the node
+            return phase.model_copy(update={"hosts": (), "components": ()})
+        return phase.model_copy(update={"components": tuple(one for one in phase.components if one not in postponed)})
+
+    return up.model_copy(update={"phases": (*map(before_gates, up.phases), *gates)})
+
+
+def _steps(ctx: GuardContext) -> Iterator[tuple[str, Callable[[], None]]]:
+    """Yield the title and function of each step that follows the gates."""
+    if ctx.host.is_control_plane:
+        yield "wait until the proxies use the apiserver", partial(return_to_proxies, ctx)
+    if ctx.host.is_control_plane and ctx.cluster.lvs is not None:
+        yield "restore its weight in LVS", partial(return_to_lvs, ctx)
+    if ctx.host.is_node:
+        yield "uncordon the node, unless someone else cordoned it", partial(uncordon_drained, ctx)
+    yield "record it as in service", partial(end_maintenance, ctx.cluster, ctx.connections, (ctx.host.name,))

@@ -1,0 +1,110 @@
+"""The pods, Secrets and kubeconfigs that depend on the keys that a rotation replaces."""
+
+import base64
+import secrets
+from collections.abc import Iterator
+from contextlib import suppress
+from datetime import UTC, datetime
+
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
+from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.node.kubelet import POD_TOKENS
+from kbootstrap.errors import CommandFailed
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.certificates import PRINT_CERTIFICATES, parse_printed_certificates
+from kbootstrap.facts.installed.tokens import pods_signed_by, signing_key
+from kbootstrap.operations.rotation.api import RESUME_HINT, Hosts
+from kbootstrap.pki.digests import key_ids
+from kbootstrap.pki.pem import certificates, is_signed_by
+from kbootstrap.pki.replacement import replaced_ids, stranded_before
+from kbootstrap.pki.rotation_record import Key, RotationRecord
+from kbootstrap.steps.step import quote
+from kbootstrap.workflows.access.store import describe, valid_kubeconfigs
+from kbootstrap.workflows.hosts.parallel import on_all
+
+_TOKEN_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - a type of Secret
+_OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"
+
+
+def clients(hosts: Hosts, record: RotationRecord) -> list[str]:
+    """Describe the credentials that stop working when the old keys are dropped, and that only their users can renew."""
+    found = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
+    if Key.SERVICE_ACCOUNT in record.pairs:
+        found += [f"the token in Secret {name}, which gets a new one" for name in old_token_secrets(hosts, record)]
+        found.append("tokens from `kubectl create token`")
+    return found
+
+
+def renew_token_secrets(hosts: Hosts, record: RotationRecord) -> None:
+    """Remove old tokens from service account token Secrets, so that the controller-manager issues new ones."""
+    names = (name.split("/") for name in old_token_secrets(hosts, record))
+    hosts.patch([f"/api/v1/namespaces/{space}/secrets/{name}" for space, name in names], {"data": {"token": None}})
+
+
+def old_token_secrets(hosts: Hosts, record: RotationRecord) -> list[str]:
+    """The names of the service account token Secrets without a token from the new key, also those from a backup."""
+    new = key_ids(record.pairs[Key.SERVICE_ACCOUNT].new)
+    listed = hosts.list("secrets", (".data.token",), f"type={_TOKEN_TYPE}")
+    return [name for name, token in listed if signing_key(base64.b64decode(token).decode(errors="replace")) not in new]
+
+
+def old_token_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
+    """The names of the running pods that have a mounted token from the old key."""
+    old = replaced_ids(record.pairs[Key.SERVICE_ACCOUNT])
+    nodes = {host.name: hosts.connections[host.name] for host in hosts.cluster.nodes}
+    tokens = on_all(nodes, lambda _name, node: read_facts(node, (POD_TOKENS,))[POD_TOKENS])
+    uids = {uid for of_node in tokens.values() for uid in pods_signed_by(of_node, old)}
+    pods = hosts.list("pods", (".metadata.uid", ".metadata.deletionTimestamp"), "status.phase=Running") if uids else ()
+    return [name for name, uid, deleted in pods if uid in uids and not deleted]
+
+
+def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
+    """The names of the running pods that lose the API at the switch, unless they read the cluster's CA again."""
+    moment = stranded_before(record, datetime.now(UTC))
+    if moment is None:
+        return []
+    mounted = ".spec.volumes[*].projected.sources[*].configMap.name"
+    fields = (".status.containerStatuses[*].state.running.startedAt", mounted, ".metadata.deletionTimestamp")
+    return [
+        name
+        for name, starts, config_maps, deleted in hosts.list("pods", fields, "status.phase=Running")
+        if "kube-root-ca.crt" in config_maps.split()
+        and not deleted
+        and any(datetime.fromisoformat(start) < moment for start in starts.split())
+    ]
+
+
+def restart_dns(hosts: Hosts) -> None:
+    """Replace the pods of CoreDNS, so that they read the cluster's CA again."""
+    restart = kubectl(f"--namespace=kube-system rollout restart {DNS_WORKLOADS}")
+    hosts.output(hosts.control_plane, restart, "CoreDNS cannot be restarted")
+
+
+def _kubeconfigs(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
+    if Key.CA in record.pairs:
+        old = replaced_ids(record.pairs[Key.CA])
+        for issued in valid_kubeconfigs(hosts.cluster, hosts.connections):
+            if issued.ca_key in old:
+                yield f"the kubeconfig of {describe([issued])}, valid until {issued.expires[:10]}"
+        yield "kubeconfigs from kbootstrap 0.3 or earlier, and other unrecorded client certificates"
+
+
+def _secrets_with_certificates(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
+    """Describe the Secrets with a certificate from an old CA, also in a kubeconfig. No key leaves the host."""
+    old = {key: list(certificates(pair.old)) for key, pair in record.pairs.items() if key != Key.SERVICE_ACCOUNT}
+    if not old:
+        return
+    marker = f"secret-{secrets.token_hex(8)}"
+    values = '{{range .data}}{{"\\n"}}{{base64decode .}}{{end}}'
+    template = f"{{{{range .items}}}}{marker} {{{{.metadata.namespace}}}}/{{{{.metadata.name}}}}{values}\n{{{{end}}}}"
+    get = kubectl(f"get secrets --all-namespaces --field-selector={_OTHER_SECRETS} -o go-template={quote(template)}")
+    rules = f'$1 == "{marker}" {{ print "file " $2; inside = 0 }}{PRINT_CERTIFICATES}'
+    failure = "secrets cannot be listed"
+    text = hosts.output(hosts.control_plane, f"{{ {get} && echo {marker} end; }} | awk {quote(rules)}", failure)
+    if not text.endswith("file end"):
+        raise CommandFailed(failure, host=hosts.control_plane.name, hint=RESUME_HINT)
+    for secret in parse_printed_certificates(text.encode()):
+        with suppress(ValueError):
+            held = list(certificates(secret.pem))
+            for key in (key for key, issuers in old.items() if any(is_signed_by(one, issuers) for one in held)):
+                yield f"Secret {secret.path}, which has a certificate from the old {key}"

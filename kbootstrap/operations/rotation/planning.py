@@ -1,0 +1,102 @@
+"""The checks before a rotation, and the description of what it will do."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed
+from kbootstrap.events import Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.pki import gather_pki, pki_facts
+from kbootstrap.grouping import grouped, named
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.rotation.api import Hosts
+from kbootstrap.operations.rotation.dependents import clients, stranded_pods
+from kbootstrap.pki.ca import Pki
+from kbootstrap.pki.certificate import parse_certificates
+from kbootstrap.pki.encryption import SECRETS
+from kbootstrap.pki.kms import configured_encryption, former_plugins
+from kbootstrap.pki.replacement import begin_rotation, keys_named
+from kbootstrap.pki.rotation_record import RotationRecord
+from kbootstrap.pki.supplied import replacement_cas
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.hosts.parallel import on_all
+
+_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network", "node-disks")
+"""The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlannedRotation:
+    """A rotation that may begin or resume. `clients` lose access; `pending` changes of `up` are applied too."""
+
+    record: RotationRecord
+    resumed: bool
+    replaced: tuple[str, ...]
+    clients: tuple[str, ...]
+    pending: tuple[str, ...]
+    stranded: tuple[str, ...]
+    """The pods that must restart before the switch."""
+
+
+def rotation_playbook() -> Playbook:
+    """The phases of `up` that bring the hosts to a stage of a rotation."""
+    playbook = builtin_playbook("up")
+    empty = {"components": (), "checks": (), "always": False}
+    phases = (phase.model_copy(update=empty) if phase.phase in _SKIPPED_PHASES else phase for phase in playbook.phases)
+    return playbook.model_copy(update={"phases": tuple(phases)})
+
+
+def read_pki(hosts: Hosts) -> Pki:
+    """Read the cluster's keys. Raises PreflightFailed if it has none."""
+    seen = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
+    pki = gather_pki(hosts.cluster, seen, datetime.now(UTC))
+    if pki is None:
+        raise PreflightFailed(
+            "the control-plane hosts have no keys: there is no cluster yet", hint=Advice("{} creates it", "up")
+        )
+    return pki
+
+
+def plan_rotation(hosts: Hosts, pki: Pki, name: str, emit: Sink) -> PlannedRotation:
+    """Plan the rotation `name`, or the rest of it. Changes nothing. Raises PreflightFailed and InvalidInput."""
+    cluster, record, now = hosts.cluster, pki.rotation, datetime.now(UTC)
+    if not record.in_progress:
+        days, key_type = cluster.settings.certificates.authority_days, cluster.settings.service_accounts.key_type
+        supplied = replacement_cas(pki, cluster, keys_named(name))
+        record = begin_rotation(pki, name, supplied, cluster.name, now, days, key_type)
+    pending = _pending_changes(hosts, record, emit)
+    try:
+        affected, stranded = tuple(clients(hosts, record)), tuple(stranded_pods(hosts, record))
+    except KbootstrapError as error:  # the rotation may be what brings the API back
+        affected, stranded = (f"unknown clients: {error.message}",), ()
+    replaced = (*_replaced(record), *(_plugin_changes(pki, cluster) if record.encryption_secret else ()))
+    return PlannedRotation(record, pki.rotation.in_progress, replaced, affected, pending, stranded)
+
+
+def _pending_changes(hosts: Hosts, record: RotationRecord, emit: Sink) -> tuple[str, ...]:
+    """Run the checks of `up`, and describe its changes. There is no such plan with an expired CA."""
+    if any(pair.expired for pair in record.pairs.values()):
+        return ()
+    plan = check_and_plan(hosts.cluster, hosts.connections, PlaybookRequest(rotation_playbook()), emit).plan
+    due = ((change.title, task.host) for task in plan.tasks for change in task.changes if not change.losses)
+    by_title = grouped(due, lambda pair: pair[0])
+    return tuple(f"{title}, on {named(host for _, host in pairs)}" for title, pairs in by_title.items())
+
+
+def _plugin_changes(pki: Pki, cluster: Cluster) -> Iterator[str]:
+    config = configured_encryption(pki, cluster)
+    for plugin in former_plugins(config, cluster.settings.kube_apiserver.kms):
+        yield f"the KMS plugin {plugin.name}: afterward, only earlier backups need it"
+    if (writer := config.providers(SECRETS)[0]).kms:
+        yield f"not the KMS plugin {writer.name}: all Secrets are rewritten with its current key"
+
+
+def _replaced(record: RotationRecord) -> Iterator[str]:
+    for key in keys_named(record.name):
+        old = parse_certificates(record.pairs[key].old) if key in record.pairs else ()
+        yield from (f"{key}: {one.subject}, valid until {one.not_after:%Y-%m-%d}" for one in old)
+        if not old:
+            yield f"{key} key"

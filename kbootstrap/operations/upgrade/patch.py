@@ -1,0 +1,82 @@
+"""`patch`: install the distribution's updates one host at a time, in the phases and with the guards of `reboot`."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from kbootstrap.components.context import HostContext
+from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
+from kbootstrap.engine.playbook import Phase
+from kbootstrap.facts.system.updates import Updates
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.upgrade.gates import rollout_stage
+from kbootstrap.operations.upgrade.reboot import rolling_playbook
+from kbootstrap.operations.upgrade.updates import UpdateFinder
+from kbootstrap.probes.recording import Recording
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.package import InstallUpdates
+from kbootstrap.steps.reboot import RebootIfNeeded
+from kbootstrap.steps.step import Step
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.guards.turns import UNFINISHED
+from kbootstrap.workflows.guards.vips import ACTIVE
+from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+from kbootstrap.workflows.probing.reboots import probe_across_reboots
+
+_RESUME_KEEPALIVED = Command(
+    f"start {KEEPALIVED}, which an interrupted run stopped",
+    f"systemctl start {KEEPALIVED}",
+    unless=f"[ ! -e {UNFINISHED} ] || {ACTIVE}",
+)
+"""Without this, only a reboot would start it, and the updates may not need one."""
+
+
+@dataclass(slots=True)
+class Patch:
+    """Installs updates on the hosts of `limit`. `updates` has each host's updates once the run has looked for them."""
+
+    limit: tuple[str, ...] = ()
+    security_only: bool = False
+    reboot: bool = True
+    """Whether to reboot the hosts that need it."""
+    updates: dict[str, Updates] = field(default_factory=dict)
+    probes: bool = True
+    """Whether to measure the impact on pods."""
+    recording: Recording | None = None
+    run_id: str = ""
+
+    @property
+    def request(self) -> Request:
+        options = f"{' --security-only' if self.security_only else ''}{'' if self.reboot else ' --no-reboot'}"
+        return Request(Kind.PATCH, f"patch{options}")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(self.limit)
+
+    def propose(self, run: Run) -> Proposal:
+        finder = UpdateFinder(run.cluster, run.emit, self.security_only, run.dry_run)
+        self.updates = finder.find(run.targets)
+        request = PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=self._steps)
+        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
+        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
+
+        @contextmanager
+        def downloaded() -> Iterator[None]:  # not a stage: a failed download leaves nothing to resume
+            finder.download(run.targets, self.updates)
+            if not (self.probes and stage.plan.changes):
+                yield
+                return
+            emit, self.recording, self.run_id = run.emit, Recording(()), run.owner.run
+            with probe_across_reboots(run.cluster, run.connections, stage.plan, self.recording, emit) as run.emit:
+                yield
+            run.emit = emit
+
+        return Proposal([stage], around=downloaded, health=run.cluster)
+
+    def _steps(self, phase: Phase, ctx: HostContext) -> Sequence[Step]:
+        if not phase.rolling:
+            return [_RESUME_KEEPALIVED] if phase.phase == "returns" and ctx.host in ctx.cluster.vip_hosts else []
+        updates = self.updates[ctx.host.name]
+        return [InstallUpdates(updates, ctx.distro), *([RebootIfNeeded(updates.is_due)] if self.reboot else [])]

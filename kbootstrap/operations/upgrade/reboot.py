@@ -1,0 +1,101 @@
+"""`reboot`: reboot hosts one at a time, with the same guards as an upgrade.
+
+A marker file, which the reboot removes, tells a resumed run which hosts are left.
+"""
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import PurePosixPath
+
+from kbootstrap.components.context import HostContext
+from kbootstrap.engine.plan import Plan
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.system.boot import REBOOT_MARKER, RebootDue
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.upgrade.gates import rollout_stage
+from kbootstrap.steps.reboot import Reboot
+from kbootstrap.steps.step import Step
+from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
+from kbootstrap.workflows.converge.playbooks import builtin_playbook
+from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.workflows.operation.request import Kind, Needs, Request
+from kbootstrap.workflows.operation.run import Run
+
+_UNMARKED = "unmarked"
+"""In the memory of a run that has not marked all its hosts, so that the markers do not say what is left."""
+
+
+@dataclass(frozen=True, slots=True)
+class RollingReboot:
+    """Reboots all hosts of `limit`, or only those whose packages require it."""
+
+    limit: tuple[str, ...] = ()
+    only_needed: bool = False
+
+    @property
+    def request(self) -> Request:
+        return Request(Kind.REBOOT)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return Needs(self.limit)
+
+    def propose(self, run: Run) -> Proposal:
+        is_resuming = not self.only_needed and _resumes(run)
+        reboots_all = not (self.only_needed or is_resuming)
+        if not is_resuming:
+            run.memory[_UNMARKED] = run.owner.run
+
+        def steps(phase: Phase, _ctx: HostContext) -> Sequence[Step]:
+            return [Reboot(requested=reboots_all)] if phase.rolling else []
+
+        request = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
+        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
+        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
+
+        def apply(plan: Plan) -> None:
+            if reboots_all:
+                _mark(run)
+            stage.apply(plan)
+
+        return Proposal([replace(stage, apply=apply)], health=run.cluster)
+
+
+def rolling_playbook(name: str) -> Playbook:
+    """Return the phases, guards and gates of reboot.yml, for a caller that supplies the rolling phases' steps."""
+    reboot = builtin_playbook("reboot")
+    phases = tuple(phase.model_copy(update={"components": ()}) if phase.rolling else phase for phase in reboot.phases)
+    return reboot.model_copy(update={"name": name, "phases": phases})
+
+
+def _resumes(run: Run) -> bool:
+    """Whether the run continues an unfinished reboot that had marked all of this run's hosts."""
+    covering = [
+        one
+        for one in run.unfinished
+        if one.kind == Kind.REBOOT and _UNMARKED not in one.memory
+        if one == run.resumed or not one.hosts or run.targets.keys() <= {*one.hosts}
+    ]
+    if not covering:
+        return False
+    seen = on_all(run.targets, lambda _name, host: read_facts(host, (RebootDue(),))[RebootDue()])
+    # After a failure, the user may want to repair a single host with another reboot.
+    is_retry = not run.resumed and len(run.request.hosts) == 1 and covering[-1].error
+    if marked := [name for name, state in seen.items() if state.run]:
+        run.emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
+    elif not is_retry and any(one in run.taken_over for one in covering):
+        run.emit(Note("resuming an interrupted run, which has rebooted all its hosts"))
+    else:
+        return False
+    run.memory.pop(_UNMARKED, None)
+    return True
+
+
+def _mark(run: Run) -> None:
+    directory = PurePosixPath(REBOOT_MARKER).parent
+    line = f"umask 022; mkdir -p {directory}; echo {shlex.quote(run.owner.run)} >{REBOOT_MARKER}"
+    on_all(run.targets, lambda _name, host: host.run(line).require("could not write the reboot marker file"))
+    del run.memory[_UNMARKED]
