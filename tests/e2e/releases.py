@@ -30,9 +30,9 @@ def with_release(testbed: Testbed, commit: str) -> Testbed:
     return replace(testbed, program=install_release(commit), environment={**testbed.environment, "PYTHONPATH": ""})
 
 
-def released_file(commit: str, path: str) -> bytes:
+def released_file(commit: str, path: str) -> str:
     """Return a file of a release."""
-    return subprocess.check_output(["git", "-C", ROOT, "show", f"{commit}:{path}"])
+    return subprocess.check_output(["git", "-C", ROOT, "show", f"{commit}:{path}"], text=True)
 
 
 def current_artifacts() -> dict[str, object]:

@@ -194,7 +194,7 @@ def test_takeover(taken: Testbed) -> None:
 
 
 def test_a_playbook_of_the_release_repairs_drift(taken: Testbed) -> None:
-    (taken.directory / "up.yml").write_bytes(released_file(LATEST, "playbooks/up.yml"))
+    (taken.directory / "up.yml").write_text(released_file(LATEST, "playbooks/up.yml"))
     taken.ssh("w1", "systemctl stop kube-proxy")
     taken.run("playbook", "run", "up.yml").expect(0, "1 change")
     assert taken.ssh("w1", "systemctl is-active kube-proxy") == "active"

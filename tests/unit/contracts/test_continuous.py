@@ -36,6 +36,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from tests.e2e.conftest import wait_until
+from tests.e2e.releases import released_file
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.contracts.cached import program
 
@@ -326,7 +327,9 @@ def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
     for directory in (recording.target, recording.world.directory):
         shutil.rmtree(directory)
     # Without its low priority, which would starve the recorder in the same session.
-    loader = jinja2.FunctionLoader(lambda name: released_file(f"templates/{name}").replace("echo 10", "echo 0"))
+    loader = jinja2.FunctionLoader(
+        lambda name: released_file("30a5bd41", f"templates/{name}").replace("echo 10", "echo 0")
+    )
     released = jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
     for name, file in (("etcd-backup.sh.j2", "etcd-backup"), ("retention.awk.j2", "retention.awk")):
         (tmp_path / file).write_text(released.get_template(f"backup/{name}").render(asdict(recording.world.program)))
@@ -343,7 +346,3 @@ def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
     for revision in (old, between):
         with recording.replayed(revision) as (_, client):
             require_same_keys(client, recording.client, revision)
-
-
-def released_file(path):
-    return subprocess.run(["git", "show", f"30a5bd41:{path}"], capture_output=True, text=True, check=True).stdout
