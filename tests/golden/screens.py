@@ -49,10 +49,9 @@ from kbootstrap.workflows.status.backups import summarize
 from kbootstrap.workflows.status.certificates import Certificates
 from kbootstrap.workflows.status.diagnosis import diagnose
 from tests.unit.drills.reports.examples import suite
-from tests.unit.operations.certificates import test_check as test_certificates
 from tests.unit.workflows import preflight_facts, rollouts
 from tests.unit.workflows.access.world import EXAMPLE
-from tests.unit.workflows.status import test_status
+from tests.unit.workflows.status import test_certificates, test_status
 
 DOMAIN = "k8s-production.example.net"
 NOW = test_status.NOW
