@@ -10,16 +10,20 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
+from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.control_plane import etcd, joining, leaving
 from kbootstrap.components.endpoint import edge, keepalived, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.node import flannel
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.drills.faults.members import rejoin_script
-from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.fact import Facts, group_by_class
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
+from kbootstrap.workflows.converge.apply import applicable_checks
+from kbootstrap.workflows.preflight.checks import preflight_facts
+from kbootstrap.workflows.status.status import all_facts
 from tests.golden.bare import bare
 from tests.golden.contexts import NOW, SHOWN, TOPOLOGIES, pki, steps
 
@@ -233,6 +237,24 @@ def test_shellcheck_accepts_what_steps_run(tmp_path: Path) -> None:
         body = "".join(f"(\n{script}\n)\n" for script in some)
         files[-1].write_text(f"#!/bin/sh\nfetch() {{ :; }}\nfetch a b\n{body}")
     run("shellcheck", "--severity=warning", *map(str, files))
+
+
+@needs("shellcheck")
+def test_shellcheck_accepts_facts_and_checks(tmp_path: Path) -> None:
+    scripts = {}
+    for topology, name in HOSTS:
+        cluster = TOPOLOGIES[topology]
+        host = cluster.host(name)
+        of_steps = (fact for _, wanted in steps(cluster, name) for step in wanted for fact in step.needs())
+        for group in group_by_class((*of_steps, *preflight_facts(cluster, host), *all_facts(cluster, host))):
+            scripts.setdefault(type(group[0]).__name__, type(group[0]).script(group))
+        for check in applicable_checks(CheckContext(cluster, host, cluster.hosts), [*CHECKS]):
+            scripts |= {check.name: check.script()} if check.probe else {}
+    assert len(scripts) > 60
+    for name, script in scripts.items():
+        (tmp_path / name).write_text(script)
+    intended = "--exclude=SC2010,SC2046,SC2154"  # ls for fixed names, word splitting, variables that are set by eval
+    run("shellcheck", "--shell=dash", "--severity=warning", intended, *(str(tmp_path / name) for name in scripts))
 
 
 @needs("shellcheck")
