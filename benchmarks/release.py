@@ -50,7 +50,7 @@ def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     start = partial(run, cwd=testbed.directory)
     yield "`--help` (s)", _seconds(lambda: start([str(testbed.program), "--help"], environment=testbed.environment))
     yield "a Tab (s)", _seconds(lambda: start([str(testbed.program)], environment=testbed.environment | TAB))
-    testbed.configure({"artifacts": current_artifacts()})
+    testbed.configure({"artifacts": current_artifacts(), "power": {}})  # the release lacks `power.status`
     testbed.kbootstrap("up")
     time.sleep(SETTLE_SECONDS)
     before, began = _cpu_seconds(testbed), time.monotonic()
