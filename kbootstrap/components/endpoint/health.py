@@ -42,7 +42,7 @@ apiserver is removed or restored."""
 class EndpointScript:
     """Template variables of `kube-endpoint`, the script that removes unhealthy apiservers from nginx's upstream list.
 
-    Times are in 1/100 s, except the three timeouts of checks, which are in seconds.
+    Times are in 1/100 s, except the two `check_timeout` fields, which are in seconds.
 
     On `check_timeout`: of 900 checks on a machine with seven runnable processes per core, 99% took less than 0.12 s and
     one took 0.4 s; with twenty processes, 0.7 s was too short.
@@ -78,7 +78,7 @@ class EndpointScript:
     table: str = TABLE
     check_timeout: int = 1
     final_check_timeout: int = 4
-    keep_alive_timeout: float = 0.1
+    keep_alive_timeout: int = 10
     keep_alive_rounds: int = 10
     failures: int = 2
     reset_after: int = 2

@@ -51,7 +51,7 @@ def watch(tmp_path):
             server.socket = tls.wrap_socket(server.socket, server_side=True)
             threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
             stack.callback(server.shutdown)
-        times = {"ca": tmp_path / "ca.crt", "check_timeout": 5, "keep_alive_timeout": 2, "keep_alive_rounds": rounds}
+        times = {"ca": tmp_path / "ca.crt", "check_timeout": 5, "keep_alive_timeout": 200, "keep_alive_rounds": rounds}
         world = stack.enter_context(World(tmp_path, (A, B), times=times))
         world.write("servers", "".join("server {}:{} max_fails=1;\n".format(*one.server_address) for one in servers))
         (tmp_path / "bin/openssl").unlink()
@@ -82,7 +82,7 @@ def test_curl_decides_after_any_other_response(watch, state):
     world.answers(B, "500")
     server.state = state
     until(lambda: world.states() == "in unready" and server.open == 0)
-    assert "--max-time 3 " in curl_calls(world)[1]
+    assert "--max-time 3.0 " in curl_calls(world)[1]
 
 
 def test_an_apiserver_that_refuses_only_new_connections_is_excluded(watch):
