@@ -47,6 +47,8 @@ def test_what_would_not_start_again_is_refused_first(testbed: Testbed) -> None:
     outcome.expect(REFUSED, "etcd.yaml.bak would keep", "peer.key is missing")
     testbed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
     testbed.run("restore", *IDENTITY, "--dry-run").expect(CHANGES)
+    # The kubelet has replaced cp2's etcd pod with that of the copy, and now replaces it again.
+    wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="status is healthy")
 
 
 def test_all_members_lose_their_data(testbed: Testbed) -> None:
