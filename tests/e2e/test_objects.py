@@ -125,6 +125,14 @@ class Shop:
     def get(self, what: str, namespace: str = "") -> dict[str, Any]:
         return json.loads(self.cluster.testbed.kubectl(f"-n {namespace or self.name} get {what} --output=json"))
 
+    def other_objects(self) -> list[dict[str, Any]]:
+        """Of a pod's status, only its conditions and containers' states: the kubelet's periodic sync updates more."""
+        items = self.get("deployments,replicasets,pods,services,configmaps", self.other)["items"]
+        for pod in (one for one in items if one["kind"] == "Pod"):
+            del pod["metadata"]["resourceVersion"]
+            pod["status"] = pod["status"]["conditions"], [one["state"] for one in pod["status"]["containerStatuses"]]
+        return items
+
     def probe(self, namespace: str) -> AtNodes:
         testbed, port = self.cluster.testbed, self.get("service/web", namespace)["spec"]["ports"][0]["nodePort"]
         return AtNodes(
@@ -202,7 +210,7 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
     cluster, testbed = shop.cluster, shop.cluster.testbed
     kept = ("service/web", "deployment/web", f"catalogs.{shop.name}.test/winter")
     specs, secret = [shop.get(what)["spec"] for what in kept], shop.get("secret/login")["data"]
-    others = shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"]
+    others = shop.other_objects()
     with probing(shop.probe(shop.other)) as probe:
         testbed.ssh("cp1", f"kubectl delete namespace/{shop.name} crd/catalogs.{shop.name}.test", timeout=180)
         wait_for_backup(cluster)
@@ -218,7 +226,7 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
     testbed.note(f"{restored.text}restore: {restored.seconds:.1f} s; the other application: {probe.summary(0)}")
 
     assert not probe.failures(), probe.summary(0)
-    assert shop.get("deployments,replicasets,pods,services,configmaps", shop.other)["items"] == others
+    assert shop.other_objects() == others
     assert [shop.get(what)["spec"] for what in kept] == specs
     assert shop.get("secret/login")["data"] == secret
     assert shop.get("pvc/data")["status"]["phase"] == "Bound"
