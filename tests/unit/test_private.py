@@ -19,7 +19,8 @@ with private_dir() as place:
     child = subprocess.Popen(["sleep", "60"], start_new_session=True)
     (place / "sleep.pid").write_text(str(child.pid))
     print(place, child.pid, flush=True)
-    time.sleep(60)
+    for _ in range(600):  # Python handles a signal that arrives just before a sleep only after it
+        time.sleep(0.1)
 """
 
 
