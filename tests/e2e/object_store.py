@@ -1,5 +1,6 @@
 """An object store on this machine: rclone's S3 server, backed by a directory that tests can inspect and damage."""
 
+import socket
 import subprocess
 import time
 import urllib.error
@@ -51,6 +52,7 @@ class ObjectStore:
 
     def start(self) -> None:
         """Start the server and wait until it responds."""
+        socket.create_server((self.address, self.port)).close()  # fails if the server of a killed run would respond
         options = [f"--addr={self.address}:{self.port}", f"--auth-key={ACCESS_KEY},{SECRET_KEY}", "--dir-cache-time=1s"]
         self._process = subprocess.Popen(
             [program(), "serve", "s3", "--config=", *options, self.directory],
