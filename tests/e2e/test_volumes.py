@@ -19,8 +19,8 @@ HOOKS = {
     "kbootstrap.io/backup-post-hook": "rm -f /data/dump",
 }
 USER = 1234
-SERVER = "echo $(ls /data) >>/data/starts; trap exit TERM; sleep 9999 & wait"
-"""Records the files that it finds at each start."""
+SERVER = "cat /data/dump >/dev/shm/dump; echo $(ls /data) >>/data/starts; trap exit TERM; sleep 9999 & wait"
+"""Records the files that it finds at each start. It copies the dump, which the next backup's post hook removes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class Shop:
     def require_restored(self) -> None:
         """Assert that the pod found the data and the pre hook's output when it started, and can write."""
         self.wait_until_running()
-        assert self.shell("cat /data/dump && echo >>/data/table").split() == ["orders", str(USER)]
+        assert self.shell("cat /dev/shm/dump && echo >>/data/table").split() == ["orders", str(USER)]
         assert self.shell("cat /data/starts").splitlines()[-1] == "dump starts table"
 
 
