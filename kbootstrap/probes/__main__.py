@@ -48,10 +48,10 @@ def main() -> None:
     go_first()
     spec = Spec.from_json(sys.stdin.buffer.readline())
     with Path(spec.samples).open("x", encoding="utf-8") as file:
-        began = time.monotonic()
+        began, startup_cpu = time.monotonic(), time.process_time()
         prober = Prober(spec, tls_context(spec.credentials), file)
         asyncio.run(_run(prober))
-    cpu = time.process_time() / (time.monotonic() - began)
+    cpu = (time.process_time() - startup_cpu) / (time.monotonic() - began)
     _print_line(json.dumps({"cpu": cpu, "late": prober.late, "unsent": prober.unsent}))
 
 

@@ -85,6 +85,13 @@ def test_every_request_is_recorded(tmp_path: Path) -> None:
     assert summarize(recording.observation()).unnoticed
 
 
+def test_cpu_usage_excludes_the_probers_startup(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    slow = "import time, kbootstrap.probes.__main__ as prober\nwhile time.process_time() < 1: pass\nprober.main()"
+    monkeypatch.setattr("kbootstrap.probes.process.COMMAND", (sys.executable, "-c", slow))
+    with serving(tmp_path, react) as server:
+        assert 0 < recorded(spec(server, 5), 0.5).account.cpu < 1
+
+
 def test_failures_are_visible_while_the_prober_runs(tmp_path: Path) -> None:
     def broken(request: Request) -> Reaction:
         return Reaction(answer("500 Oops", b"")) if request.path == "/new" else react(request)
