@@ -310,3 +310,18 @@ def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> flo
         time.sleep(max(0.2, now - polled))
         polled = time.monotonic()
     return time.monotonic() - began
+
+
+def wait_until_healthy(testbed: Testbed, *, seconds: float) -> None:
+    """Wait until `status` finds no problem; fail the test with its last output after `seconds`."""
+    outcomes = []
+
+    def healthy() -> bool:
+        outcomes.append(testbed.run("status"))
+        return outcomes[-1].code == 0
+
+    try:
+        wait_until(healthy, seconds=seconds, what="the cluster is healthy")
+    except AssertionError as error:
+        error.add_note(outcomes[-1].text)
+        raise

@@ -16,7 +16,7 @@ import yaml
 
 from tests.e2e import foreign
 from tests.e2e.applications import deploy, everywhere
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import REFUSED
 from tests.e2e.foreign import IDENTITY
 from tests.e2e.kubeadm import MANIFESTS
@@ -137,7 +137,7 @@ def test_adopt_is_killed_and_undone(testbed: Testbed) -> None:
     assert set(testbed.on_all("readlink /proc/$(systemctl show -P MainPID kubelet)/exe", testbed.nodes).values()) == {
         "/usr/bin/kubelet"
     }
-    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="status is healthy")
+    wait_until_healthy(testbed, seconds=60)
 
 
 def test_adopt_fails_no_request_of_an_application(testbed: Testbed) -> None:

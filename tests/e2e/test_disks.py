@@ -8,7 +8,7 @@ import pyrage
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.testbed import Testbed
 
 DISK = "/mnt/ssd"
@@ -94,7 +94,7 @@ def test_etcd_waits_for_a_disk_that_is_missing_at_boot(testbed: Testbed) -> None
     testbed.run("up").expect(5, f"cp1: /var/lib/etcd is not mounted from its disk {DISK}", "nothing was changed")
     assert testbed.ssh("cp1", f"find /var/lib/etcd {DISK} -mindepth 1") == ""
     testbed.ssh("cp1", f"rm /etc/disk-is-missing; mount {DISK}")
-    wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster recovers by itself")
+    wait_until_healthy(testbed, seconds=120)
     assert on_disk(testbed) == {"cp1": ["etcd"], "w1": ["containerd"]}
 
 

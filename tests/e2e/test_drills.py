@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.components.monitoring.watchdog import WATCHED
 from kbootstrap.errors import CheckFailed
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.damage import problems
 from tests.e2e.drilling import (
     DRIFT,
@@ -52,7 +52,7 @@ def test_a_drill_passes_and_a_degraded_cluster_is_refused(testbed: Testbed) -> N
         assert [moment for moment in refused["moments"] if moment["kind"] == "fault"] == []
     finally:
         testbed.ssh("cp3", "systemctl start etcd")
-        wait_until(lambda: testbed.run("status").code == 0, seconds=90, what="the cluster is healthy")
+        wait_until_healthy(testbed, seconds=90)
 
 
 @pytest.mark.variant("drill", draw=2)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import (
     SLOW_ADVERTS,
     changed,
@@ -160,7 +160,7 @@ def test_a_kubelet_that_does_not_come_back_by_itself(testbed: Testbed) -> None:
         require_failed(testbed, "cold-restart", match="unattended recovery: did not happen|w1")
     finally:
         testbed.ssh("w1", "systemctl enable --now kubelet")
-        wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+        wait_until_healthy(testbed, seconds=120)
 
 
 @contextmanager

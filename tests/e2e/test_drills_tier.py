@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from tests.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.drilling import (
     REFUSED,
     SLOW_ADVERTS,
@@ -117,7 +117,7 @@ def test_a_drill_is_refused_if_a_load_balancer_is_unhealthy(testbed: Testbed) ->
         assert (result["verdict"], result["problems"][0]) == ("refused", "the cluster is degraded")
     finally:
         testbed.ssh(name, f"systemctl start {UNIT}")
-        wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="the cluster is healthy")
+        wait_until_healthy(testbed, seconds=60)
 
 
 @pytest.mark.variant("obstacle")
@@ -158,7 +158,7 @@ def keepalived(testbed: Testbed, expression: str) -> Iterator[None]:
     """Temporarily edit the keepalived configuration on both load balancers."""
 
     def settled() -> None:
-        wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+        wait_until_healthy(testbed, seconds=120)
 
     with changed(testbed, BALANCERS, KEEPALIVED, expression, f"systemctl reload {UNIT}", settled):
         wait_until(lambda: len(vip_holders(testbed, BALANCERS)) == 1, seconds=60, what="one of them has the VIP")

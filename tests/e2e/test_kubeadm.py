@@ -9,7 +9,7 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from tests.e2e import foreign
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import MARK, REFUSED, drilled
 from tests.e2e.kubeadm import MANIFESTS, PODS, HighlyAvailable
 from tests.e2e.testbed import Testbed
@@ -92,7 +92,7 @@ def test_status_finds_a_missing_static_pod(testbed: Testbed) -> None:
     wait_until(lambda: testbed.run("status").code == 7, seconds=60, what="status reports the scheduler")
     assert "kbootstrap up" not in testbed.run("status").expect(7, "kube-scheduler", f"belongs in {MANIFESTS}").text
     testbed.ssh("cp2", f"mv /root/kube-scheduler.yaml {MANIFESTS}")
-    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="status is healthy")
+    wait_until_healthy(testbed, seconds=60)
 
 
 def test_status_finds_dropped_pod_traffic(testbed: Testbed) -> None:

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from tests.e2e import foreign
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import REFUSED, drilled
 from tests.e2e.foreign import IDENTITY
 from tests.e2e.kubeadm import MANIFESTS, HighlyAvailable
@@ -48,7 +48,7 @@ def test_what_would_not_start_again_is_refused_first(testbed: Testbed) -> None:
     testbed.run("recover", "--yes").expect(REFUSED, "etcd has a quorum")
     testbed.run("restore", *IDENTITY, "--dry-run").expect(CHANGES)
     # The kubelet has replaced cp2's etcd pod with that of the copy, and now replaces it again.
-    wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="status is healthy")
+    wait_until_healthy(testbed, seconds=180)
 
 
 def test_all_members_lose_their_data(testbed: Testbed) -> None:
@@ -118,7 +118,7 @@ def test_the_runbook_works_without_kbootstrap(testbed: Testbed) -> None:
     for host, script in zip(testbed.control_planes, members, strict=True):
         HighlyAvailable(testbed).send(host, testbed.directory / "etcd.db", f"set -e; cat >etcd.db\n{script}")
     testbed.on_all(start)
-    wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="status is healthy")
+    wait_until_healthy(testbed, seconds=180)
     assert not has_config_map(testbed, "by-hand")
 
 
@@ -128,7 +128,7 @@ def test_one_member_rejoins_by_the_advice_of_status(testbed: Testbed) -> None:
     wait_until(lambda: "kubeadm join phase" in testbed.run("status").text, seconds=60, what="status advises a rejoin")
     stop, reset, join = re.findall(r"`((?:mv|kubeadm) [^`]+)`", testbed.run("status", "--json").out)[:3]
     testbed.ssh("cp2", f"set -e; {stop}; sleep 30; {reset}; {join}; pkill -KILL kube-apiserver || true", timeout=300)
-    wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="status is healthy")
+    wait_until_healthy(testbed, seconds=180)
 
 
 @pytest.mark.variant("members")

@@ -25,7 +25,7 @@ from kbootstrap.model.cluster import Role
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
 from kbootstrap.resources import directory
 from tests.e2e import applications
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until_healthy
 from tests.e2e.observe import installed_state, running_units, vip_holders
 from tests.e2e.places.allowlist import not_allowed
 from tests.e2e.places.internet import Internet, stand_in
@@ -309,7 +309,7 @@ def test_power_cut(testbed: Testbed) -> None:
         assert len(vip_holders(testbed, others)) == 1
         testbed.kubectl("create configmap during-the-power-cut", host=others[0])
         assert holder in testbed.run("status").expect(UNHEALTHY).text
-    wait_until(lambda: testbed.run("status").code == 0, seconds=RECOVERY_SECONDS, what=f"{holder} recovers")
+    wait_until_healthy(testbed, seconds=RECOVERY_SECONDS)
     testbed.kubectl("get configmap during-the-power-cut", host=holder)
     require_healthy(testbed)
 

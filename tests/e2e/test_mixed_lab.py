@@ -18,7 +18,7 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
 from tests.e2e.applications import NAMES, NamedProbe, application, deploy, external_ca, in_inventory, renew
 from tests.e2e.applications import PROBES as EDGE_PROBES
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.drilling import changed, require_failed, require_passed
 from tests.e2e.probe import Probe, probing
 from tests.e2e.test_upgrade import report, require_unnoticed, versions
@@ -285,7 +285,7 @@ def test_a_real_server_without_power(testbed: Testbed) -> None:
 def test_the_drill_of_a_real_server(testbed: Testbed) -> None:
     """The VIP drills do not run here: emulated load balancers are too slow for their budgets."""
     wait_for_lb1(testbed)
-    wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+    wait_until_healthy(testbed, seconds=120)
     require_passed(testbed, "real-server-kill", options=PROBES)
 
 
@@ -294,7 +294,7 @@ def test_the_drill_fails_without_health_checks_of_real_servers(testbed: Testbed)
     config, reload = "/etc/kbootstrap/keepalived.conf", "systemctl reload kube-endpoint-keepalived"
 
     def settled() -> None:
-        wait_until(lambda: testbed.run("status").code == 0, seconds=180, what="the cluster is healthy")
+        wait_until_healthy(testbed, seconds=180)
 
     with changed(testbed, DIRECTORS, config, "s/delay_loop .*/delay_loop 7200/", reload, settled):
         wait_for_lb1(testbed)

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 
 from tests.e2e import pager
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.damage import problems
 from tests.e2e.drilling import drilled
 from tests.e2e.journey import IDENTITY, as_written
@@ -42,7 +42,7 @@ def testbed(drills_journey: Testbed) -> Iterator[Testbed]:
 
 
 def wait_until_quiet(testbed: Testbed) -> None:
-    wait_until(lambda: testbed.run("status").code == 0, seconds=300, what="the cluster is healthy")
+    wait_until_healthy(testbed, seconds=300)
     recent = f"last_over_time({OUTAGES}[30s])"
     wait_until(
         lambda: bool(pager.query(testbed, f"{REPORTING} unless on () {recent}")), seconds=240, what="it is quiet"

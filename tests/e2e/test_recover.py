@@ -6,7 +6,7 @@ import secrets
 import pytest
 
 from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import require_passed
 from tests.e2e.journey import IDENTITY
 from tests.e2e.testbed import Testbed
@@ -39,7 +39,7 @@ def require_three_members(testbed: Testbed, written: str) -> None:
     assert len({cluster_id(testbed, host) for host in testbed.control_planes}) == 1
     assert len(testbed.ssh("cp1", "etcdctl endpoint health --cluster").splitlines()) == 3
     testbed.kubectl(f"delete {written}", host="cp1")
-    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="`status` finds no problem")
+    wait_until_healthy(testbed, seconds=60)
     testbed.require_converged()
 
 

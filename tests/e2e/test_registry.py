@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.testbed import Testbed
 from tests.unit.contracts.cached import program
 
@@ -84,7 +84,7 @@ def test_images_survive_the_loss_of_any_host(testbed: Testbed) -> None:
             push(testbed, f"shop/without-{name}:1")
         finally:
             testbed.lab.power_on(name)
-        wait_until(lambda: testbed.run("status").code == 0, seconds=BACK_SECONDS, what=f"{name} is back")
+        wait_until_healthy(testbed, seconds=BACK_SECONDS)
         pull(testbed, f"{registry(testbed)}/shop/without-{name}:1")
 
 

@@ -26,7 +26,7 @@ from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.workflows.runner import Operator, run_operation
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.observe import running_units
 from tests.e2e.operations import install_kbootstrap
 from tests.e2e.probe import probing
@@ -169,7 +169,7 @@ def test_a_cluster_outlives_its_certificates_unattended(daily: Testbed) -> None:
     testbed.ssh("w1", FAST_TIMER)
     done = f"journalctl --unit={SERVICE} | grep 'restarted flanneld' || :"
     wait_until(lambda: bool(testbed.ssh("w1", done)), seconds=120, what="the worker has restarted its daemons")
-    wait_until(lambda: testbed.run("status").code == 0, seconds=120, what="the cluster is healthy")
+    wait_until_healthy(testbed, seconds=120)
     testbed.note(testbed.ssh("w1", log))
     assert testbed.on_all(show, servers) == started
     for host, port in (("etcd1", 2379), ("etcd1", 2380), ("cp1", 6443), ("cp2", 6443), ("w1", 10250)):

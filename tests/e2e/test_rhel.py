@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
+from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.observe import installed_state, vip_holders
 from tests.e2e.testbed import Testbed
 
@@ -72,7 +72,7 @@ def test_network_manager_leaves_the_cluster_alone(testbed: Testbed) -> None:
 def test_the_vip_returns_after_its_connection_is_activated_again(testbed: Testbed) -> None:
     testbed.ssh(ROCKY, "nmcli connection up eth0")
     wait_until(lambda: vip_holders(testbed) == [ROCKY], seconds=30, what="keepalived puts the VIP back")
-    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="the cluster is healthy")
+    wait_until_healthy(testbed, seconds=60)
 
 
 def test_reboot(testbed: Testbed) -> None:
@@ -80,7 +80,7 @@ def test_reboot(testbed: Testbed) -> None:
     testbed.note(testbed.run("reboot", "--limit", ROCKY).expect().text)
     assert testbed.ssh(ROCKY, BOOT_ID) != booted
     assert testbed.ssh(ROCKY, SERVICES).split() == ["active", "active"]
-    wait_until(lambda: testbed.run("status").code == 0, seconds=60, what="the cluster is healthy")
+    wait_until_healthy(testbed, seconds=60)
     assert testbed.plan() == {}
     testbed.run("patch", "--limit", ROCKY).expect(0, "Nothing to change")
 
