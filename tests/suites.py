@@ -284,15 +284,15 @@ SUITES = {
     "recover": Suite("Recovery from a surviving etcd member", 20, "recover recover_dedicated", artifacts=JOURNEY),
     "defrag": Suite("Defragmentation by command and timer; a real NOSPACE", 12, "etcd_maintenance", artifacts=JOURNEY),
     "addons": Suite(
-        "Add-ons, Helm charts, tenants, network policies, autoscaling; a KMS plugin",
-        28,
-        "addons charts tenants policies scaling kms",
+        "Add-ons, Helm charts, tenants, autoscaling; a KMS plugin",
+        25,
+        "addons charts tenants scaling kms",
         artifacts=(*JOURNEY, *ADDON_IMAGES, "kube-router"),
     ),
     "ecosystem": Suite(
         "The differences from kubeadm; DNS, tokens, Prometheus, NetworkPolicies, host software, a cloud controller",
-        28,
-        "differences workload_settings policy_recipes host_software cloud",
+        30,
+        "differences workload_settings policy_recipes host_software policies cloud",
         artifacts=(*JOURNEY, "kube-router"),
     ),
     "ingress": Suite(
