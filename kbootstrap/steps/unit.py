@@ -75,13 +75,18 @@ class Unit(ServingStep):
         """Return shell code that makes systemd load the unit from disk and enables it.
 
         A daemon-reload takes 0.1 s or more. Since systemd 246, a new unit is loaded on demand, unless it is running
-        without its file. The unit is enabled offline, because systemd 255 and later would otherwise mark all units as
-        needing a reload.
+        without its file. But systemd rescans its directories only if their mtime has changed, so it misses a file from
+        the same clock tick as a concurrent scan. The unit is enabled offline, because systemd 255 and later would
+        otherwise mark all units as needing a reload.
         """
         name = quote(self.name)
         if now.active == "inactive" and not (now.loaded or now.enabled):
-            outdated = f"systemctl show --property=NeedDaemonReload --value {name}"
-            return f'systemctl --root=/ enable --quiet {name}\n[ "$({outdated})" = no ] || systemctl daemon-reload'
+            return f"""\
+systemctl --root=/ enable --quiet {name}
+case "$(systemctl show --property=LoadState,NeedDaemonReload --value {name})" in
+  loaded?no) ;;
+  *) systemctl daemon-reload ;;
+esac"""
         # Enabling triggers a daemon-reload, so only an already enabled unit needs an explicit one.
         return "systemctl daemon-reload" if now.enabled in STARTS_AT_BOOT else f"systemctl enable --quiet {name}"
 

@@ -52,12 +52,12 @@ def test_enabling_leaves_the_stamp_and_the_service_alone() -> None:
     assert change.script == "systemctl enable --quiet etcd.service"
 
 
-@pytest.mark.parametrize(("outdated", "reloads"), [("no", 0), ("yes", 1)])
-def test_a_new_unit_starts_without_a_daemon_reload(tmp_path: Path, outdated: str, reloads: int) -> None:
+@pytest.mark.parametrize(("shown", "reloads"), [("loaded no", 0), ("loaded yes", 1), ("not-found no", 1), ("", 1)])
+def test_a_new_unit_needs_a_daemon_reload_only_if_systemd_missed_it(tmp_path: Path, shown: str, reloads: int) -> None:
     change = UNIT.diff(Facts({UnitState(UNIT.name, UNIT.inputs): NO_UNIT}), frozenset())
     assert change is not None
     log = tmp_path / "calls"
-    stub = f'systemctl() {{ echo "$*" >>{log}; [ "$1" != show ] || echo {outdated}; }}\n'
+    stub = f'systemctl() {{ echo "$*" >>{log}; [ "$1" != show ] || printf "%s\\n" {shown}; }}\n'
     assert shell(stub + change.script.replace(str(STAMPS), f"{tmp_path}/stamps"), "-eu").ok
     calls = log.read_text().splitlines()
     assert calls[0] == "--root=/ enable --quiet etcd.service"
