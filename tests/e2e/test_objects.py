@@ -126,11 +126,11 @@ class Shop:
         return json.loads(self.cluster.testbed.kubectl(f"-n {namespace or self.name} get {what} --output=json"))
 
     def other_objects(self) -> list[dict[str, Any]]:
-        """Of a pod's status, only its conditions and containers' states: the kubelet's periodic sync updates more."""
+        """Without a pod's `status.resources.limits`, which the kubelet adds some time after the pod is Ready."""
         items = self.get("deployments,replicasets,pods,services,configmaps", self.other)["items"]
         for pod in (one for one in items if one["kind"] == "Pod"):
             del pod["metadata"]["resourceVersion"]
-            pod["status"] = pod["status"]["conditions"], [one["state"] for one in pod["status"]["containerStatuses"]]
+            pod["status"].setdefault("resources", {}).pop("limits", None)
         return items
 
     def probe(self, namespace: str) -> AtNodes:
