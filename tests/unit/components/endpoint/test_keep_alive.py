@@ -2,6 +2,7 @@
 
 import ssl
 import threading
+import time
 from contextlib import ExitStack
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
@@ -27,6 +28,7 @@ class Readyz(BaseHTTPRequestHandler):
 
     def do_GET(self):
         state = self.server.state
+        time.sleep(self.server.delay)
         self.close_connection = state == "closing"
         if state in ("200", "500"):
             self.wfile.write(f"HTTP/1.1 {state} Text\r\nContent-Length: 2\r\n\r\nok".encode())
@@ -34,7 +36,7 @@ class Readyz(BaseHTTPRequestHandler):
 
 
 class Apiserver(ThreadingHTTPServer):
-    state, requests, open = "200", 0, 0
+    state, delay, requests, open = "200", 0, 0, 0
 
 
 @pytest.fixture
@@ -43,11 +45,12 @@ def watch(tmp_path):
     company, tls = Company(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     company.issue("ca", None)
 
-    def start(rounds=1000, names=f"IP:{A},IP:{B}"):
+    def start(rounds=1000, names=f"IP:{A},IP:{B}", delays=(0, 0)):
         company.issue("server", "ca", f"subjectAltName={names}")
         tls.load_cert_chain(tmp_path / "server.crt", tmp_path / "server.key")
         servers = [stack.enter_context(Apiserver((address, 0), Readyz)) for address in (A, B)]
-        for server in servers:
+        for server, delay in zip(servers, delays, strict=True):
+            server.delay = delay
             server.socket = tls.wrap_socket(server.socket, server_side=True)
             threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
             stack.callback(server.shutdown)
@@ -82,6 +85,13 @@ def test_curl_decides_after_any_other_response(watch, state):
     world.answers(B, "500")
     server.state = state
     until(lambda: world.states() == "in unready" and server.open == 0)
+    assert "--max-time 3.0 " in curl_calls(world)[1]
+
+
+@pytest.mark.parametrize("delays", [(1.3, 2.6), (2.6, 1.3)])
+def test_all_responses_share_one_deadline(watch, delays):
+    world, _ = watch(delays=delays)
+    until(lambda: len(curl_calls(world)) >= 2)
     assert "--max-time 3.0 " in curl_calls(world)[1]
 
 
