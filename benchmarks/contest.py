@@ -1,11 +1,11 @@
 """Compare candidates in interleaved rounds, so that other load on the machine affects all of them alike."""
 
-import os
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from pathlib import Path
 from statistics import median
+
+from benchmarks.cpu import machine_cpu_seconds
 
 
 def nothing() -> None:
@@ -83,19 +83,13 @@ def measure(contest: Comparison, rounds: int, log: Callable[[str], None]) -> Out
     for number in range(1, rounds + 1):
         for candidate in contest.candidates:
             candidate.prepare()
-            used = _busy_seconds()
+            used = machine_cpu_seconds()
             began = time.perf_counter()
             for _ in range(contest.repeats):
                 candidate.run()
             took = (time.perf_counter() - began) / contest.repeats
-            cpu_seconds[candidate.name].append((_busy_seconds() - used) / contest.repeats)
+            cpu_seconds[candidate.name].append((machine_cpu_seconds() - used) / contest.repeats)
             candidate.verify()
             seconds[candidate.name].append(took)
             log(f"{contest.name}, round {number} of {rounds}: {candidate.name} {took:.3f} s")
     return Outcome(contest, seconds, cpu_seconds)
-
-
-def _busy_seconds() -> float:
-    """The CPU time that this machine has used since its boot."""
-    user, nice, system, _idle, _iowait, irq, softirq = map(int, Path("/proc/stat").read_text("ascii").split()[1:8])
-    return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")

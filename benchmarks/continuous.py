@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 import pyrage  # type: ignore[import-untyped]
 
 from benchmarks.contest import Spread
+from benchmarks.cpu import cpu_command
 from benchmarks.report import columns, digits
 from benchmarks.testbed import temporary_testbed
 from benchmarks.writer import RATE, Writer
@@ -108,15 +109,6 @@ def measure_cluster(cluster: Cluster, rounds: int, log: Callable[[str], None]) -
 def _run_all(members: Mapping[str, Connection], command: str) -> list[str]:
     results = on_all(members, lambda _name, host: host.run(command, timeout=SNAPSHOT_SECONDS + 10).require().text)
     return list(results.values())
-
-
-def cpu_command(unit: str) -> str:
-    """Return a command that prints the CPU seconds of a unit's main process and its finished children (man 5 proc).
-
-    With cgroup v1, systemd does not account for a unit's CPU time by default.
-    """
-    stat = f'"/proc/$(systemctl show --property=MainPID --value {unit})/stat"'
-    return f"awk -v ticks=$(getconf CLK_TCK) '{{ print ($14 + $15 + $16 + $17) / ticks }}' {stat}"
 
 
 def _measure_window(members: Mapping[str, Connection], writer: Writer | None, *, recording: bool = True) -> Window:

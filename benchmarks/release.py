@@ -1,16 +1,18 @@
-"""Compare this version with the latest release: start-up, an `up` without changes, and the idle health checks."""
+"""Compare this version with the latest release: start-up, installation, a no-op `up`, and the idle health checks."""
 
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from statistics import fmean, median
-from timeit import repeat
+from timeit import repeat, timeit
 
 from benchmarks.contest import Spread
+from benchmarks.cpu import cpu_command, machine_cpu_seconds
 from benchmarks.noop import up_without_changes
 from benchmarks.report import columns, digits
 from benchmarks.testbed import PROGRAM, Testbed, run, temporary_testbed
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import health, keepalived
 from tests.e2e.releases import LATEST, current_artifacts, install_release
@@ -19,12 +21,6 @@ ROUNDS, REPEATS = 2, 5
 SETTLE_SECONDS, IDLE_SECONDS = 15, 30
 TAB = {"_KBOOTSTRAP_COMPLETE": "complete_bash", "COMP_WORDS": "kbootstrap u", "COMP_CWORD": "1"}
 IDLE_UNITS = {"watcher and keepalived": (health.UNIT, keepalived.UNIT), "apiserver": (kube_apiserver.UNIT,)}
-
-_CPU_SECONDS = """\
-for pid in $(ps -e --format=pid=,unit:64= | grep -wE '{units}' | awk '{{ print $1 }}'); do cat "/proc/$pid/stat"; done |
-  awk -v ticks="$(getconf CLK_TCK)" '{{ sum += $14 + $15 + $16 + $17 }} END {{ print sum / ticks }}'
-"""
-"""Prints the CPU time of the units' processes, with that of their finished children (proc_pid_stat(5))."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +47,10 @@ def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     yield "`--help` (s)", _seconds(lambda: start([str(testbed.program), "--help"], environment=testbed.environment))
     yield "a Tab (s)", _seconds(lambda: start([str(testbed.program)], environment=testbed.environment | TAB))
     testbed.configure({"artifacts": current_artifacts(), "power": {}})  # the release lacks `power.status`
-    testbed.kbootstrap("up")
+    testbed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))  # fills the cache
+    cpu = machine_cpu_seconds()
+    yield "`up` on bare hosts (s)", timeit(lambda: testbed.kbootstrap("up"), number=1)
+    yield "… CPU time of all hosts (s)", machine_cpu_seconds() - cpu
     time.sleep(SETTLE_SECONDS)
     before, began = _cpu_seconds(testbed), time.monotonic()
     time.sleep(IDLE_SECONDS)
@@ -67,7 +66,7 @@ def _seconds(action: Callable[[], object]) -> float:
 def _cpu_seconds(testbed: Testbed) -> dict[str, float]:
     """The CPU time so far of each entry of IDLE_UNITS, as a mean of the control-plane hosts."""
     hosts = [host.name for host in testbed.cluster.control_planes]
-    scripts = {name: _CPU_SECONDS.format(units="|".join(units)) for name, units in IDLE_UNITS.items()}
+    scripts = {name: cpu_command(*units) for name, units in IDLE_UNITS.items()}
     outputs = {name: testbed.ssh.run_all(dict.fromkeys(hosts, script)) for name, script in scripts.items()}
     return {name: fmean(map(float, by_host.values())) for name, by_host in outputs.items()}
 
