@@ -18,6 +18,7 @@ from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, with_release
 from tests.e2e.testbed import Testbed
+from tests.e2e.upstream import BUILD_SECONDS
 
 SUBNET = IPv4Network("198.18.76.0/24")
 FROM_SOURCE = {"artifacts": {"source": "build"}}
@@ -41,7 +42,7 @@ def taken(testbeds: TestbedFactory, identity: Path) -> Testbed:
     testbed = replace(testbed, settings=settings)
     testbed.write({})
     released = with_release(testbed, FIRST)
-    released.run("up").expect(0, "is ready")
+    released.run("up", timeout=BUILD_SECONDS).expect(0, "is ready")
     released.run("backup", "run").expect()
     testbed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
     released.run("plan", "--out", str(testbed.directory / "old.plan")).expect(2)
@@ -79,7 +80,7 @@ def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity
     testbed = testbeds(spec, {**FROM_SOURCE, "backup": {"recipients": [str(key.to_public())]}})
     try:
         released = with_release(testbed, release)
-        released.run("up").expect(0, "is ready")
+        released.run("up", timeout=BUILD_SECONDS).expect(0, "is ready")
         testbed.kubectl("create secret generic kept --from-literal=a=b")
         released.run("backup", "run").expect()
         testbed.kubectl("delete secret kept")
