@@ -152,10 +152,10 @@ SUITES = {
         packages=("iptables",),
     ),
     "networks": Suite(
-        "A new cluster with its own CNI; a running one gets another pod CIDR and CNI",
-        21,
-        "pod_range own_network",
-        artifacts=JOURNEY,
+        "NetworkPolicies; a new cluster with its own CNI; a running one gets another pod CIDR and CNI",
+        28,
+        "policy_recipes policies pod_range own_network",
+        artifacts=(*JOURNEY, "kube-router"),
         packages=("iptables",),
     ),
     "cilium": Suite(
@@ -290,10 +290,10 @@ SUITES = {
         artifacts=(*JOURNEY, *ADDON_IMAGES, "kube-router"),
     ),
     "ecosystem": Suite(
-        "The differences from kubeadm; DNS, tokens, Prometheus, NetworkPolicies, host software, a cloud controller",
-        30,
-        "differences workload_settings policy_recipes host_software policies cloud",
-        artifacts=(*JOURNEY, "kube-router"),
+        "The differences from kubeadm; DNS, tokens, Prometheus, host software, a cloud controller",
+        29,
+        "differences workload_settings host_software cloud",
+        artifacts=JOURNEY,
     ),
     "ingress": Suite(
         "Traefik serves while its pods move and during an upgrade",
