@@ -13,8 +13,8 @@ def machine_cpu_seconds() -> float:
 def cpu_command(*units: str) -> str:
     """Return a command that prints the CPU seconds of the units' processes and finished children (proc_pid_stat(5)).
 
-    With cgroup v1, systemd does not account for a unit's CPU time by default.
+    It fails if none runs. With cgroup v1, systemd does not account for a unit's CPU time by default.
     """
     pids = f"ps -e --format=pid=,unit:64= | grep -wE '{'|'.join(units)}' | awk '{{ print $1 }}'"
-    total = "awk -v ticks=$(getconf CLK_TCK) '{ sum += $14 + $15 + $16 + $17 } END { print sum / ticks }'"
-    return f'for pid in $({pids}); do cat "/proc/$pid/stat"; done | {total}'
+    total = "'{ sum += $14 + $15 + $16 + $17 } END { if (!NR) exit 1; print sum / ticks }'"
+    return f'for pid in $({pids}); do cat "/proc/$pid/stat"; done | awk -v ticks=$(getconf CLK_TCK) {total}'
