@@ -323,5 +323,6 @@ def wait_until_healthy(testbed: Testbed, *, seconds: float) -> None:
     try:
         wait_until(healthy, seconds=seconds, what="the cluster is healthy")
     except AssertionError as error:
-        error.add_note(outcomes[-1].text)
+        if outcomes:
+            error.add_note(outcomes[-1].text)
         raise
