@@ -50,7 +50,7 @@ def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     testbed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))  # fills the cache
     cpu = machine_cpu_seconds()
     yield "`up` on bare hosts (s)", timeit(lambda: testbed.kbootstrap("up"), number=1)
-    yield "… CPU time of all hosts (s)", machine_cpu_seconds() - cpu
+    yield "… CPU time of the machine (s)", machine_cpu_seconds() - cpu
     time.sleep(SETTLE_SECONDS)
     before, began = _cpu_seconds(testbed), time.monotonic()
     time.sleep(IDLE_SECONDS)
