@@ -140,7 +140,7 @@ def stand_in(address: object = "127.0.0.1", port: int = 0) -> Iterator[Internet]
     cached = [file.artifact for file in default_cache().contents() if file.artifact.path.exists()]
     with TemporaryDirectory(prefix="kbootstrap-internet-", dir="/var/tmp") as name:  # /tmp may be in memory
         directory, files = Path(name), Path(name, "files")
-        publish(files, (one for one in cached if one.ref.kind is ArtifactKind.BINARY and is_native(one.path)))
+        publish(files, (one for one in cached if one.ref.kind is ArtifactKind.BINARY and is_native(one)))
         # Only what kbootstrap pins, so that the other files are verified with their checksum files.
         pins = {url: sha256_of(files / url) for url in load_digests() if (files / url).exists()}
         (directory / "digests.yml").write_text(yaml.safe_dump(pins))

@@ -1,5 +1,6 @@
 """`artifacts fetch` through the stand-in for the internet, with the real crane, an empty cache and no Go."""
 
+import hashlib
 import os
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -45,6 +46,11 @@ def cache_of(environment: Mapping[str, str]) -> Cache:
     return Cache(Path(environment["XDG_CACHE_HOME"], "kbootstrap/artifacts"))
 
 
+def pause_digest() -> str:
+    """The digest of the cached pause binary. In CI, pytest would diff unequal binaries for over an hour."""
+    return hashlib.sha256(read_file(program("pause"), "pause")).hexdigest()
+
+
 def test_there_is_no_go(internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in internet.environment().items():
         monkeypatch.setenv(name, value)
@@ -58,14 +64,14 @@ def test_the_allowlist_has_every_public_server() -> None:
 
 def test_what_was_downloaded_and_pulled_is_served_again(internet: Internet, monkeypatch: pytest.MonkeyPatch) -> None:
     """As on a machine with internet, whose cache has no builds."""
-    original, first = read_file(program("pause"), "pause"), internet.environment()
+    original, first = pause_digest(), internet.environment()
     fetch(first, "pause").expect(0, "pulled from registry.k8s.io")
     monkeypatch.setenv("XDG_CACHE_HOME", first["XDG_CACHE_HOME"])
     with stand_in() as again:
         second = again.environment()
         fetch(second, "pause").expect()
         monkeypatch.setenv("XDG_CACHE_HOME", second["XDG_CACHE_HOME"])
-        assert read_file(program("pause"), "pause") == original
+        assert pause_digest() == original
 
 
 def test_a_slow_link_is_used(internet: Internet) -> None:
