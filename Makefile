@@ -14,8 +14,10 @@ INVENTORY := inventories/lab.yml
 # End-to-end tests run what a fresh `pip install .` gives, outside of this checkout.
 INSTALLED := $(HOME)/.cache/kbootstrap/installed$(subst /,-,$(CURDIR))
 SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/python -m tests.run_suites
+# A test that hangs fails with its stack, instead of taking all of CI's time.
+PYTEST := $(BIN)/pytest --dist=worksteal -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
 # More processes than CPUs, because many tests wait.
-UNIT := $(BIN)/pytest --numprocesses=4 --dist=worksteal --ignore=tests/unit/contracts tests/unit tests/golden
+UNIT := $(PYTEST) --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
@@ -85,7 +87,7 @@ unit: $(VENV)/.installed ## Run all unit and golden tests
 	@$(UNIT)
 
 simulated: $(VENV)/.installed ## Run and interrupt every operation on simulated hosts (no root needed)
-	@$(BIN)/pytest --numprocesses=auto --dist=worksteal tests/simulated
+	@$(PYTEST) --numprocesses=auto tests/simulated
 
 # Tests that run beside the builds come first. At idle priority, though, Go's TLS handshakes can time out.
 binaries: lab-packages $(VENV)/.installed
@@ -95,7 +97,7 @@ binaries: lab-packages $(VENV)/.installed
 
 contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
 	@$(FETCH) restic
-	@GOGC=400 $(BIN)/pytest --numprocesses=auto --dist=worksteal tests/unit/contracts
+	@GOGC=400 $(PYTEST) --numprocesses=auto tests/unit/contracts
 
 suites: $(VENV)/.installed ## List the journeys and end-to-end suites, with their last passes
 	@$(SUITES)
