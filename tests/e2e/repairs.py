@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tests.e2e import damage
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.damage import Damage
 from tests.e2e.testbed import Testbed
 
@@ -30,7 +30,7 @@ class Case:
         if self.command:
             require_repaired(testbed, self.command, None if self.by_hand else reported)
         else:
-            require_reported(testbed)
+            wait_until_healthy(testbed, seconds=120)
             damage.require_data(testbed)
 
 
@@ -42,16 +42,16 @@ def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> C
 
 
 def require_reported(testbed: Testbed, *words: str) -> list[dict[str, str]]:
-    """Wait until the problems and their advice contain all `words`; without any, until there is no problem."""
+    """Wait until the problems and their advice contain all `words`."""
     reports = []
 
     def is_reported() -> bool:
         reports.append(damage.problems(testbed))
         text = "\n".join("{where}: {what}; next: {next}".format(**one) for one in reports[-1])
-        return all(one in text for one in words) if words else not text
+        return all(one in text for one in words)
 
     try:
-        wait_until(is_reported, seconds=120, what=f"status reports {words or 'no problem'}")
+        wait_until(is_reported, seconds=120, what=f"status reports {words}")
     except AssertionError as error:
         raise AssertionError(f"{error}\n{reports[-1:]}") from None
     return reports[-1]

@@ -14,7 +14,6 @@ from tests.e2e.drilling import drilled
 from tests.e2e.journey import IDENTITY, as_written
 from tests.e2e.observe import vip_holders
 from tests.e2e.pager import alerts, configured, wait_for
-from tests.e2e.repairs import require_reported
 from tests.e2e.testbed import CHANGES, Testbed
 
 LIMIT_SECONDS = 60
@@ -38,7 +37,7 @@ def testbed(drills_journey: Testbed) -> Iterator[Testbed]:
     testbed.run("up", timeout=1200).expect(0, "is ready")
     yield as_written(testbed)
     testbed.note(f"after the last outage: {[one['what'] for one in problems(testbed)]}")
-    require_reported(testbed)
+    wait_until_healthy(testbed, seconds=120)
 
 
 def wait_until_quiet(testbed: Testbed) -> None:

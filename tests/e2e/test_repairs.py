@@ -10,6 +10,7 @@ from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
+from tests.e2e.conftest import wait_until_healthy
 from tests.e2e.damage import UNHEALTHY, Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
 from tests.e2e.testbed import Testbed
@@ -191,7 +192,7 @@ def test_a_reboot_that_was_killed(testbed: Testbed) -> None:
     testbed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
     require_reported(testbed, "`reboot --limit w2`", "`kbootstrap resume` continues it")
     testbed.run("resume").expect()
-    require_reported(testbed)
+    wait_until_healthy(testbed, seconds=120)
     assert [host for host, now in testbed.on_all(boot_id, testbed.nodes).items() if now != before[host]] == ["w2"]
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from tests.e2e import damage
 from tests.e2e.conftest import REPAIRS_SUBNET as SUBNET
+from tests.e2e.conftest import wait_until_healthy
 from tests.e2e.damage import Damage
 from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
 from tests.e2e.testbed import Testbed
@@ -123,7 +124,7 @@ def test_a_member_that_is_cut_off_falls_behind(testbed: Testbed) -> None:
         require_reported(testbed, "entries behind")
     finally:
         case.by_hand.do(testbed)
-    require_reported(testbed)
+    wait_until_healthy(testbed, seconds=120)
 
 
 @pytest.mark.variant("damage", draw=3)

@@ -9,7 +9,7 @@ import yaml
 
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from tests.e2e import upstream
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.repairs import require_reported
 from tests.e2e.test_takeover import up_under_probes
 from tests.e2e.testbed import Testbed
@@ -168,7 +168,7 @@ def test_status_sees_dns_that_has_lost_the_api(testbed: Testbed) -> None:
         require_reported(testbed, "do not resolve a new Service", f"rollout restart {DNS_WORKLOADS}")
     finally:
         testbed.kubectl(f"-n kube-system rollout restart {DNS_WORKLOADS}")
-    require_reported(testbed)
+    wait_until_healthy(testbed, seconds=120)
     testbed.kubectl("delete service unseen")
 
 
