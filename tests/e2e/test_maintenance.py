@@ -22,14 +22,16 @@ def is_cordoned(testbed: Testbed, node: str) -> bool:
 
 
 def require_out(testbed: Testbed, host: str) -> None:
-    """Assert that a control-plane host gets no clients and has no pods."""
+    """Assert that a control-plane host gets no clients and has no pods except those of DaemonSets."""
     assert set(
         testbed.ssh(host, f"systemctl is-active {KEEPALIVED} {' '.join(CONTROL_PLANE_UNITS)}", check=False).split()
     ) == {"inactive"}
     assert host not in vip_holders(testbed)
     assert is_cordoned(testbed, host)
     assert str(testbed.spec.hosts[host].address) not in testbed.kubectl("get endpointslice kubernetes --output=yaml")
-    assert not testbed.kubectl(f"get pods --all-namespaces --no-headers --field-selector=spec.nodeName={host}")
+    owners = "--no-headers --output='custom-columns=OWNER:.metadata.ownerReferences[0].kind,NAME:.metadata.name'"
+    pods = testbed.kubectl(f"get pods --all-namespaces --field-selector=spec.nodeName={host} {owners}")
+    assert not [pod for pod in pods.splitlines() if not pod.startswith("DaemonSet ")]
 
 
 @pytest.fixture(scope="module")
