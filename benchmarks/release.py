@@ -12,7 +12,6 @@ from benchmarks.cpu import cpu_command, machine_cpu_seconds
 from benchmarks.noop import up_without_changes
 from benchmarks.report import columns, digits
 from benchmarks.testbed import PROGRAM, Testbed, run, temporary_testbed
-from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import health, keepalived
 from tests.e2e.releases import LATEST, current_artifacts, install_release
@@ -47,7 +46,7 @@ def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     yield "`--help` (s)", _seconds(lambda: start([str(testbed.program), "--help"], environment=testbed.environment))
     yield "a Tab (s)", _seconds(lambda: start([str(testbed.program)], environment=testbed.environment | TAB))
     testbed.configure({"artifacts": current_artifacts(), "power": {}})  # the release lacks `power.status`
-    testbed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))  # fills the cache
+    testbed.fill_cache()
     cpu = machine_cpu_seconds()
     yield "`up` on bare hosts (s)", timeit(lambda: testbed.kbootstrap("up"), number=1)
     yield "… CPU time of the machine (s)", machine_cpu_seconds() - cpu

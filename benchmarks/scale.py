@@ -8,10 +8,10 @@ from benchmarks import kwok
 from benchmarks.contest import Candidate, Comparison
 from benchmarks.testbed import temporary_testbed
 from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.kube.client import Object
 
 NODES, PODS = 200, 20_000
-CHANGES_PENDING = 2
 _PODS = "/api/v1/namespaces/default/pods"
 
 

@@ -14,6 +14,7 @@ from tempfile import TemporaryDirectory
 import yaml
 
 from benchmarks.openssh import OpenSsh
+from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 from kbootstrap.errors import CommandFailed
 from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
@@ -74,6 +75,10 @@ class Testbed:
     def configure(self, sections: Mapping[str, object]) -> None:
         """Replace top-level sections of the inventory."""
         self.inventory.write_text(yaml.safe_dump({**yaml.safe_load(self.inventory.read_text()), **sections}))
+
+    def fill_cache(self) -> None:
+        """Fetch the artifacts for bare hosts by planning, which changes nothing on them."""
+        self.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))
 
     def kbootstrap(self, *arguments: str, codes: Sequence[int] = (0,)) -> str:
         """Run kbootstrap and return its output. Raises CommandFailed if the exit code is not in `codes`."""

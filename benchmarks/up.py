@@ -6,7 +6,6 @@ from benchmarks.contest import Candidate, Comparison
 from benchmarks.floor import Floor
 from benchmarks.kubeadm import Kubeadm
 from benchmarks.testbed import Testbed
-from kbootstrap.cli.arguments.registration import CHANGES_PENDING
 
 
 def contest(testbed: Testbed) -> Comparison:
@@ -26,6 +25,5 @@ def contest(testbed: Testbed) -> Comparison:
 
 
 def _bare(testbed: Testbed) -> None:
-    """Recreate the hosts, and fill the cache by planning, which changes nothing on them."""
     testbed.renew()
-    testbed.kbootstrap("plan", "--no-diff", codes=(CHANGES_PENDING,))
+    testbed.fill_cache()
