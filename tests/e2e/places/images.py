@@ -13,6 +13,7 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact
 from tests.e2e.places.releases import ARCH
 from tests.image_archive import read_config, read_file, read_layers
+from tests.unit.contracts.cached import is_native
 
 INDEX = "application/vnd.oci.image.index.v1+json"
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -44,7 +45,7 @@ class Images:
         """The digest of REGISTRY/REPOSITORY:TAG, if there is such an image."""
         with self._lock:
             for image in self._cached:
-                if image.reference == reference and reference not in self._tags:
+                if image.reference == reference and reference not in self._tags and is_native(image):
                     self._convert(reference, image.path)
             return self._tags.get(reference)
 
@@ -69,10 +70,7 @@ class Images:
         self._tags[reference] = self._document(MANIFEST, config=config, layers=[content])["digest"]
 
     def _convert(self, reference: str, archive: Path) -> None:
-        image = read_config(archive)
-        if image["architecture"] != ARCH:
-            return
-        layers, config = read_layers(archive), image["config"]
+        layers, config = read_layers(archive), read_config(archive)["config"]
         if "/coredns:" in reference and len(layers) == 1:  # built here: upstream's has a capability and a named user
             layers = [layer({"coredns": read_file(archive, "coredns")}, _BIND_SERVICE)]
             config["User"] = "nonroot:nonroot"
