@@ -15,6 +15,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e import foreign
 from tests.e2e.continuous import Continuous, continuous_cluster
+from tests.e2e.damage import problems
 from tests.e2e.journey import DRILL_SETTINGS, Journey
 from tests.e2e.kubeadm import HighlyAvailable
 from tests.e2e.observe import footprint, installed_state
@@ -312,17 +313,16 @@ def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> flo
     return time.monotonic() - began
 
 
-def wait_until_healthy(testbed: Testbed, *, seconds: float) -> None:
-    """Wait until `status` finds no problem; fail the test with its last output after `seconds`."""
-    outcomes = []
+def wait_until_healthy(testbed: Testbed, *, seconds: float = 120) -> None:
+    """Wait until `status` finds no problem; fail the test with its last report after `seconds`."""
+    reports = []
 
     def healthy() -> bool:
-        outcomes.append(testbed.run("status"))
-        return outcomes[-1].code == 0
+        reports.append(problems(testbed))
+        return not reports[-1]
 
     try:
         wait_until(healthy, seconds=seconds, what="the cluster is healthy")
     except AssertionError as error:
-        if outcomes:
-            error.add_note(outcomes[-1].text)
+        error.add_note(str(reports[-1:]))
         raise

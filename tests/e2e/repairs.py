@@ -30,7 +30,7 @@ class Case:
         if self.command:
             require_repaired(testbed, self.command, None if self.by_hand else reported)
         else:
-            wait_until_healthy(testbed, seconds=120)
+            wait_until_healthy(testbed)
             damage.require_data(testbed)
 
 
@@ -43,6 +43,7 @@ def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> C
 
 def require_reported(testbed: Testbed, *words: str) -> list[dict[str, str]]:
     """Wait until the problems and their advice contain all `words`."""
+    assert words, "without words, any report would match"
     reports = []
 
     def is_reported() -> bool:

@@ -94,7 +94,7 @@ def test_etcd_waits_for_a_disk_that_is_missing_at_boot(testbed: Testbed) -> None
     testbed.run("up").expect(5, f"cp1: /var/lib/etcd is not mounted from its disk {DISK}", "nothing was changed")
     assert testbed.ssh("cp1", f"find /var/lib/etcd {DISK} -mindepth 1") == ""
     testbed.ssh("cp1", f"rm /etc/disk-is-missing; mount {DISK}")
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
     assert on_disk(testbed) == {"cp1": ["etcd"], "w1": ["containerd"]}
 
 

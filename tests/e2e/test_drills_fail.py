@@ -160,7 +160,7 @@ def test_a_kubelet_that_does_not_come_back_by_itself(testbed: Testbed) -> None:
         require_failed(testbed, "cold-restart", match="unattended recovery: did not happen|w1")
     finally:
         testbed.ssh("w1", "systemctl enable --now kubelet")
-        wait_until_healthy(testbed, seconds=120)
+        wait_until_healthy(testbed)
 
 
 @contextmanager

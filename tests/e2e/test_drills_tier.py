@@ -158,7 +158,7 @@ def keepalived(testbed: Testbed, expression: str) -> Iterator[None]:
     """Temporarily edit the keepalived configuration on both load balancers."""
 
     def settled() -> None:
-        wait_until_healthy(testbed, seconds=120)
+        wait_until_healthy(testbed)
 
     with changed(testbed, BALANCERS, KEEPALIVED, expression, f"systemctl reload {UNIT}", settled):
         wait_until(lambda: len(vip_holders(testbed, BALANCERS)) == 1, seconds=60, what="one of them has the VIP")

@@ -44,7 +44,7 @@ def test_frozen_daemons_are_restarted_and_no_others(testbed: Testbed) -> None:
     for host, name in cases:
         wait_for_restart(testbed, host, name, freeze(testbed, host, name))
         expected[host] += 1
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
     weak = json.loads(testbed.run("status", "--json").out)["weak_points"]
     named = {(one["where"], f"{one['what'].split()[0]}.service") for one in weak if one["code"] == "unit-restarted"}
     assert named >= {(host, WATCHED[name]) for host, name in cases}
@@ -68,7 +68,7 @@ def test_a_starved_member_that_defragments_is_left_alone_and_so_is_its_apiserver
         testbed.ssh(host, "rm -r /run/systemd/system.control/etcd.service.d && systemctl daemon-reload")
         testbed.ssh(host, "etcdctl --command-timeout=50s del --prefix /filler/")
     assert (restart_counts(testbed), main_pid(testbed, host, "etcd")) == before
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
 
 
 def test_status_blames_a_frozen_keepalived_for_a_split_vip(testbed: Testbed) -> None:
@@ -82,7 +82,7 @@ def test_status_blames_a_frozen_keepalived_for_a_split_vip(testbed: Testbed) -> 
     finally:
         testbed.ssh(holder, f"systemctl start {UNIT}")
     wait_for_restart(testbed, holder, "keepalived", pid)
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
 
 
 def test_the_kubelet_notifies_systemd(testbed: Testbed) -> None:

@@ -37,7 +37,7 @@ def testbed(drills_journey: Testbed) -> Iterator[Testbed]:
     testbed.run("up", timeout=1200).expect(0, "is ready")
     yield as_written(testbed)
     testbed.note(f"after the last outage: {[one['what'] for one in problems(testbed)]}")
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
 
 
 def wait_until_quiet(testbed: Testbed) -> None:

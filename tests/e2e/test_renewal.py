@@ -169,7 +169,7 @@ def test_a_cluster_outlives_its_certificates_unattended(daily: Testbed) -> None:
     testbed.ssh("w1", FAST_TIMER)
     done = f"journalctl --unit={SERVICE} | grep 'restarted flanneld' || :"
     wait_until(lambda: bool(testbed.ssh("w1", done)), seconds=120, what="the worker has restarted its daemons")
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
     testbed.note(testbed.ssh("w1", log))
     assert testbed.on_all(show, servers) == started
     for host, port in (("etcd1", 2379), ("etcd1", 2380), ("cp1", 6443), ("cp2", 6443), ("w1", 10250)):

@@ -192,7 +192,7 @@ def test_a_reboot_that_was_killed(testbed: Testbed) -> None:
     testbed.kill_after(["reboot", "--limit", "w2"], "PhaseStarted")
     require_reported(testbed, "`reboot --limit w2`", "`kbootstrap resume` continues it")
     testbed.run("resume").expect()
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
     assert [host for host, now in testbed.on_all(boot_id, testbed.nodes).items() if now != before[host]] == ["w2"]
 
 

@@ -124,7 +124,7 @@ def test_a_member_that_is_cut_off_falls_behind(testbed: Testbed) -> None:
         require_reported(testbed, "entries behind")
     finally:
         case.by_hand.do(testbed)
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
 
 
 @pytest.mark.variant("damage", draw=3)

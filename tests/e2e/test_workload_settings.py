@@ -168,7 +168,7 @@ def test_status_sees_dns_that_has_lost_the_api(testbed: Testbed) -> None:
         require_reported(testbed, "do not resolve a new Service", f"rollout restart {DNS_WORKLOADS}")
     finally:
         testbed.kubectl(f"-n kube-system rollout restart {DNS_WORKLOADS}")
-    wait_until_healthy(testbed, seconds=120)
+    wait_until_healthy(testbed)
     testbed.kubectl("delete service unseen")
 
 
