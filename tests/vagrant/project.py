@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.lab.qemu import accelerator
-from tests.e2e.testbed import PROGRAM, Outcome
+from tests.e2e.testbed import PROGRAM, SLOWDOWN, Outcome
 from tests.e2e.versions import LAB_VERSIONS
 from tests.vagrant import overrides
 from tests.vagrant.box import NAME, Box
@@ -22,7 +22,6 @@ NETWORK = "198.18.64."
 _INVENTORIES_NETWORK = "192.168.56."
 
 _EMULATED = """\
-timeouts: {scale: 8}
 host: {max_clock_skew_seconds: 5}
 kube_controller_manager: {extra_args: {leader-elect-lease-duration: 60s, leader-elect-renew-deadline: 40s}}
 kube_scheduler: {extra_args: {leader-elect-lease-duration: 60s, leader-elect-renew-deadline: 40s}}
@@ -39,7 +38,7 @@ _APT = """\
 exec nsenter --net=/proc/{pid}/ns/net -- {program} "$@"
 """
 
-UP_SECONDS = 2400
+UP_SECONDS = 2400 * SLOWDOWN
 """More than anything here may take, under emulation on a machine that has other work."""
 
 Note = Callable[[str], None]
@@ -97,6 +96,7 @@ def make(directory: Path, sandbox: Sandbox, box: Box, note: Note) -> Project:
         text += f"artifacts: {{versions: {LAB_VERSIONS}}}\n"
         if emulated:
             text = (text if original.name == _SMALLEST else text.replace("cpus: 2", "cpus: 1")) + _EMULATED
+            text += f"timeouts: {{scale: {8 * SLOWDOWN}}}\n"
         (directory / "inventories" / original.name).write_text(text)
     programs = directory / "bin"
     programs.mkdir()

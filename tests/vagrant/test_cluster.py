@@ -7,12 +7,22 @@ import pytest
 from tests.vagrant.conftest import machines
 from tests.vagrant.project import Project
 
+DIAGNOSTICS = """\
+ps -e --cumulative --sort=-time -o bsdtime,etime,comm | head
+sudo journalctl --no-pager --unit=kube-apiserver --unit=kube-watchdog --grep='^F[0-9]|exited|restarting'
+sudo journalctl --no-pager --lines=40
+"""
+"""Shows what used the CPU and why the apiserver exited, before the machines are destroyed."""
+
 
 @pytest.fixture(scope="module", autouse=True)
 def single(vagrant: Project) -> Iterator[Project]:
     with machines(vagrant, "single"):
         vagrant.kbootstrap("preflight").expect()
-        vagrant.kbootstrap("up").expect(0, "is ready")
+        up = vagrant.kbootstrap("up")
+        if up.code:
+            vagrant.note(vagrant.vagrant("ssh", "cp1", "--command", DIAGNOSTICS).text)
+        up.expect(0, "is ready")
         yield vagrant
 
 
