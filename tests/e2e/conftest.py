@@ -313,16 +313,23 @@ def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> flo
     return time.monotonic() - began
 
 
-def wait_until_healthy(testbed: Testbed, *, seconds: float = 120) -> None:
-    """Wait until `status` finds no problem; fail the test with its last report after `seconds`."""
+def wait_for_status(
+    testbed: Testbed, expected: Callable[[list[dict[str, str]]], bool], *, what: str, seconds: float = 120
+) -> list[dict[str, str]]:
+    """Return the problems of `status` once they are as expected; fail the test with the last ones after `seconds`."""
     reports = []
 
-    def healthy() -> bool:
+    def reached() -> bool:
         reports.append(problems(testbed))
-        return not reports[-1]
+        return expected(reports[-1])
 
     try:
-        wait_until(healthy, seconds=seconds, what="the cluster is healthy")
+        wait_until(reached, seconds=seconds, what=what)
     except AssertionError as error:
         error.add_note(str(reports[-1:]))
         raise
+    return reports[-1]
+
+
+def wait_until_healthy(testbed: Testbed, *, seconds: float = 120) -> None:
+    wait_for_status(testbed, lambda found: not found, what="the cluster is healthy", seconds=seconds)

@@ -6,8 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.damage import problems
+from tests.e2e.conftest import wait_for_status
 from tests.e2e.testbed import Outcome, Testbed
 
 REFUSED = 5
@@ -67,10 +66,10 @@ def changed(
 def wait_healthy_except_drift(testbed: Testbed) -> None:
     """Wait until `status` reports nothing but the files that a test has edited."""
 
-    def only_drift() -> bool:
-        return all(problem["what"].startswith(DRIFT) for problem in problems(testbed))
+    def only_drift(found: list[dict[str, str]]) -> bool:
+        return all(problem["what"].startswith(DRIFT) for problem in found)
 
-    wait_until(only_drift, seconds=120, what="the cluster is healthy, except for drift")
+    wait_for_status(testbed, only_drift, what="the cluster is healthy, except for drift")
 
 
 def leads(testbed: Testbed, host: str) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tests.e2e import damage
-from tests.e2e.conftest import wait_until, wait_until_healthy
+from tests.e2e.conftest import wait_for_status, wait_until_healthy
 from tests.e2e.damage import Damage
 from tests.e2e.testbed import Testbed
 
@@ -44,18 +44,12 @@ def blocked(hosts: str, hook: str, match: str, *words: str, ip: str = "ip") -> C
 def require_reported(testbed: Testbed, *words: str) -> list[dict[str, str]]:
     """Wait until the problems and their advice contain all `words`."""
     assert words, "without words, any report would match"
-    reports = []
 
-    def is_reported() -> bool:
-        reports.append(damage.problems(testbed))
-        text = "\n".join("{where}: {what}; next: {next}".format(**one) for one in reports[-1])
+    def is_reported(found: list[dict[str, str]]) -> bool:
+        text = "\n".join("{where}: {what}; next: {next}".format(**one) for one in found)
         return all(one in text for one in words)
 
-    try:
-        wait_until(is_reported, seconds=120, what=f"status reports {words}")
-    except AssertionError as error:
-        raise AssertionError(f"{error}\n{reports[-1:]}") from None
-    return reports[-1]
+    return wait_for_status(testbed, is_reported, what=f"status reports {words}")
 
 
 def require_repaired(testbed: Testbed, command: str, reported: list[dict[str, str]] | None = None) -> None:
