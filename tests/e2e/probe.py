@@ -40,6 +40,7 @@ class Probe:
     path: str = "/readyz"
     credentials: Path | None = None
     """A file with a client's certificate and key."""
+    _contexts: dict[bytes | None, ssl.SSLContext] = field(default_factory=dict, init=False, repr=False)
 
     def failures(self) -> list[Request]:
         return [request for request in self.requests if request.error]
@@ -81,10 +82,17 @@ class Probe:
         self.requests.append(Request(began, time.monotonic(), error))
 
     def _context(self) -> ssl.SSLContext:
-        context = ssl.create_default_context(cadata=self.ca)
-        if self.credentials is not None:
-            context.load_cert_chain(self.credentials)
-        return context
+        """Return the TLS context for the current content of `credentials`.
+
+        It is cached, because one per request would take up to a tenth of a CPU from the command under test.
+        """
+        content = self.credentials and self.credentials.read_bytes()
+        if content not in self._contexts:
+            context = ssl.create_default_context(cadata=self.ca)
+            if self.credentials is not None:
+                context.load_cert_chain(self.credentials)
+            self._contexts[content] = context
+        return self._contexts[content]
 
 
 @dataclass(slots=True)
