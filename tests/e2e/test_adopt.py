@@ -4,7 +4,6 @@ import base64
 import http.client
 import itertools
 import json
-import ssl
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -72,8 +71,7 @@ class Writer(Probe):
     numbers: Iterator[int] = field(default_factory=lambda: itertools.count(time.time_ns()))
 
     def ask(self) -> None:
-        began, name, tls = time.monotonic(), f"written-{next(self.numbers)}", ssl.create_default_context(cadata=self.ca)
-        tls.load_cert_chain(self.credentials)
+        began, name, tls = time.monotonic(), f"written-{next(self.numbers)}", self._context()
         try:
             with closing(http.client.HTTPSConnection(self.address, self.port, timeout=10, context=tls)) as line:
                 body, headers = json.dumps({"metadata": {"name": name}}), {"Content-Type": "application/json"}
