@@ -17,6 +17,8 @@ _OURS = f"labelSelector={quote_plus(MANAGED_SELECTOR, safe='/')}"
 _NODES = "/api/v1/nodes"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
+_EMPTY = {"/secrets?": "Secret", "/daemonsets?fieldSelector": "DaemonSet", "/deployments?fieldSelector": "Deployment"}
+"""The queries that find nothing, with their kinds: for Helm releases, applied objects and kubeadm's workloads."""
 
 
 class Api:
@@ -45,7 +47,7 @@ class Api:
         """List all objects of the requested kinds, one line per list."""
         if "/endpointslices" in question:  # the script goes on to query the cluster DNS
             return b"{}\nhost 10.96.0.10 0\n"
-        lists = []
+        lists = [{"kind": f"{kind}List", "items": []} for query, kind in _EMPTY.items() if query in question]
         if _OURS in question:
             lists += [
                 {"kind": f"{one['kind']}List", "apiVersion": one["apiVersion"], "items": [one]} for one in self.objects

@@ -3,7 +3,6 @@
 import base64
 import re
 import shlex
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
@@ -48,10 +47,6 @@ class Machine:
     def text(self, path: PurePosixPath | str) -> str:
         """The content of a file; empty if it is missing."""
         return self.files.get(str(path), ABSENT).content.decode()
-
-    def links(self) -> Mapping[str, str]:
-        """Resolve the symlinks in a path."""
-        return {path: stat.target for path, stat in self.files.items() if stat.kind == "link"}
 
     def change(self, script: str) -> None:
         """Apply a change script."""

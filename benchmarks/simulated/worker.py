@@ -3,9 +3,11 @@
 import re
 import shlex
 from collections.abc import Callable, Mapping
+from pathlib import PurePosixPath
 
 from benchmarks.simulated.machine import Machine
 from benchmarks.simulated.recorded import from_host
+from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.verify.layout import ANYWHERE, ports
 
 
@@ -19,9 +21,16 @@ def _file(machine: Machine, command: str) -> str:
     return machine.text(command.rsplit(maxsplit=1)[-1])
 
 
-def _owners(machine: Machine, command: str) -> str:
-    found = {path: machine.files[path] for path in shlex.split(command) if path in machine.files}
-    return "".join(f"{path} {stat.owner} {stat.mode:o}\n" for path, stat in found.items())
+def _stat(machine: Machine, command: str) -> str:
+    """The owner or the mode, as testinfra's File reads them."""
+    *_, field, path = shlex.split(command)
+    stat = machine.files.get(path)
+    return {"%U": stat.owner, "%a": f"{stat.mode:o}"}.get(field, "") if stat else ""
+
+
+def _real_path(machine: Machine, command: str) -> str:
+    link = PurePosixPath(command.rsplit(maxsplit=1)[-1])
+    return str(link.parent / machine.files.get(str(link), ABSENT).target)
 
 
 def _units(machine: Machine, command: str) -> str:
@@ -41,11 +50,11 @@ def _sockets(machine: Machine, _command: str) -> str:
 
 
 _OWN: Mapping[str, Callable[[Machine, str], str]] = {
-    "cat /run/flannel/": lambda machine, _: f"FLANNEL_SUBNET={machine.api.ranges[0]}",
+    "cat -- /run/flannel/": lambda machine, _: f"FLANNEL_SUBNET={machine.api.ranges[0]}",
     "cat ": _file,
     "grep ": _file,
-    "stat ": _owners,
-    "readlink ": lambda machine, command: machine.links().get(command.split()[-1], ""),
+    "stat ": _stat,
+    "realpath ": _real_path,
     "systemctl show": _units,
     "for name in": _names,
     "ss ": _sockets,
