@@ -9,6 +9,8 @@ from xml.etree import ElementTree as ET
 
 FILE = Path(__file__).with_suffix(".json")
 PRODUCT = ("kbootstrap", "addons", "playbooks", "templates")
+STAND_INS = "kbootstrap/lab/likeness"
+"""The recipes of test hosts. They are fixtures, and no code in them runs on a real host or in an operation."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,8 +43,8 @@ def clean_commit(file: Path = FILE) -> str | None:
 
 
 def is_current(commit: str, file: Path = FILE) -> bool:
-    """Whether the product in the checkout is that of a commit. Tests and documents may differ."""
-    diff = ["git", "diff", "--quiet", commit, "--", *(f":/{path}" for path in PRODUCT)]
+    """Whether the product in the checkout is that of a commit. Tests, fixtures and documents may differ."""
+    diff = ["git", "diff", "--quiet", commit, "--", *(f":/{path}" for path in PRODUCT), f":/!{STAND_INS}"]
     return subprocess.run(diff, cwd=file.parent, capture_output=True, check=False).returncode == 0
 
 

@@ -93,12 +93,14 @@ def test_a_pass_belongs_to_a_commit_without_changes(tmp_path: Path) -> None:
 
 
 def test_a_pass_is_current_until_the_product_changes(tmp_path: Path) -> None:
-    file, source = tmp_path / "tests/passes.json", tmp_path / "kbootstrap/a.py"
-    for path in (file, source):
-        path.parent.mkdir()
+    file, source = tmp_path / "tests/passes.json", tmp_path / "kbootstrap/lab/lab.py"
+    recipe = tmp_path / "kbootstrap/lab/likeness/rhel.sh"
+    for path in (file, source, recipe):
+        path.parent.mkdir(parents=True)
         path.touch()
     subprocess.run(COMMIT, shell=True, cwd=tmp_path, check=True)
     file.write_text("{}")
+    recipe.write_text("changed")
     assert (is_current("HEAD", file), is_current("0123abcd", file)) == (True, False)
     source.write_text("changed")
     assert not is_current("HEAD", file)
