@@ -49,6 +49,7 @@ def measure(log: Callable[[str], None]) -> list[Costs]:
     for size in SIZES:
         log(f"many: {size} simulated hosts")
         found.append(measure_in_subprocess(__name__, size))
+        log(str(found[-1]))
     return found
 
 

@@ -113,17 +113,24 @@ def _lab(name: str, subnet: IPv4Network, control_planes: int, workers: int) -> L
 def run(
     command: Sequence[str], *, cwd: Path, codes: Sequence[int] = (0,), environment: Mapping[str, str] | None = None
 ) -> str:
-    """Run a local command and return its stdout. Raises CommandFailed if the exit code is not in `codes`."""
-    done = subprocess.run(
-        command,
-        cwd=cwd,
-        env={**os.environ, **(environment or {})},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        timeout=TIMEOUT,
-        check=False,
-    )
+    """Run a local command and return its stdout. Raises CommandFailed on a timeout or an exit code not in `codes`."""
+    try:
+        done = subprocess.run(
+            command,
+            cwd=cwd,
+            env={**os.environ, **(environment or {})},
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=TIMEOUT,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise CommandFailed(
+            f"{Path(command[0]).name} timed out after {TIMEOUT:.0f} s",
+            command=" ".join(command),
+            hint="run the benchmark on an idle machine",
+        ) from error
     if done.returncode not in codes:
         raise CommandFailed(
             f"{Path(command[0]).name} exited with code {done.returncode}",
