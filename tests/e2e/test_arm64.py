@@ -32,7 +32,7 @@ def mixed(testbeds: TestbedFactory) -> Testbed:
     subnet = IPv4Network("198.18.164.0/24")
     spec = standard(name=f"{PREFIX}arm64", subnet=subnet, control_planes=1, workers=2, like=["w2=rhel"])
     worker = spec.hosts["w1"].model_copy(update={"vm": Hardware(memory=2048, arch="arm64")})
-    settings = {"timeouts": {"scale": 8}, "groups": GROUPS}
+    settings = {"timeouts": {"scale": 8}, "upgrades": {"drain_seconds": "40m"}, "groups": GROUPS}
     testbed = testbeds(spec.model_copy(update={"hosts": {**spec.hosts, "w1": worker}}), settings)
     testbed.ssh("w2", "systemctl start firewalld; nm-online --wait-for-startup --quiet")
     testbed.run("up", timeout=SECONDS).expect()
