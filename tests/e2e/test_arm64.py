@@ -23,6 +23,8 @@ GROUPS = {
         "host": {"firewall": "manage", "selinux": "permissive"},
     },
 }
+EMULATED = {"timeouts": {"scale": 8}, "upgrades": {"drain_seconds": "40m"}, "failover": {"timing": "upstream"}}
+"""The settings that docs/how-to/lab.md gives for emulated CPUs."""
 SECONDS = 3600
 """Timeout for a command. The worker is emulated, and the first run builds its binaries."""
 
@@ -32,7 +34,7 @@ def mixed(testbeds: TestbedFactory) -> Testbed:
     subnet = IPv4Network("198.18.164.0/24")
     spec = standard(name=f"{PREFIX}arm64", subnet=subnet, control_planes=1, workers=2, like=["w2=rhel"])
     worker = spec.hosts["w1"].model_copy(update={"vm": Hardware(memory=2048, arch="arm64")})
-    settings = {"timeouts": {"scale": 8}, "upgrades": {"drain_seconds": "40m"}, "groups": GROUPS}
+    settings = {**EMULATED, "groups": GROUPS}
     testbed = testbeds(spec.model_copy(update={"hosts": {**spec.hosts, "w1": worker}}), settings)
     testbed.ssh("w2", "systemctl start firewalld; nm-online --wait-for-startup --quiet")
     testbed.run("up", timeout=SECONDS).expect()
