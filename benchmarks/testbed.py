@@ -24,7 +24,7 @@ from kbootstrap.model.load import load_inventory
 
 PROGRAM = Path(sys.executable).with_name("kbootstrap")
 FIRST_WORKER = 21
-TIMEOUT = 1200.0
+TIMEOUT = 3600.0
 """Timeout in seconds for a measured command: more than the slowest needs on a busy machine."""
 
 
