@@ -23,6 +23,7 @@ _INVENTORIES_NETWORK = "192.168.56."
 
 _EMULATED = """\
 host: {max_clock_skew_seconds: 5}
+failover: {timing: upstream}
 kube_controller_manager: {extra_args: {leader-elect-lease-duration: 60s, leader-elect-renew-deadline: 40s}}
 kube_scheduler: {extra_args: {leader-elect-lease-duration: 60s, leader-elect-renew-deadline: 40s}}
 """
