@@ -54,6 +54,8 @@ def passed_modules(junit: str) -> dict[str, float]:
     failed = set()
     for case in ET.fromstring(junit).iter("testcase"):
         module = case.get("classname", "").rpartition(".test_")[2]
+        if not module:  # an interrupted test; the exit code hides the interrupt if the lab's cleanup fails too
+            return {}
         seconds[module] += float(case.get("time", 0))
         if any(child.tag in ("failure", "error", "skipped") for child in case):
             failed.add(module)

@@ -76,6 +76,11 @@ def test_a_part_passes_only_with_all_its_tests(outcome: str) -> None:
     assert passed_modules(f"<testsuite>{report}</testsuite>") == {"a": 4}
 
 
+def test_an_interrupted_part_has_not_passed() -> None:
+    report = '<testsuite><testcase classname="e2e.test_a" time="2"/><testcase time="0.000"/></testsuite>'
+    assert passed_modules(report) == {}
+
+
 def test_a_pass_belongs_to_a_commit_without_changes(tmp_path: Path) -> None:
     file = tmp_path / "tests/passes.json"
     file.parent.mkdir()
