@@ -99,7 +99,7 @@ contracts: test-packages binaries ## Run contract tests against the programs tha
 	@$(FETCH) restic
 	@GOGC=400 $(PYTEST) --numprocesses=auto tests/unit/contracts
 
-suites: $(VENV)/.installed ## List the journeys and end-to-end suites, with their last passes
+suites: $(VENV)/.installed ## List the journeys and end-to-end suites
 	@$(SUITES)
 
 test-%: installed ## Run a journey or a suite (as root); test-journeys and test-long (many hours) run them all
@@ -111,7 +111,7 @@ coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests
 pythons: ## Run the unit tests with each supported Python; python3.11 and the others must be in PATH
 	@for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version; done
 
-release-check: ## Run all that a release needs (as root, many hours); a second run skips the suites that have passed
+release-check: ## Run all that a release needs (as root, many hours)
 	@$(MAKE) test
 	@$(MAKE) pythons
 	@$(MAKE) coverage

@@ -1,6 +1,6 @@
 """Run end-to-end suites, each after installing what it needs: `python -m tests.run_suites [NAME...]`.
 
-Without a name, list the suites and their last passes.
+Without a name, list the suites.
 The Makefile calls this with `KBOOTSTRAP` set to the installed package.
 """
 
@@ -13,17 +13,14 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 from tests.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
-from tests.passes import Pass, clean_commit, is_current, passed_modules, read_passes, record_passes
 from tests.suites import BEFORE_A_RELEASE, JOURNEYS, SUITES, TESTS, Suite
 
 Command = list[str | Path]
 
 BIN = Path(sys.executable).parent
-VARIABLES = ("SEED", "STEPS", "MEETINGS", "SLOWDOWN")
-"""The variables that are recorded with a pass."""
+GROUPS = {"long": SUITES, "journeys": JOURNEYS, "release": BEFORE_A_RELEASE}
 
 
 def fetch_commands(suite: Suite) -> Iterator[Command]:
@@ -43,53 +40,26 @@ def pytest_command(suite: Suite) -> Command:
 
 
 def run_suite(name: str, parts: list[str]) -> bool:
-    """Prepare and run a suite, a journey or some of its parts, and record what passed. Return whether all did."""
-    variables = {key: os.environ[key] for key in VARIABLES if os.environ.get(key)}
+    """Prepare and run a suite, a journey or some of its parts. Return whether it passed."""
+    environment = dict(os.environ)
     if journey := JOURNEYS.get(name):
-        seed = variables.setdefault("SEED", "1" if os.environ.get("CI") else str(random.randrange(1000)))
+        drawn = "1" if environment.get("CI") else str(random.randrange(1000))
+        seed = environment["SEED"] = environment.get("SEED") or drawn
         suite = journey.as_suite(parts or journey.draw_parts(seed))
         print(f"parts: {suite.modules}; to repeat one: make test-{name} SEED={seed} PART=NAME", flush=True)
     else:
         suite = SUITES[name]
-
-    def run(command: Command) -> int:
-        return subprocess.run(command, cwd=TESTS.parent, env=os.environ | variables, check=False).returncode
-
-    if any(map(run, ([TESTS.parent / "scripts/install-packages", *suite.packages], *fetch_commands(suite)))):
-        return False
-    commit, began = clean_commit(), time.monotonic()
-    with NamedTemporaryFile("r") as report:
-        code = run([*pytest_command(suite), f"--junit-xml={report.name}"])
-        seconds = {name: time.monotonic() - began} if code == 0 and not parts else {}
-        if journey and code in (0, 1):  # otherwise it was interrupted
-            seconds |= {f"{name}/{part}": taken for part, taken in passed_modules(report.read()).items()}
-    # PYTEST_ADDOPTS can leave tests out, and CI must not change its checkout.
-    if commit and commit == clean_commit() and not any(map(os.environ.get, ("CI", "PYTEST_ADDOPTS"))):
-        shown = " ".join(f"{key}={value}" for key, value in variables.items())
-        record_passes({key: Pass(commit, round(taken), shown) for key, taken in seconds.items()})
-    return code == 0
+    install: Command = [TESTS.parent / "scripts/install-packages", *suite.packages]
+    commands = (install, *fetch_commands(suite), pytest_command(suite))
+    return all(subprocess.call(command, cwd=TESTS.parent, env=environment) == 0 for command in commands)
 
 
-def list_suites(passes: dict[str, Pass]) -> Iterator[str]:
-    """Yield a line for each journey, part and suite, with its last pass or else its estimated duration."""
-
-    def line(label: str, key: str, estimate: str = "", summary: str = "") -> str:
-        last = passes.get(key)
-        duration, commit = (f"{math.ceil(last.seconds / 60)} min", last.commit) if last else (estimate, "-")
-        commit += "*" if last and not is_current(last.commit) else ""
-        variables = f" ({last.variables})" if last and last.variables else ""
-        return f"  {label:<30}{duration:>8}  {commit:<11}{(summary + variables).strip()}".rstrip()
-
-    yield f"  {'COMMAND':<30}{'TIME':>8}  LAST PASS  (~ marks an estimate, * a product that has changed since)"
+def list_suites() -> Iterator[str]:
+    """Yield a line for each journey and suite, with its estimated duration, and one for each part of a journey."""
     for name, suite in (JOURNEYS | SUITES).items():
-        yield line(f"make test-{name}", name, f"~{suite.minutes} min", suite.summary)
+        yield f"  make test-{name:<20}{f'~{suite.minutes} min':>8}  {suite.summary}"
         for part in JOURNEYS[name].parts if name in JOURNEYS else ():
-            yield line(f"     PART={part}", f"{name}/{part}")
-
-
-def due_for_release(passes: dict[str, Pass]) -> list[str]:
-    """Return the journeys and suites that a release needs, and that have not passed with this product."""
-    return [name for name in BEFORE_A_RELEASE if name not in passes or not is_current(passes[name].commit)]
+            yield f"       PART={part}"
 
 
 def main() -> int:
@@ -99,11 +69,10 @@ def main() -> int:
     )
     names = parser.parse_args().names
     if not names:
-        print("\n".join(list_suites(read_passes())))
+        print("\n".join(list_suites()))
         return 0
     if len(names) == 1:
-        groups = {"long": list(SUITES), "journeys": list(JOURNEYS), "release": due_for_release(read_passes())}
-        names = groups.get(names[0], names)
+        names = list(GROUPS.get(names[0], names))
     if unknown := [name for name in names if name not in SUITES | JOURNEYS]:
         parser.exit(2, f"no suite is named {', '.join(unknown)}: `make suites` lists them\n")
     parts = os.environ.get("PART", "").replace(",", " ").split()

@@ -38,7 +38,7 @@ class Suite:
 
     summary: str
     minutes: int
-    """The estimated duration on two CPUs, with all binaries in the cache. Shown until a pass is recorded."""
+    """The estimated duration on two CPUs, with all binaries in the cache."""
     modules: str
     """In the order they run, separated by spaces: `drift` is `test_drift.py`."""
     select: str = ""

@@ -1,4 +1,4 @@
-"""Every end-to-end test runs in exactly one suite; journeys draw from them, and only real passes are recorded."""
+"""Every end-to-end test runs in exactly one suite, and journeys draw from them."""
 
 import subprocess
 from dataclasses import replace
@@ -8,11 +8,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.e2e.variants import not_drawn
-from tests.passes import Pass, clean_commit, is_current, passed_modules, read_passes, record_passes
-from tests.run_suites import due_for_release, list_suites, pytest_command
-from tests.suites import JOURNEYS, MAX_MINUTES, SUITES, TESTS, Suite
+from tests.run_suites import pytest_command
+from tests.suites import BEFORE_A_RELEASE, JOURNEYS, MAX_MINUTES, SUITES, TESTS, Suite
 
-COMMIT = "git init -q && git add . && git -c user.name=a -c user.email=a@b -c commit.gpgsign=false commit -qm a"
 MODULES = sorted(path for directory in ("e2e", "vagrant") for path in (TESTS / directory).rglob("test_*.py"))
 SPLIT = sorted({path for suite in SUITES.values() if suite.select for path in suite.paths})
 
@@ -69,47 +67,5 @@ def test_a_part_has_the_same_variants_alone_as_in_its_journey() -> None:
     assert not_drawn(items("a", two) + part, "1")[7:] == not_drawn(part, "1") != not_drawn(part, "2")
 
 
-@pytest.mark.parametrize("outcome", ["failure", "error", "skipped"])
-def test_a_part_passes_only_with_all_its_tests(outcome: str) -> None:
-    cases = (("a", ""), ("a", ""), ("b", f"<{outcome}/>"), ("b", ""))
-    report = "".join(f'<testcase classname="e2e.test_{name}" time="2">{inner}</testcase>' for name, inner in cases)
-    assert passed_modules(f"<testsuite>{report}</testsuite>") == {"a": 4}
-
-
-def test_an_interrupted_part_has_not_passed() -> None:
-    report = '<testsuite><testcase classname="e2e.test_a" time="2"/><testcase time="0.000"/></testsuite>'
-    assert passed_modules(report) == {}
-
-
-def test_a_pass_belongs_to_a_commit_without_changes(tmp_path: Path) -> None:
-    file = tmp_path / "tests/passes.json"
-    file.parent.mkdir()
-    file.write_text("{}")
-    subprocess.run(COMMIT, shell=True, cwd=tmp_path, check=True)
-    record_passes({"nodes": Pass("0123abcd", 61, "")}, file)
-    record_passes({"journey-hosts/nodes": Pass("4567abcd", 60, "SEED=7")}, file)
-    listing = " ".join(" ".join(list_suites(read_passes(file))).split())
-    assert "make test-nodes 2 min 0123abcd*" in listing
-    assert "PART=nodes 1 min 4567abcd* (SEED=7)" in listing
-    assert "make test-journey-hosts ~45 min -" in listing
-    assert clean_commit(file)
-    (tmp_path / "edited.py").touch()
-    assert clean_commit(file) is None
-
-
-def test_a_pass_is_current_until_the_product_changes(tmp_path: Path) -> None:
-    file, source = tmp_path / "tests/passes.json", tmp_path / "kbootstrap/lab/lab.py"
-    recipe = tmp_path / "kbootstrap/lab/likeness/rhel.sh"
-    for path in (file, source, recipe):
-        path.parent.mkdir(parents=True)
-        path.touch()
-    subprocess.run(COMMIT, shell=True, cwd=tmp_path, check=True)
-    file.write_text("{}")
-    recipe.write_text("changed")
-    assert (is_current("HEAD", file), is_current("0123abcd", file)) == (True, False)
-    source.write_text("changed")
-    assert not is_current("HEAD", file)
-
-
 def test_a_release_needs_every_journey() -> None:
-    assert {*JOURNEYS} < {*due_for_release({"journey-keys": Pass("0123abcd", 1, "")})} <= {*JOURNEYS, *SUITES}
+    assert {*JOURNEYS} < {*BEFORE_A_RELEASE} <= {*JOURNEYS, *SUITES}
