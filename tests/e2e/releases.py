@@ -15,7 +15,7 @@ from kbootstrap.lab.spec import Options
 from tests.e2e.testbed import Testbed
 from tests.e2e.versions import lab_release
 
-RELEASES = ("f6580be", "eadd81e", "30a5bd41")
+RELEASES = ("f6580be", "eadd81e", "30a5bd41", "cd076333")
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
 
 RELEASE_HOSTS = Options(packages=("ca-certificates", "curl", "dbus"))
