@@ -44,6 +44,7 @@ class Progress:
     total: float | None
     unit: Literal["bytes", "steps"] = "bytes"
     host: str | None = None
+    activity: Literal["", "waiting", "downloading modules", "building"] = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -128,10 +128,10 @@ class _Run:
 
     def _get(self, job: ArtifactJob) -> dict[ArtifactRef, Artifact]:
         name = f"{job.project_name}-{job.version}-{job.os}-{job.arch}"
-        began = Progress(job.subject, 0, None, "steps")
+        waiting = Progress(job.subject, 0, None, "steps", activity="waiting")
         with (
             translate_os_errors(job.subject, self.cache.root),
-            self.cache.work_directory(name, self.settings.lock_deadline, lambda: self.emit(began)) as work,
+            self.cache.work_directory(name, self.settings.lock_deadline, lambda: self.emit(waiting)) as work,
         ):
             found = self.cached([job])
             if remaining := _uncached(job, found):
@@ -162,6 +162,7 @@ class _Run:
             ) from error
 
     def _build(self, job: ArtifactJob, work: Path) -> dict[ArtifactRef, Artifact]:
+        self.emit(Progress(job.subject, 0, None, "steps", activity="waiting"))
         with self._builds:
             return self._add_to_cache(job, self.build, work)
 

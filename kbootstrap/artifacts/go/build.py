@@ -35,6 +35,9 @@ _KEY_LENGTH = 16
 _MAJOR_SUFFIX = re.compile(r"v\d+")
 _PROGRESS_INTERVAL = 0.2
 """Seconds between two progress events of a build."""
+_NO_DEBUG_INFO = "-gcflags=all=-dwarf=false"
+"""The linker discards DWARF, so the compiler need not generate it."""
+_STALE_ONLY = "-f={{if .Stale}}{{.ImportPath}}{{end}}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,15 +100,15 @@ def _build_go(recipe: GoBuild, job: ArtifactJob, work: Path, settings: SourceSet
         hint=_c_hint(job) if recipe.static_c else None,
     )
     packages = {name: recipe.commands[name] for name in job.names}
-    flags = ["-buildvcs=false", f"-tags={','.join(recipe.tags)}"]
-    downloading = Progress(job.subject, 0, None, "steps")
-    dependencies = go.run("list", "-deps", *flags, *packages.values(), on_line=lambda _line: emit(downloading))
+    flags = ["-buildvcs=false", "-trimpath", _NO_DEBUG_INFO, f"-tags={','.join(recipe.tags)}"]
+    downloading = Progress(job.subject, 0, None, "steps", activity="downloading modules")
+    uncached = go.run("list", "-deps", _STALE_ONLY, *flags, *packages.values(), on_line=lambda _line: emit(downloading))
     output = work / "out"
     output.mkdir()
-    total = len(dependencies.splitlines())
+    total = len(uncached.split())
     linker = f"-ldflags={_linker_flags(recipe, job.version)}"
     on_line = _progress_counter(job.subject, total, emit)
-    go.run("build", "-v", "-trimpath", *flags, linker, "-o", f"{output}/", *packages.values(), on_line=on_line)
+    go.run("build", "-v", *flags, linker, "-o", f"{output}/", *packages.values(), on_line=on_line)
     emit(Progress(job.subject, total, total, "steps"))
     files = {name: output / _file_name(package) for name, package in packages.items()}
     return ProvidedFiles(files, f"built from {module.path} {module.version} with {toolchain}")
@@ -118,7 +121,7 @@ def _module(recipe: GoBuild | CBuild, job: ArtifactJob, work: Path, settings: So
 
 def _environment(recipe: GoBuild, job: ArtifactJob, work: Path, settings: SourceSettings) -> dict[str, str]:
     cgo = "1" if recipe.static_c else "0"
-    environment = go_environment(CGO_ENABLED=cgo, GOOS=job.os, GOARCH=job.arch, GOTMPDIR=str(work))
+    environment = _gc_defaults() | go_environment(CGO_ENABLED=cgo, GOOS=job.os, GOARCH=job.arch, GOTMPDIR=str(work))
     if not recipe.static_c or local_platform() == (job.os, job.arch):
         return environment
     environment["CC"] = _c_compiler(job)
@@ -133,6 +136,12 @@ def _environment(recipe: GoBuild, job: ArtifactJob, work: Path, settings: Source
             "PKG_CONFIG_ALLOW_SYSTEM_LIBS": "1",
         }
     return environment
+
+
+def _gc_defaults() -> dict[str, str]:
+    """Variables that let a compiler trade up to a quarter of this machine's memory for less garbage collection."""
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return {"GOGC": "400", "GOMEMLIMIT": str(memory // 4)}
 
 
 def _c_compiler(job: ArtifactJob) -> str:
@@ -193,10 +202,10 @@ def _progress_counter(subject: str, total: int, emit: Sink) -> Callable[[str], N
         nonlocal done, next_report
         if line.startswith(("go: ", "#")):
             return
-        done = min(done + 1, total)
+        done = min(done + 1, total - 1)  # a package is printed when it starts, and the last one must be linked too
         if (now := time.monotonic()) >= next_report:
             next_report = now + _PROGRESS_INTERVAL
-            emit(Progress(subject, done, total, "steps"))
+            emit(Progress(subject, done, total, "steps", activity="building"))
 
     return count
 

@@ -13,7 +13,7 @@ from rich.live import Live
 from rich.markup import escape
 from rich.text import Text
 
-from kbootstrap.cli.terminal.durations import FETCHING, expected_duration, record_duration
+from kbootstrap.cli.terminal.durations import expected_duration, record_duration
 from kbootstrap.cli.terminal.formatting import format_duration, phase_label, pluralize
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted, Progress, Sink
@@ -50,8 +50,8 @@ def show_progress(
     display = _Display(console, verbose, title)
     with _live(console, display) if console.file.isatty() else _periodic_progress(console, display):
         yield display.show
-    if title:
-        record_duration(display.kind, time.monotonic() - began)
+    if title and display.is_typical:
+        record_duration(title, time.monotonic() - began)
 
 
 def _live(console: Output, display: "_Display") -> Live:
@@ -90,8 +90,8 @@ class _Display:
         self._verbose = verbose
         self._title = title
         self._began = time.monotonic()
-        self.kind = title
-        """The name under which `record_duration` stores how long this operation took."""
+        self.is_typical = True
+        """Whether its duration compares with other runs. That of builds depends on what Go's cache holds."""
         self._lock = threading.Lock()
         self._running: dict[tuple[str, str], tuple[float, str]] = {}
         self._progress: dict[str, _Task] = {}
@@ -122,15 +122,13 @@ class _Display:
         return None
 
     def _advance(self, event: Progress) -> None:
+        if event.total is not None and event.done >= event.total:
+            self._progress.pop(event.subject, None)
+            return
         known = self._progress.get(event.subject)
-        if event.total is None or event.done < event.total:
-            advance = _Task(event, known.began if known else time.monotonic())
-            self._progress[event.subject] = advance
-            self.kind = FETCHING if advance.name else self.kind
-        elif known:
-            del self._progress[event.subject]
-            if known.name:
-                record_duration(known.name, time.monotonic() - known.began)
+        began = known.began if known and known.event.activity == event.activity else time.monotonic()
+        self._progress[event.subject] = _Task(event, began)
+        self.is_typical &= not event.activity
 
     def lines(self) -> Iterator[str]:
         """Yield the current progress as plain lines, for logs."""
@@ -143,11 +141,8 @@ class _Display:
             yield f"… {task.event.subject}: {task}"
 
     def _heading(self) -> str:
-        return (
-            f"{self._title}, {_elapsed(time.monotonic() - self._began, expected_duration(self.kind))}"
-            if self._title
-            else ""
-        )
+        expected = expected_duration(self._title) if self.is_typical else None
+        return f"{self._title}, {_elapsed(time.monotonic() - self._began, expected)}" if self._title else ""
 
     def render(self) -> Group:
         """Render the current progress for a terminal, truncating long lines."""
@@ -166,21 +161,14 @@ class _Display:
 
 @dataclass(frozen=True, slots=True)
 class _Task:
-    """The progress and start time of a long-running task."""
+    """The progress of a long-running task, and the start time of its current activity."""
 
     event: Progress
     began: float
 
-    @property
-    def name(self) -> str:
-        """Key under which a build's duration is recorded, or "" for other tasks. Builds count progress in steps."""
-        return f"building {self.event.subject}" if self.event.unit == "steps" and self.event.total else ""
-
     def __str__(self) -> str:
-        spent = time.monotonic() - self.began
-        if self.name:
-            return f"building, {_elapsed(spent, expected_duration(self.name))}, {_amount(self.event)} packages"
-        return f"{_amount(self.event)}, {format_duration(spent)}" if self.event.done else format_duration(spent)
+        amount = _amount(self.event) if self.event.done else ""
+        return ", ".join(filter(None, (self.event.activity, amount, format_duration(time.monotonic() - self.began))))
 
 
 def _elapsed(seconds: float, expected: float | None) -> str:
@@ -200,4 +188,5 @@ def _amount(progress: Progress) -> str:
     if progress.unit == "bytes":
         total = f" / {progress.total / 1e6:,.0f} MB" if progress.total else " MB"
         return f"{progress.done / 1e6:,.0f}{total}"
-    return f"{progress.done:.0f}" + (f" / {progress.total:.0f}" if progress.total else "")
+    total = f" / {progress.total:.0f}" if progress.total else ""
+    return f"{progress.done:.0f}{total}{' packages' if progress.activity == 'building' else ''}"

@@ -1,4 +1,4 @@
-"""Expected durations: the median of recent runs on this machine, or else a built-in estimate."""
+"""Expected durations: the median of recent runs on this machine."""
 
 import json
 from collections.abc import Mapping
@@ -7,32 +7,6 @@ from functools import cache
 from pathlib import Path
 from statistics import median
 
-FETCHING = "artifacts fetch"
-"""Key under which any command's duration is recorded when it has to build artifacts."""
-ESTIMATES: Mapping[str, float] = {
-    # Two otherwise idle cores and an empty Go cache.
-    "building kubernetes": 270,
-    "building containerd": 80,
-    "building coredns": 90,
-    "building metrics-server": 90,
-    "building flannel": 50,
-    "building etcd": 45,
-    "building crictl": 45,
-    "building runc": 15,
-    "building cni-plugins": 10,
-    FETCHING: 510,
-    # Five hosts on one two-core machine, with the artifacts cached.
-    "lab up": 30,
-    "up": 40,
-    "upgrade": 300,
-    "reboot": 180,
-    "restore": 40,
-    "node replace": 60,
-    "node remove": 60,
-    "verify": 20,
-    "drill suite": 1200,
-}
-"""Estimates in seconds, by name prefix. See docs/benchmarks.md for measurements."""
 MIN_SECONDS = 2.0
 """Minimum duration worth recording, in seconds."""
 NO_OP_FRACTION = 0.1
@@ -41,10 +15,9 @@ MAX_SAMPLES = 5
 
 
 def expected_duration(name: str) -> float | None:
-    """Return how many seconds the operation `name` usually takes, or None if unknown."""
-    if past := _recorded(_file()).get(name):
-        return median(past)
-    return next((seconds for known, seconds in ESTIMATES.items() if f"{name} ".startswith(f"{known} ")), None)
+    """Return how many seconds the operation `name` usually takes on this machine, or None if unknown."""
+    past = _recorded(_file()).get(name)
+    return median(past) if past else None
 
 
 def record_duration(name: str, seconds: float) -> None:

@@ -67,12 +67,15 @@ def test_a_timeout_is_retried_and_a_refusal_is_not(go, cache, monkeypatch, outpu
 def test_build_flags_and_environment(go: FakeGo, cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("GOFLAGS", "-mod=vendor")
     monkeypatch.setenv("GOROOT", "/another/go")
+    monkeypatch.setenv("GOMEMLIMIT", "1GiB")
+    monkeypatch.delenv("GOGC", raising=False)
     build = json.loads(get_artifacts([KUBELET], BUILD, cache)[KUBELET].path.read_text())
     assert "-X k8s.io/component-base/version.gitVersion=v1.36.4" in next(
         word for word in build["argv"] if word.startswith("-ldflags=-s -w ")
     )
-    assert "-trimpath" in build["argv"]
+    assert {"-trimpath", "-gcflags=all=-dwarf=false"} <= {*build["argv"]}
     environment = build["environment"]
+    assert (environment["GOGC"], environment["GOMEMLIMIT"]) == ("400", "1GiB")
     assert {key: environment.get(key) for key in ("GOFLAGS", "GOTOOLCHAIN", "CGO_ENABLED", "GOROOT", "GOARCH")} == {
         "GOFLAGS": "-mod=mod",
         "GOTOOLCHAIN": "local",

@@ -6,6 +6,7 @@ import re
 import sys
 import time
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,13 +30,17 @@ def test_progress_lines_are_periodic_without_a_terminal() -> None:
     with show_progress(Output(out), "up demo") as emit:
         emit(PhaseStarted("etcd", "cp1"))
         emit(Progress("kubernetes 1.36.4", 0, None, "steps"))
-        emit(Progress("kubernetes 1.36.4", 25, 100, "steps"))
+        emit(Progress("kubernetes 1.36.4", 25, 100, "steps", activity="building"))
+        emit(Progress("etcd 3.6.18", 0, None, "steps", activity="waiting"))
+        emit(Progress("tests", 3, 9, "steps"))
         emit(Progress("kubelet 1.36.4", 10e6, 80e6))
         time.sleep(0.3)
         emit(PhaseFinished("etcd", "cp1", 2.0, 3))
     assert out.getvalue().splitlines() == [
-        "… up demo, 0 s of about 8 min: cp1 etcd",
-        "… kubernetes 1.36.4: building, 0 s of about 4 min, 25 / 100 packages",
+        "… up demo, 0 s: cp1 etcd",
+        "… kubernetes 1.36.4: building, 25 / 100 packages, 0 s",
+        "… etcd 3.6.18: waiting, 0 s",
+        "… tests: 3 / 9, 0 s",
         "… kubelet 1.36.4: 10 / 80 MB, 0 s",
         "✓ cp1          etcd              2.0 s  3 changes",
     ]
@@ -62,6 +67,7 @@ def test_json_output_has_only_events() -> None:
 def test_progress_is_live_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TERM", "xterm")
     out = Terminal()
+    durations.record_duration("verify demo", 20)
     with show_progress(Output(out), "verify demo") as emit:
         emit(Progress("tests", 120, None, "steps"))
         time.sleep(1.3)
@@ -70,41 +76,35 @@ def test_progress_is_live_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None
 
 
 def test_estimates_come_from_recent_runs(state: Path) -> None:
-    assert durations.expected_duration("up demo") == durations.ESTIMATES["up"]
-    assert durations.expected_duration("upgrade demo") == durations.ESTIMATES["upgrade"]
-    assert durations.expected_duration("update demo") is None
-    durations.record_duration("up demo", 3)
+    assert durations.expected_duration("up demo") is None
     durations.record_duration("status demo", 1.5)
     assert not state.exists()
-    for seconds in (500, 500, 500, 100, 60, 70, 110, 120):
+    for seconds in (500, 500, 500, 100, 60, 70, 110, 120, 3):
         durations.record_duration("up demo", seconds)
     assert durations.expected_duration("up demo") == 100
-    assert durations.expected_duration("up other") == durations.ESTIMATES["up"]
+    assert durations.expected_duration("up other") is None
 
 
 @pytest.mark.parametrize("damaged", ["", "[]", '{"up demo": 3}', '{"up demo": ["x"]}'])
 def test_unreadable_durations_are_ignored(state: Path, damaged: str) -> None:
     state.parent.mkdir()
     state.write_text(damaged)
-    assert durations.expected_duration("up demo") == durations.ESTIMATES["up"]
+    assert durations.expected_duration("up demo") is None
     durations.record_duration("up demo", 70)
     assert durations.expected_duration("up demo") == 70
 
 
-def test_a_run_that_builds_uses_the_build_estimate() -> None:
-    out = io.StringIO()
-    with show_progress(Output(out), "up demo") as emit:
-        emit(Progress("kubernetes 1.36.4", 25, 100, "steps"))
-        time.sleep(0.2)
-    assert "… up demo, 0 s of about 8 min" in out.getvalue()
-
-
-def test_builds_are_recorded_but_waits_are_not(state: Path) -> None:
-    durations.record_duration("building etcd 3.6.16", 30)
-    with show_progress(Output(io.StringIO())) as emit:
-        emit(Progress("waited", 0, None, "steps"))
-        emit(Progress("waited", 1, 1, "steps"))
-    assert list(json.loads(state.read_text())) == ["building etcd 3.6.16"]
+def test_a_build_has_no_estimate_and_does_not_count_its_wait(monkeypatch) -> None:
+    clock = SimpleNamespace(monotonic=lambda: 0)
+    monkeypatch.setattr(console, "time", clock)
+    durations.record_duration("up demo", 45)
+    with show_progress(Output(io.StringIO()), "up demo") as emit:
+        emit(Progress("etcd", 0, None, "steps", activity="waiting"))
+        clock.monotonic = lambda: 750
+        emit(Progress("etcd", 25, 100, "steps", activity="building"))
+        clock.monotonic = lambda: 780
+        assert [*emit.__self__.lines()] == ["… up demo, 13 min", "… etcd: building, 25 / 100 packages, 30 s"]
+    assert durations.expected_duration("up demo") == 45
 
 
 @pytest.mark.parametrize("json_lines", [False, True])
