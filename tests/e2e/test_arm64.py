@@ -23,7 +23,7 @@ GROUPS = {
         "host": {"firewall": "manage", "selinux": "permissive"},
     },
 }
-EMULATED = {"timeouts": {"scale": 8}, "upgrades": {"drain_seconds": "40m"}, "failover": {"timing": "upstream"}}
+EMULATED = {"timeouts": {"scale": 8}, "failover": {"timing": "upstream"}}
 """The settings that docs/how-to/lab.md gives for emulated CPUs."""
 SECONDS = 3600
 """Timeout for a command. The worker is emulated, and the first run builds its binaries."""

@@ -157,7 +157,7 @@ def stubborn(testbed: Testbed) -> Iterator[None]:
 
 def older_inventory(testbed: Testbed, version: str, more: dict[str, Any] | None = None) -> None:
     """Write the inventory with this version and a short drain timeout."""
-    testbed.write({"cluster": {"kubernetes": version}, "upgrades": {"drain_seconds": 30}, **(more or {})})
+    testbed.write({"cluster": {"kubernetes": version}, "upgrades": {"drain_seconds": 15}, **(more or {})})
 
 
 def killed_on_worker_two(testbed: Testbed) -> None:

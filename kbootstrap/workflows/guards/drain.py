@@ -81,7 +81,8 @@ def _patch_node(ctx: GuardContext, command: str) -> None:
 def _evict(ctx: GuardContext) -> None:
     """Drain the cordoned node. Data loss is checked first, because kubectl's flags cannot exempt single pods."""
     _require_safe_eviction(ctx)
-    seconds = ctx.cluster.settings.upgrades.drain_seconds
+    settings = ctx.cluster.settings
+    seconds = settings.timeouts.scaled(settings.upgrades.drain_seconds)
     options = f"--ignore-daemonsets --delete-emptydir-data --force --timeout={seconds}s"
     command = kubectl(f"drain {ctx.host.name} {options}", timeout=60)
     done = ctx.api.run(command, timeout=seconds + 60)

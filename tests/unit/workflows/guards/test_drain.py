@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
 from kbootstrap.facts.kubernetes.nodes import CORDONED
-from kbootstrap.model.sections.settings import Upgrades
+from kbootstrap.model.sections.settings import Timeouts, Upgrades
 from kbootstrap.workflows.guards import blockers
 from kbootstrap.workflows.guards import drain as guard
 from kbootstrap.workflows.guards.blockers import AllowedLosses
@@ -183,15 +183,17 @@ def test_a_node_that_cannot_be_read_or_cordoned_is_not_worked_on(failing: str) -
     assert not any(" drain " in line for line in found.hosts["cp1"].commands)
 
 
-def test_the_timeout_comes_from_the_inventory() -> None:
-    cluster = replace(VIP, settings=VIP.settings.model_copy(update={"upgrades": Upgrades(drain_seconds=30)}))
+@pytest.mark.parametrize(("scale", "seconds"), [(1, 30), (8, 240)])
+def test_the_timeout_comes_from_the_inventory(scale, seconds) -> None:
+    given = {"upgrades": Upgrades(drain_seconds=30), "timeouts": Timeouts(scale=scale)}
+    cluster = replace(VIP, settings=VIP.settings.model_copy(update=given))
     found = Stage(cluster)
     expect_workload(found.hosts["cp1"])
     found.expect(STATE, "\t", on="cp1")
     found.expect(PATCH, on="cp1")
     found.expect(DRAIN, on="cp1")
     with drained(found.ctx("w1")):
-        assert "--timeout=30s" in found.hosts["cp1"].commands[-1]
+        assert f"--timeout={seconds}s" in found.hosts["cp1"].commands[-1]
 
 
 def test_without_a_control_plane_the_api_cannot_be_queried() -> None:
