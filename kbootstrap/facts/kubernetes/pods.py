@@ -42,11 +42,17 @@ class PodState:
     labels: Mapping[str, str]
     empty_dirs: str = ""
     """The names of the pod's emptyDir volumes."""
+    reason: str = ""
+    """Why the kubelet rejected or terminated the pod."""
+
+    @property
+    def owner_kind(self) -> str:
+        return self.owner.partition(" ")[0]
 
     @property
     def is_evictable(self) -> bool:
         """Whether a drain of its node evicts the pod. Terminating and finished pods do not count."""
-        return self.owner.partition(" ")[0] not in UNDRAINED_KINDS and not (self.terminating or self.has_ended)
+        return self.owner_kind not in UNDRAINED_KINDS and not (self.terminating or self.has_ended)
 
     @property
     def has_ended(self) -> bool:
@@ -66,7 +72,8 @@ class PodState:
     @property
     def description(self) -> str:
         """A description of an unhealthy pod, for messages."""
-        return f"{self.namespace}/{self.name} ({self.waiting or self.phase}{f' on {self.node}' if self.node else ''})"
+        state = self.reason or self.waiting or self.phase
+        return f"{self.namespace}/{self.name} ({state}{f' on {self.node}' if self.node else ''})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,6 +117,7 @@ def _parse_pod(item: Mapping[str, Any]) -> PodState:
         waiting=" ".join(filter(None, waiting)),
         labels=metadata.get("labels", {}),
         empty_dirs=" ".join(volume["name"] for volume in spec.get("volumes", ()) if "emptyDir" in volume),
+        reason=status.get("reason", ""),
     )
 
 
@@ -132,21 +140,3 @@ def replica_queries(pods: Collection[PodState]) -> Iterator[str]:
             yield with_labels(namespace, f"{_TEMPLATE_HASH} in ({','.join(named)})")
         if "" in hashes:  # other controllers label their pods in their own ways
             yield with_labels(namespace, f"!{_TEMPLATE_HASH},!{_DAEMON_GENERATION}")
-
-
-def unhealthy_counts(pods: Collection[PodState]) -> dict[str, int]:
-    """Return the number of unhealthy pods of each controller."""
-    return {owner: sum(pod.unhealthy for pod in own) for owner, own in grouped(pods, _owner).items()}
-
-
-def newly_unhealthy(before: Mapping[str, int], now: Collection[PodState]) -> list[PodState]:
-    """Return the unhealthy pods of each controller that has more unhealthy pods `now` than `before`.
-
-    Counts are compared because a rescheduled pod gets a new name. Controllers with no pods before are new, and ignored.
-    """
-    worse = {owner for owner, count in unhealthy_counts(now).items() if count > before.get(owner, count)}
-    return [pod for pod in now if pod.unhealthy and _owner(pod) in worse]
-
-
-def _owner(pod: PodState) -> str:
-    return f"{pod.namespace}/{pod.owner}"

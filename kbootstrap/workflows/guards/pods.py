@@ -5,26 +5,18 @@ would take the broken pods for granted, and break those of the next host.
 """
 
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 
-from pydantic import BaseModel
-
+from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.nodes import ApiState
-from kbootstrap.facts.kubernetes.pods import (
-    ALL_PODS,
-    PodState,
-    PodStates,
-    newly_unhealthy,
-    on_node,
-    replica_queries,
-    unhealthy_counts,
-)
+from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, on_node, replica_queries
 from kbootstrap.waiting import poll_until_empty
+from kbootstrap.workflows.guards.baseline import Baseline
 from kbootstrap.workflows.guards.context import GuardContext
 
 NO_NEW_FAILURES = "no-new-failures"
@@ -38,15 +30,10 @@ ROLLOUT = "rollout"
 BASELINE = "baseline/"
 """The prefix of the key of a host's baseline."""
 
+_SHUTDOWN_REASONS = ("NodeShutdown", "Terminated")
+"""The kubelet's reasons for the pods that it rejects and terminates in a graceful node shutdown."""
+
 _MEMORY = threading.Lock()
-
-
-class Baseline(BaseModel):
-    """The pods before a run began its work on a host: how to list them, and how many of each owner were unhealthy."""
-
-    run: str
-    queries: tuple[str, ...]
-    unhealthy: Mapping[str, int]
 
 
 @contextmanager
@@ -105,7 +92,7 @@ def wait_for_open_gates(ctx: GuardContext) -> None:
 def broken_nodes(ctx: GuardContext, baseline: Baseline) -> set[str]:
     """Return the nodes that have newly failing pods, and no ready replica of them."""
     pods = _pods(ctx, baseline.queries) or ()
-    failing = newly_unhealthy(baseline.unhealthy, pods)
+    failing = baseline.newly_unhealthy(pods)
     owners = {(pod.namespace, pod.owner) for pod in failing}
     serving = {pod.node for pod in pods if pod.ready and (pod.namespace, pod.owner) in owners}
     return {pod.node for pod in failing} - serving
@@ -125,10 +112,8 @@ def _read_baseline(ctx: GuardContext, earlier: Baseline | None) -> Baseline | No
         pods = _pods(ctx, queries)
     if pods is None:
         return earlier
-    if earlier is None:
-        return Baseline(run=ctx.run, queries=queries, unhealthy=unhealthy_counts(pods))
-    queries = tuple(dict.fromkeys((*queries, *earlier.queries)))
-    return Baseline(run=ctx.run, queries=queries, unhealthy={**unhealthy_counts(pods), **earlier.unhealthy})
+    baseline = Baseline.of(ctx.run, queries, pods)
+    return baseline.extending(earlier) if earlier else baseline
 
 
 def _settle(ctx: GuardContext, find_failures: Callable[[], list[str]]) -> list[str]:
@@ -144,8 +129,19 @@ def _failing_pods(ctx: GuardContext, baseline: Baseline) -> list[str]:
     pods = _pods(ctx, baseline.queries)
     if pods is None:
         return ["cannot list pods from the API"]
-    failing = newly_unhealthy(baseline.unhealthy, pods)
-    return [pod.description for pod in failing if pod.node not in ctx.cluster.away]
+    failing = [pod for pod in baseline.newly_unhealthy(pods) if pod.node not in ctx.cluster.away]
+    _skip_backoff(ctx, failing)
+    return [pod.description for pod in failing]
+
+
+def _skip_backoff(ctx: GuardContext, pods: Sequence[PodState]) -> None:
+    """Delete the DaemonSet pods that a node's shutdown has failed. After an error, the next poll tries again.
+
+    Their controller would delete and replace them too, but after a backoff that doubles each time, up to 15 minutes.
+    """
+    for pod in pods:
+        if pod.owner_kind == "DaemonSet" and pod.has_ended and pod.reason in _SHUTDOWN_REASONS:
+            ctx.api.run(kubectl(f"--namespace={pod.namespace} delete pod {pod.name} --ignore-not-found --wait=false"))
 
 
 def _is_down(ctx: GuardContext, name: str) -> bool:

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets, selects
-from kbootstrap.facts.kubernetes.pods import PodState, PodStates, newly_unhealthy, unhealthy_counts
+from kbootstrap.facts.kubernetes.pods import PodState, PodStates
+from kbootstrap.workflows.guards.baseline import Baseline
 from tests.unit.workflows.guards.workload import pod as line
 from tests.unit.workflows.guards.workload import pod_lists
 
@@ -121,46 +122,42 @@ def test_only_the_first_query_is_a_consistent_read() -> None:
     assert "/other?labelSelector=app&resourceVersion=0" in FACT.command
 
 
+def newly_unhealthy(before, now):
+    return Baseline.of("run", (), before).newly_unhealthy(now)
+
+
 def test_a_pod_that_moves_may_change_its_name() -> None:
-    assert (
-        newly_unhealthy(unhealthy_counts([pod("ReplicaSet a", ready=False)]), [pod("ReplicaSet a", ready=False)]) == []
-    )
+    assert newly_unhealthy([pod("ReplicaSet a", ready=False)], [pod("ReplicaSet a", ready=False)]) == []
 
 
 def test_an_additional_unhealthy_pod_is_reported() -> None:
     before, now = [pod("ReplicaSet a", ready=False)], [pod("ReplicaSet a", ready=False)] * 2
-    assert newly_unhealthy(unhealthy_counts(before), now) == now
-    assert newly_unhealthy(unhealthy_counts(now), before) == []
+    assert newly_unhealthy(before, now) == now
+    assert newly_unhealthy(now, before) == []
 
 
 def test_owners_are_scoped_by_namespace() -> None:
     worse = pod("ReplicaSet a", ready=False, namespace="other")
     before = [pod("ReplicaSet a", ready=False), pod("ReplicaSet a", namespace="other")]
-    assert newly_unhealthy(unhealthy_counts(before), [worse]) == [worse]
+    assert newly_unhealthy(before, [worse]) == [worse]
 
 
 def test_pods_of_new_owners_are_ignored() -> None:
     """`up` itself makes those of CoreDNS while a host's containerd restarts; they may need a node that comes later."""
-    assert (
-        newly_unhealthy(
-            unhealthy_counts([pod("ReplicaSet a")]), [pod("ReplicaSet a"), pod("ReplicaSet b", ready=False)]
-        )
-        == []
-    )
+    assert newly_unhealthy([pod("ReplicaSet a")], [pod("ReplicaSet a"), pod("ReplicaSet b", ready=False)]) == []
 
 
 def test_completed_and_terminating_pods_are_not_unhealthy() -> None:
     before, now = [pod("Job a"), pod("DaemonSet proxy")], [pod("Job a", ready=False, phase="Succeeded")]
     going = replace(pod("DaemonSet proxy", ready=False), terminating=True)
-    assert newly_unhealthy(unhealthy_counts(before), [*now, going]) == []
+    assert newly_unhealthy(before, [*now, going]) == []
 
 
 @given(st.lists(st.sampled_from([pod("ReplicaSet a", ready=False), pod("DaemonSet b"), pod("Pod c", ready=False)])))
 def test_unchanged_pods_are_not_newly_unhealthy(some: list[PodState]) -> None:
-    assert newly_unhealthy(unhealthy_counts(some), some) == []
-    assert newly_unhealthy(unhealthy_counts([replace(each, ready=True) for each in some]), some) == [
-        each for each in some if each.unhealthy
-    ]
+    assert newly_unhealthy(some, some) == []
+    worse = newly_unhealthy([replace(each, ready=True) for each in some], some)
+    assert sorted(worse, key=str) == sorted((each for each in some if each.unhealthy), key=str)
 
 
 def budgets() -> dict[str, DisruptionBudget]:

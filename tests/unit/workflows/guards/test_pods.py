@@ -1,5 +1,6 @@
 """After work on a host, no more pods are unhealthy than before, or the run reports them."""
 
+import re
 from dataclasses import replace
 
 import pytest
@@ -17,6 +18,10 @@ HEALTHY, OTHER = pod("web-1", **WEB), pod("db-1", owner="db", ready=False, waiti
 MOVED = pod("web-2", **WEB, node="w2", ready=False, waiting="CrashLoopBackOff")
 BACK = pod("web-2", **WEB, node="w2")
 NO_RESPONSE = None
+SHUT_DOWN = {"phase": "Failed", "ready": False, "reason": "NodeShutdown"}
+REJECTED = pod("web-3", **WEB, **SHUT_DOWN)
+DNS = {"kind": "DaemonSet", "owner": "dns"}
+JOB = {"kind": "Job", "owner": "job"}
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +33,8 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 def stage(*answers: str | None) -> Stage:
     """Set up the API's pod lists for successive queries. The last one repeats."""
     found = Stage(replace(TOPOLOGIES["vip"]))
-    for answer in (*answers[: bool(answers[0])], *answers):  # pods on the node lead to a second query, for replicas
+    evictable = bool(re.search("ReplicaSet|Job", answers[0] or ""))  # these lead to a second query, for replicas
+    for answer in (*answers[:evictable], *answers):
         expect_workload(found.hosts["cp1"], answer)
     return found
 
@@ -45,6 +51,10 @@ def query_count(found: Stage) -> int:
         ([HEALTHY, ""], 2),  # deleted by a user during the work
         ([HEALTHY + OTHER, HEALTHY + OTHER], 2),  # pods that were already unhealthy are ignored
         ([HEALTHY, MOVED, MOVED, BACK], 4),
+        ([HEALTHY, REJECTED, REJECTED + MOVED, REJECTED + BACK], 4),
+        ([HEALTHY + BACK + REJECTED, BACK + REJECTED], 2),  # scaled down
+        ([pod("a", **DNS), pod("a", **DNS, **SHUT_DOWN) + pod("b", **DNS, **SHUT_DOWN) + pod("c", **DNS)], 2),
+        ([pod("a", **JOB), pod("a", **JOB, **SHUT_DOWN) + pod("b", **JOB, phase="Succeeded", ready=False)], 2),
         ([HEALTHY, NO_RESPONSE, NO_RESPONSE, HEALTHY], 4),  # an apiserver that is shutting down
     ],
 )
@@ -63,6 +73,40 @@ def test_it_names_the_newly_unhealthy_pods() -> None:
     assert caught.value.output == "default/web-2 (CrashLoopBackOff on w2)"
     assert "kubectl describe pod" in (caught.value.hint or "")
     assert query_count(found) > 2
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "named"),
+    [
+        (HEALTHY + BACK, REJECTED + BACK, "web-3 (NodeShutdown on w1)"),
+        (HEALTHY + REJECTED, MOVED, "web-2 (CrashLoopBackOff on w2)"),
+        (HEALTHY, pod("web-1", **WEB, phase="Succeeded", ready=False), "web-1 (Succeeded on w1)"),
+        (pod("a", kind=""), pod("a", kind="", **SHUT_DOWN), "a (NodeShutdown on w1)"),
+        (pod("a", **DNS), pod("a", **DNS, **SHUT_DOWN | {"reason": "Evicted"}), "a (Evicted on w1)"),
+    ],
+    ids=["not replaced", "after an old failure", "exit code 0", "no controller", "not the shutdown"],
+)
+def test_a_workload_that_does_not_come_back_stops_the_run(before, after, named) -> None:
+    with pytest.raises(CheckFailed) as caught, no_new_failures(stage(before, after).ctx("w1")):
+        pass
+    assert caught.value.output == f"default/{named}"
+
+
+def test_a_daemonset_does_not_wait_for_its_backoff() -> None:
+    found = stage(pod("a", **DNS), pod("b", **DNS, **SHUT_DOWN), pod("c", **DNS))
+    found.hosts["cp1"].expect(re.compile(".* delete pod .*"))
+    with no_new_failures(found.ctx("w1")):
+        pass
+    assert sum("--namespace=default delete pod b " in command for command in found.hosts["cp1"].commands) == 1
+
+
+def test_the_gate_that_an_earlier_release_left_open_passes() -> None:
+    ctx = stage(REJECTED + BACK).ctx("w1")
+    ctx.memory["rollout"] = ctx.run
+    ctx.memory["baseline/w1"] = '{"run":"old","queries":["/api/v1/pods"],"unhealthy":{"default/ReplicaSet web":0}}'
+    with no_new_failures(ctx):
+        pass
+    assert "baseline/w1" not in ctx.memory
 
 
 def test_an_api_that_stays_unreachable_is_a_failure() -> None:

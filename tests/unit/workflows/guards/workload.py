@@ -32,6 +32,7 @@ def pod(
     empty_dirs: str = "",
     owner: str = "",
     waiting: str = "",
+    reason: str = "",
 ) -> str:
     """Build a pod's line. Without a `kind` it has no controller; its label `app` is its name's first word."""
     metadata = {
@@ -44,8 +45,9 @@ def pod(
     spec = {"nodeName": node, "volumes": [{"name": volume, "emptyDir": {}} for volume in empty_dirs.split()]}
     status = {
         "phase": phase,
+        "reason": reason,
         "conditions": [{"type": "Ready", "status": str(ready)}],
-        "containerStatuses": [{"state": {"waiting": {"reason": reason}}} for reason in waiting.split()],
+        "containerStatuses": [{"state": {"waiting": {"reason": why}}} for why in waiting.split()],
     }
     return json.dumps({"metadata": metadata, "spec": spec, "status": status}) + "\n"
 
