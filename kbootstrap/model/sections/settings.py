@@ -149,9 +149,7 @@ class Endpoint(Section):
 
 
 class Keepalived(Section):
-    """VRRP between the hosts that can hold the VIP. With the defaults, failover after a power cut takes 0.8 s
-    (measured median).
-    """
+    """VRRP between the hosts that can hold the VIP. A takeover begins after about three missed advertisements."""
 
     router_id: Annotated[int, Field(ge=1, le=255)] | None = Field(None, description="default: derived from the VIP")
     advert_interval: Annotated[float, Field(ge=0.05, le=10)] = Field(0.25, description="seconds between advertisements")
@@ -173,11 +171,7 @@ class Defrag(Section):
 
 
 class Etcd(Section):
-    """etcd, which stores the cluster's state.
-
-    With the default heartbeat and election timeout, killing the leader blocks writes for 0.5 s (measured; 1.3 s with
-    etcd's own defaults).
-    """
+    """etcd, which stores the cluster's state. The loss of its leader blocks writes until an election ends."""
 
     heartbeat_ms: Annotated[int, Field(ge=10, le=10_000)] = Field(
         100, description="heartbeat interval; at least about the round-trip time between members"
@@ -393,7 +387,7 @@ class Upgrades(Section):
     )
     max_failures: Annotated[int, Field(ge=0)] = Field(0, description="workers that may fail before the rollout stops")
     drain_seconds: Annotated[int, Field(ge=1)] = Field(
-        300, description="timeout for draining a node, respecting PodDisruptionBudgets"
+        300, description="timeout for draining a node, respecting PodDisruptionBudgets; times `timeouts.scale`"
     )
 
 

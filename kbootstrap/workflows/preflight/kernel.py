@@ -108,7 +108,7 @@ def _stacked_labels(cluster: Cluster, host: Host) -> Iterator[Problem]:
             "system-apparmor",
             f"stacks AppArmor labels: with containerd {containerd}, the processes of `kubectl exec` and of exec probes"
             " cannot signal each other",
-            f"set artifacts: {{versions: {{containerd: {FIRST_CONTAINERD_WITH_STACKING}}}}}; a node that has run pods"
+            "remove containerd from artifacts.versions, to get the default version; a node that has run pods"
             " keeps the old profile until it reboots",
             warning=True,
         )
