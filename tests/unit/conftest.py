@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 
 from kbootstrap.workflows.timers import LocalSystemd
 from tests import any_machine
+from tests.unit.cost import Clock
 from tests.unit.workflows.systemd import systemd_in
 
 # How long an example takes says how busy the machine is, not whether the code is right.
@@ -39,6 +40,15 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if "make_server" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.slow)
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
+    """Virtual time for `kbootstrap.waiting`, so that the number of polls does not depend on the CPU."""
+    virtual = Clock()
+    monkeypatch.setattr("tenacity.time", virtual)
+    monkeypatch.setattr("tenacity.nap.time", virtual)
+    return virtual
 
 
 @pytest.fixture

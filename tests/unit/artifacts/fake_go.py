@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 _SCRIPT = """\
-#!{python}
+#!{python} -IS
 import json, os, sys, time
 from pathlib import Path
 

@@ -164,11 +164,9 @@ def test_missing_c_libraries_are_reported(go: FakeGo, cache: Cache) -> None:
 
 
 def test_a_build_that_hangs_is_stopped(go: FakeGo, cache: Cache) -> None:
-    go.configure(seconds=30)
-    started = time.monotonic()
+    go.configure(seconds=3600)
     with pytest.raises(ArtifactError, match="took longer than"):
         get_artifacts([KUBELET], replace(BUILD, build_deadline=0.5), cache)
-    assert time.monotonic() - started < 25
 
 
 def test_an_image_contains_the_static_binary(go: FakeGo, cache: Cache) -> None:

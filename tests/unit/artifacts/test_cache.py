@@ -2,7 +2,6 @@ import hashlib
 import os
 import subprocess
 import sys
-import timeit
 from pathlib import Path
 
 import pytest
@@ -12,6 +11,7 @@ from hypothesis import strategies as st
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.errors import ArtifactError
+from tests.unit.cost import at_most_calls
 
 REF = ArtifactRef("kubelet", "1.36.4")
 
@@ -148,10 +148,11 @@ def test_xdg_cache_home_is_honoured(monkeypatch: pytest.MonkeyPatch, tmp_path: P
     assert default_cache().root == tmp_path / "kbootstrap" / "artifacts"
 
 
-def test_many_files_are_found_in_milliseconds(cache: Cache) -> None:
+def test_many_files_are_found_cheaply(cache: Cache) -> None:
     refs = {ArtifactRef(f"file{number}", "1.0.0"): str(number) for number in range(40)}
     for ref, key in refs.items():
         put(cache, key.encode(), ref, key)
     wanted = {ref: [key] for ref, key in refs.items()}
     assert len(cache.find(wanted)) == 40
-    assert min(timeit.repeat(lambda: cache.find(wanted), number=1, repeat=10)) < 0.02
+    with at_most_calls(20_000):
+        cache.find(wanted)

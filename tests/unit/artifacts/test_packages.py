@@ -2,7 +2,6 @@ import hashlib
 import os
 import stat
 import sys
-import timeit
 from pathlib import Path
 
 import pytest
@@ -13,9 +12,10 @@ from kbootstrap.artifacts.deb.packages import PackageSet, fetch_packages
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note
+from tests.unit.cost import at_most_calls
 
 APT = """\
-#!{python}
+#!{python} -IS
 import os, sys
 from pathlib import Path
 
@@ -130,7 +130,8 @@ def test_the_second_call_uses_only_the_cache(apt: FakeApt, cache: Cache) -> None
     calls = apt.calls()
     assert resolve(cache, {"bash"}) == found
     assert apt.calls() == calls
-    assert min(timeit.repeat(lambda: resolve(cache, {"bash"}), number=1, repeat=10)) < 0.02
+    with at_most_calls(3_000):
+        resolve(cache, {"bash"})
 
 
 def test_a_package_that_another_host_needed_is_not_fetched_again(apt: FakeApt, cache: Cache) -> None:

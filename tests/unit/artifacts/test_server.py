@@ -1,7 +1,6 @@
 import hashlib
 import http.client
 import os
-import timeit
 from pathlib import Path
 
 import pytest
@@ -82,14 +81,14 @@ def test_an_intact_file_can_be_downloaded_again(tmp_path: Path) -> None:
             assert request(artifact_server.port, f"/sha256/{served.sha256}") == (200, b"content")
 
 
-def test_it_shuts_down_quickly_and_closes_its_port(tmp_path: Path) -> None:
-    def opened_and_closed() -> None:
-        with ArtifactServer([artifact(tmp_path, b"content")], bind="127.0.0.1") as artifact_server:
-            port = artifact_server.port
-        with pytest.raises(ConnectionRefusedError):
-            request(port, "/")
-
-    assert min(timeit.repeat(opened_and_closed, number=1, repeat=5)) < 0.2
+def test_it_shuts_down_quickly_and_closes_its_port(tmp_path: Path, monkeypatch) -> None:
+    polls, serve = [], ArtifactServer.serve_forever
+    monkeypatch.setattr(ArtifactServer, "serve_forever", lambda self, poll: (polls.append(poll), serve(self, poll)))
+    with ArtifactServer([artifact(tmp_path, b"content")], bind="127.0.0.1") as artifact_server:
+        port = artifact_server.port
+    with pytest.raises(ConnectionRefusedError):
+        request(port, "/")
+    assert max(polls) < 0.2
 
 
 def test_a_port_in_use_is_reported() -> None:

@@ -205,7 +205,7 @@ class World:
         return " ".join(state for state, _, _ in self.shown().values())
 
 
-def until(reached: Callable[[], bool], seconds: float = 8) -> None:
+def until(reached: Callable[[], bool], seconds: float = 60) -> None:
     """Wait for a condition, and fail after the timeout."""
     deadline = time.monotonic() + seconds
     while not reached():

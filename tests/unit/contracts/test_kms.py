@@ -11,7 +11,7 @@ import pytest
 
 from kbootstrap.backups import rehearse as rehearsal
 from kbootstrap.backups.archives.finding import BackupSelection
-from kbootstrap.backups.serving.apiserver import START_SECONDS, count_objects, start_apiserver
+from kbootstrap.backups.serving.apiserver import count_objects, start_apiserver
 from kbootstrap.backups.serving.scratch import LocalScratch, wait_until_ready
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
@@ -151,11 +151,11 @@ def test_a_rehearsal_reads_a_backup_with_a_later_version_of_the_key(source):
 
 
 @pytest.mark.parametrize(("keys", "message"), [((), "nothing listens"), (("another",), "cannot read the Secrets")])
-def test_a_rehearsal_without_the_key_ends_at_once_and_does_not_blame_the_backup(source, keys, message):
-    (selection, path), start = source, time.monotonic()
+def test_a_rehearsal_without_the_key_ends_at_once_and_does_not_blame_the_backup(source, keys, message, monkeypatch):
+    selection, path = source
+    monkeypatch.setattr("kbootstrap.backups.serving.apiserver.START_SECONDS", 3600)  # a wait would hang the test
     with ExitStack() as stack, pytest.raises(CommandFailed, match=message) as error:
         if keys:
             stack.enter_context(Plugin(path, *keys))
         rehearsal.rehearse(INVENTORY, selection, ignore)
     assert "KMS plugin" in error.value.hint
-    assert time.monotonic() - start < START_SECONDS

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 URL = "https://198.18.0.13:2380"
 FAKE_COMMANDS = """\
-#!{python}
+#!{python} -IS
 import json, pathlib, sys
 name, words = pathlib.Path(sys.argv[0]).name, [word for word in sys.argv[1:] if not word.startswith("--")]
 root = pathlib.Path({directory!r})

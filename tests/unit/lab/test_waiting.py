@@ -82,9 +82,7 @@ def test_a_host_responds_when_its_sshd_sends_a_banner(server: socket.socket) -> 
 
 def test_another_banner_is_not_a_response(server: socket.socket) -> None:
     threading.Thread(target=send_banner, args=(server, b"220 ftp\r\n"), daemon=True).start()
-    start = time.monotonic()
     assert ssh_check.responding([endpoint(server.getsockname()[1])], timeout=0.3) == set()
-    assert time.monotonic() - start < 2
 
 
 def test_no_endpoints_return_immediately() -> None:

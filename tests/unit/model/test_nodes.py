@@ -1,7 +1,5 @@
 """The YAML tree: positions, limits and errors."""
 
-import time
-
 import pytest
 import yaml
 from hypothesis import given
@@ -9,6 +7,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.yaml.nodes import MAX_DEPTH, MAX_PROBLEMS, Malformed, MapNode, Mark, Plain, parse, plain_value
+from tests.unit.cost import at_most_calls
 
 
 def value(text: str) -> object:
@@ -126,16 +125,14 @@ def test_a_billion_laughs_are_stopped_at_once() -> None:
     laughs = "a0: &a0 [ha, ha, ha, ha, ha, ha, ha, ha, ha]\n" + "".join(
         f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]\n" for n in range(1, 10)
     )
-    began = time.process_time()
-    assert "values" in refused(laughs)[0].message
-    assert time.process_time() - began < 1
+    with at_most_calls(30_000):
+        assert "values" in refused(laughs)[0].message
 
 
 @pytest.mark.parametrize("text", ["[" * 100_000, "- " * 100_000, "? " * 100_000, "{a: " * 100_000])
 def test_deep_nesting_is_stopped_at_once(text: str) -> None:
-    began = time.process_time()
-    assert any(word in refused(text)[0].message for word in ("level", "key"))
-    assert time.process_time() - began < 2
+    with at_most_calls(5_000):
+        assert any(word in refused(text)[0].message for word in ("level", "key"))
 
 
 def test_depth_counts_through_aliases() -> None:

@@ -1,11 +1,11 @@
 """Inventory errors: each has a position, a message and a hint."""
 
 import os
-import time
 from pathlib import Path
 
 import pytest
 
+from tests.unit.cost import at_most_calls
 from tests.unit.model.inventories import BASE, HEAD, HOSTS, InventoryLoader
 
 
@@ -380,9 +380,8 @@ def test_a_thousand_hosts_load_quickly(loader: InventoryLoader) -> None:
     )
     text = BASE + hosts.replace("  w1:", "  w1000:").replace("  w2:", "  w1001:")
     text += f"network: {{pods: 10.240.0.0/12}}\ngroups: {{g: {{hosts: [{', '.join(names[3:])}]}}}}\n"
-    began = time.process_time()
-    assert len(loader.load(text).hosts) == 1005
-    assert time.process_time() - began < 3
+    with at_most_calls(3_000_000):
+        assert len(loader.load(text).hosts) == 1005
 
 
 def test_relative_files_are_looked_up_beside_the_inventory(

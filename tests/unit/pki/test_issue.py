@@ -1,8 +1,6 @@
 """Issued certificates, verified with OpenSSL."""
 
 import subprocess
-import time
-import timeit
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from ipaddress import IPv4Address
@@ -17,6 +15,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.spec import CertificateSpec
+from tests.unit.cost import at_most_calls
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 PKI = create_pki("demo", NOW, 3650)
@@ -123,16 +122,19 @@ def test_secrets_do_not_show() -> None:
     assert PKI.encryption.providers("secrets")[0].secret not in repr(PKI)
 
 
-def test_fifty_certificates_are_quick() -> None:
+def test_issuing_a_certificate_is_cheap() -> None:
     issue = partial(issue_certificate, PKI.kubernetes, SERVER, NOW, 365)
-    assert min(timeit.repeat(issue, timer=time.process_time, number=50, repeat=10)) < 0.1
+    issue()
+    with at_most_calls(1_500):
+        issue()
 
 
-def test_checking_fifteen_is_quick() -> None:
+def test_checking_a_certificate_is_cheap() -> None:
     certificate, key = issue_certificate(PKI.kubernetes, SERVER, NOW, 365)
 
     def check() -> None:
         assert not reissue_reasons(SERVER, certificate, key, PKI.kubernetes, NOW, timedelta(days=60))
 
-    # timeit leaves out the collection of other tests' garbage.
-    assert min(timeit.repeat(check, timer=time.process_time, number=15, repeat=10)) < 0.02
+    check()
+    with at_most_calls(300):
+        check()

@@ -2,9 +2,11 @@ import random
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
+from functools import cache
 from pathlib import PurePosixPath
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric import rsa
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
@@ -30,6 +32,14 @@ prefixes = hosts.flatmap(
     lambda names: st.fixed_dictionaries({name: st.integers(0, len(ORDER)).map(lambda n: ORDER[:n]) for name in names})
 )
 subsets = hosts.flatmap(lambda names: st.fixed_dictionaries({name: st.sets(st.sampled_from(ORDER)) for name in names}))
+
+
+@pytest.fixture(autouse=True, scope="module")
+def one_new_rsa_key():
+    """Generating a key for each example would take most of the time. This one differs from those above."""
+    with pytest.MonkeyPatch.context() as patches:
+        patches.setattr(rsa, "generate_private_key", cache(rsa.generate_private_key))
+        yield
 
 
 def recover(files: Mapping[str, Mapping[PurePosixPath, bytes]], now: datetime = NOW) -> Pki | None:

@@ -17,36 +17,29 @@ from kbootstrap.probes.pace import (
 )
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples, Track
+from tests.unit.cost import Clock
 from tests.unit.drills.stage import track
 
 
 def answered(*seconds: float) -> Recording:
-    """Requests that were answered just now."""
+    """Requests that were answered at the time 0."""
     recording, made = Recording(("api-new",)), Track("api-new")
     for one in seconds:
-        made.began.append(time.monotonic() - one)
+        made.began.append(-one)
         made.seconds.append(one)
         made.serials.append(0)
     recording._samples = Samples([made])
     return recording
 
 
-def test_a_fast_cluster_is_not_waited_for() -> None:
-    began = time.monotonic()
-    wait_until_fast(answered(*[0.01] * 200, 0.9), 4.0, began + 30)
-    assert time.monotonic() - began < pace.PAUSE
-
-
-def test_a_slow_cluster_is_waited_for_until_it_is_fast() -> None:
-    began = time.monotonic()
-    wait_until_fast(answered(*[0.9] * 10), 1.0, began + 30)
-    assert 1.0 <= time.monotonic() - began < 10
-
-
-def test_waiting_for_a_slow_cluster_times_out() -> None:
-    began = time.monotonic()
-    wait_until_fast(answered(*[0.9] * 10), 20.0, began + 1.0)
-    assert 1.0 <= time.monotonic() - began < 10
+@pytest.mark.parametrize(
+    ("latencies", "window", "deadline", "waited", "is_slow"),
+    [([0.01] * 200 + [0.9], 4, 30, 0, False), ([0.9] * 10, 1, 30, 1.5, False), ([0.9] * 10, 20, 1, 1, True)],
+)
+def test_a_cluster_is_waited_for_only_while_it_is_slow(monkeypatch, latencies, window, deadline, waited, is_slow):
+    monkeypatch.setattr(pace, "time", clock := Clock())
+    assert bool(wait_until_fast(answered(*latencies), window, deadline)) == is_slow
+    assert clock.now == waited
 
 
 def test_jitter_covers_the_time_before_the_fault() -> None:

@@ -1,7 +1,6 @@
 """Summaries and reports of probe samples."""
 
 import json
-import time
 from array import array
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -19,6 +18,7 @@ from kbootstrap.probes.reports.report import Report, as_json, terminal
 from kbootstrap.probes.reports.summary import SAME_OUTAGE_SECONDS, Summary, percentile, summarize
 from kbootstrap.probes.samples import REPLICAS, Failure, Samples, Track, event_line, read_samples, sample_line
 from kbootstrap.probes.spec import object_name
+from tests.unit.cost import at_most_calls
 from tests.unit.probes.markup import parsed
 
 BEGAN = 1000.0
@@ -265,9 +265,8 @@ def test_ten_minutes_at_full_rate_are_a_small_page() -> None:
         tracks.append(one)
     spans = tuple(Span(f"phase-{n % 12}", f"host{n // 12}", BEGAN + n * 5, BEGAN + n * 5 + 4) for n in range(120))
     report = Report.of("Long", (), replace(seen(*tracks, ended=600.0), spans=spans))
-    before = time.process_time()
-    page = html(report)
-    assert time.process_time() - before < 10
+    with at_most_calls(7_000_000):
+        page = html(report)
     parsed(page)
     assert len(page) < 600_000
     assert "and 14600 more" in page.decode()

@@ -15,6 +15,7 @@ import pytest
 from kbootstrap.compat import raise_file_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError, Unreachable
 from kbootstrap.model.cluster import HostKeys
+from kbootstrap.transport.channel import OrderedTransport
 from kbootstrap.transport.known_hosts import HostKeyRefused
 from kbootstrap.transport.ssh import connect, connect_all
 from tests.unit.transport.conftest import QUICK, Server, free_port, make_key, refusal, works
@@ -163,7 +164,9 @@ def test_a_closed_port_is_reported(server: Server) -> None:
 
 
 @pytest.mark.parametrize("greeting", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"SSH-2.0-half\r\n"])
-def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes) -> None:
+def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes, monkeypatch) -> None:
+    started, start = [], OrderedTransport.start
+    monkeypatch.setattr(OrderedTransport, "start", lambda self: (started.append(self), start(self)))
     with socket.create_server(("127.0.0.1", 0)) as silent:
         accepted: list[socket.socket] = []
 
@@ -172,10 +175,9 @@ def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes) 
             accepted[0].sendall(greeting)
 
         threading.Thread(target=greet, daemon=True).start()
-        begun = time.monotonic()
         host = server.host()
         error = refusal(replace(host, ssh=replace(host.ssh, port=silent.getsockname()[1])), timeouts=QUICK)
-        assert time.monotonic() - begun < 5
+        assert [one.banner_timeout for one in started] == [QUICK.banner]
         assert "SSH" in error.message
         assert error.hint
         accepted[0].close()
@@ -191,17 +193,18 @@ def test_an_unknown_hostname_is_reported(server: Server, monkeypatch: pytest.Mon
     assert "unknown hostname" in refusal(replace(server.host(), ssh_address="nobody.test")).message
 
 
-def test_an_unresponsive_address_times_out(server: Server) -> None:
+def test_an_unresponsive_address_times_out(server: Server, monkeypatch) -> None:
     with socket.socket() as full, socket.socket() as first, socket.socket() as second:
         full.bind(("127.0.0.1", 0))
         full.listen(0)
         for waiting in (first, second):
             waiting.setblocking(False)
             waiting.connect_ex(full.getsockname())
-        begun = time.monotonic()
+        timeouts, dial = [], socket.socket.connect
+        monkeypatch.setattr(socket.socket, "connect", lambda self, to: (timeouts.append(self.timeout), dial(self, to)))
         error = refusal(server.host(port=full.getsockname()[1]), timeouts=QUICK)
         assert "did not respond within 2 s" in error.message
-        assert time.monotonic() - begun < 4
+        assert timeouts == [QUICK.connect]
 
 
 def test_concurrent_connections_keep_the_host_order(server: Server) -> None:

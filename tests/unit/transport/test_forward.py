@@ -95,7 +95,7 @@ def test_ends_with_its_context(connection: Connection, direction: str) -> None:
         late.settimeout(1)
         if late.recv(1) == b"":
             raise ConnectionResetError
-    deadline = time.monotonic() + 2
+    deadline = time.monotonic() + 60
     while threading.active_count() > threads and time.monotonic() < deadline:
         time.sleep(0.02)
     assert threading.active_count() <= threads

@@ -1,6 +1,7 @@
 """Labels and taints that leave the inventory are removed from the node; those set by others stay."""
 
 import json
+import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -64,7 +65,7 @@ class Node:
     def __init__(self, directory: Path) -> None:
         self.file = directory / "node.json"
         (directory / "api.py").write_text(API)
-        self.command = f'kubectl() {{ NODE={self.file} python3 {directory}/api.py "$@"; }}\n'
+        self.command = f'kubectl() {{ NODE={self.file} {sys.executable} -IS {directory}/api.py "$@"; }}\n'
         self.write({"metadata": {"name": "n1"}, "spec": {}})
 
     def write(self, node: dict[str, object]) -> None:

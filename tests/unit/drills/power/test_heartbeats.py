@@ -11,6 +11,7 @@ from kbootstrap.drills.power import heartbeats
 from kbootstrap.drills.power.heartbeats import SCRIPT, Heartbeats, start_heartbeats
 from kbootstrap.errors import CheckFailed, Unreachable
 from tests.fakes import FakeConnection
+from tests.unit.cost import Clock
 
 
 @pytest.fixture(autouse=True)
@@ -41,12 +42,14 @@ def test_a_host_that_stays_up_is_an_error() -> None:
         signs.wait_until_stopped()
 
 
-def test_a_host_without_heartbeats_is_not_waited_for() -> None:
-    dead, began = FakeConnection("w2"), time.monotonic()
+def test_a_host_without_heartbeats_is_not_waited_for(monkeypatch) -> None:
+    monkeypatch.setattr(heartbeats, "time", Clock())
+    monkeypatch.setattr(heartbeats, "START_SECONDS", 3600)
+    dead = FakeConnection("w2")
     dead.expect(SCRIPT, error=Unreachable("no route to host"))
     signs = start_heartbeats({"w2": dead})
     assert signs.last == {}
-    assert began <= signs.wait_until_stopped() <= time.monotonic() < began + 1
+    assert signs.wait_until_stopped() == 0
 
 
 def beating(beat: Callable[[], None], seconds: float) -> None:

@@ -11,8 +11,6 @@ import pytest
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
 from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.model.sections.settings import Timeouts, Upgrades
-from kbootstrap.workflows.guards import blockers
-from kbootstrap.workflows.guards import drain as guard
 from kbootstrap.workflows.guards.blockers import AllowedLosses
 from kbootstrap.workflows.guards.drain import drained
 from tests.golden.contexts import TOPOLOGIES
@@ -29,11 +27,7 @@ BUDGET_ERROR = (
 )
 
 
-@pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(blockers, "TRANSIENT_SECONDS", 0.0)
-    monkeypatch.setattr(guard, "UNCORDON_SECONDS", 0.05)
-    monkeypatch.setattr(guard, "PAUSE_SECONDS", 0.001)
+pytestmark = pytest.mark.usefixtures("clock")
 
 
 def stage(

@@ -10,7 +10,6 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.steps.step import Change
 from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.guards import blockers
 from kbootstrap.workflows.guards.drain_checks import Drains, drained_nodes, require_drains
 from kbootstrap.workflows.planning.rollouts import with_batch_settings
 from tests.golden.contexts import TOPOLOGIES
@@ -21,10 +20,7 @@ VIP = TOPOLOGIES["vip"]
 NODES = Drains([{"w1"}, {"w2"}])
 
 
-@pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(blockers, "TRANSIENT_SECONDS", 0.05)
-    monkeypatch.setattr(blockers, "PAUSE_SECONDS", 0.001)
+pytestmark = pytest.mark.usefixtures("clock")
 
 
 def require(stage: Stage, wanted: Drains = NODES) -> None:

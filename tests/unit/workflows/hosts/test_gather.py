@@ -1,7 +1,6 @@
 """Gathering facts without waiting for a host that hangs."""
 
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -35,7 +34,7 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, FakeConnection]:
 
     def read(connection: FakeConnection, _facts: object) -> Facts:
         if isinstance(connection, Hanging):
-            assert connection.ended.wait(10)
+            assert connection.ended.wait(300)
             raise CommandFailed("the connection ended", host=connection.name, hint="its disk hangs")
         return Facts()
 
@@ -48,9 +47,8 @@ def hosts(monkeypatch: pytest.MonkeyPatch) -> dict[str, FakeConnection]:
 def test_a_host_that_hangs_does_not_hold_up_the_others(hosts: dict[str, FakeConnection]) -> None:
     hosts["cp2"] = Hanging("cp2")
     hosts["cp2"].ended = threading.Event()
-    began = time.monotonic()
     found = gather.gather_facts(CLUSTER, lambda _host: ())
-    assert time.monotonic() - began < 5
+    assert hosts["cp2"].ended.is_set()
     assert sorted(found.seen) == ["cp1", "cp3", "w1"]
     assert found.unread["cp2"].reason.startswith("did not respond within 0 s")
     assert found.unread["cp2"].hint == "its disk hangs"
