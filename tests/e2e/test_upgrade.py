@@ -21,6 +21,19 @@ PROBES = ("--probe-rate", "15")
 
 PROBED = ("api-new", "api-kept", "write-new", "write-kept", "application")
 
+DAEMON_SET = """\
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: agent, namespace: default}
+spec:
+  selector: {matchLabels: {app: agent}}
+  template:
+    metadata: {labels: {app: agent}}
+    spec:
+      tolerations: [{operator: Exists}]
+      containers: [{name: pause, image: "registry.k8s.io/pause:3.10.2"}]
+"""
+
 BUDGET = """\
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -142,6 +155,17 @@ def test_rolling_reboot_causes_no_downtime(testbed: Testbed) -> None:
     assert not {host for host in now if now[host] == booted[host]}
     assert not cordoned(testbed)
     testbed.require_converged()
+
+
+@pytest.mark.variant("afterward")
+def test_daemonsets_survive_repeated_reboots(testbed: Testbed) -> None:
+    """Each shutdown fails their pods, and doubles their controller's backoff."""
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=DAEMON_SET)
+    testbed.ssh("cp1", "kubectl rollout status daemonset/agent --timeout=50s")
+    for _ in range(3):
+        testbed.note(testbed.run("reboot", "--limit", "w2").expect().timing)
+        testbed.kubectl("wait --for=condition=Ready pod -l app=agent --timeout=0")
+    testbed.kubectl("delete daemonset agent")
 
 
 @pytest.fixture

@@ -15,6 +15,7 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, on_node, replica_queries
+from kbootstrap.grouping import grouped
 from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.guards.baseline import Baseline
 from kbootstrap.workflows.guards.context import GuardContext
@@ -32,6 +33,8 @@ BASELINE = "baseline/"
 
 _SHUTDOWN_REASONS = ("NodeShutdown", "Terminated")
 """The kubelet's reasons for the pods that it rejects and terminates in a graceful node shutdown."""
+_DELETIONS_AT_ONCE = 100
+"""With `maxSurge`, a DaemonSet creates pods as fast as the kubelet rejects them."""
 
 _MEMORY = threading.Lock()
 
@@ -55,7 +58,7 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
     if baseline is None:
         ctx.note("the pods could not be listed beforehand, so new pod failures cannot be detected")
         return
-    if failures := _settle(ctx, lambda: _failing_pods(ctx, baseline)):
+    if failures := _wait_for_pods(ctx, baseline):
         raise CheckFailed(
             f"previously healthy pods are not ready after {SETTLE_SECONDS * ctx.scale:.0f} s",
             host=name,
@@ -122,26 +125,41 @@ def _settle(ctx: GuardContext, find_failures: Callable[[], list[str]]) -> list[s
 
 
 def _failures(ctx: GuardContext, name: str, baseline: Baseline) -> list[str]:
-    return [*([f"the node {name} is not Ready"] if _is_down(ctx, name) else []), *_failing_pods(ctx, baseline)]
+    node = [f"the node {name} is not Ready"] if _is_down(ctx, name) else []
+    return node + _failing_pods(ctx, baseline, _pods(ctx, baseline.queries))
 
 
-def _failing_pods(ctx: GuardContext, baseline: Baseline) -> list[str]:
-    pods = _pods(ctx, baseline.queries)
+def _failing_pods(ctx: GuardContext, baseline: Baseline, pods: Sequence[PodState] | None) -> list[str]:
     if pods is None:
         return ["cannot list pods from the API"]
-    failing = [pod for pod in baseline.newly_unhealthy(pods) if pod.node not in ctx.cluster.away]
-    _skip_backoff(ctx, failing)
-    return [pod.description for pod in failing]
+    return [pod.description for pod in baseline.newly_unhealthy(pods) if pod.node not in ctx.cluster.away]
 
 
-def _skip_backoff(ctx: GuardContext, pods: Sequence[PodState]) -> None:
-    """Delete the DaemonSet pods that a node's shutdown has failed. After an error, the next poll tries again.
+def _wait_for_pods(ctx: GuardContext, baseline: Baseline) -> list[str]:
+    """Wait for the pods after work on a host, and describe those that fail. One that is deleted here keeps counting."""
+    deleted: list[PodState] = []
+
+    def find_failures() -> list[str]:
+        pods = _pods(ctx, baseline.queries)
+        failures = _failing_pods(ctx, baseline, None if pods is None else [*pods, *deleted])
+        deleted.extend(_skip_backoff(ctx, pods or ()))
+        return failures
+
+    return _settle(ctx, find_failures)
+
+
+def _skip_backoff(ctx: GuardContext, pods: Sequence[PodState]) -> Iterator[PodState]:
+    """Delete the DaemonSet pods that a node's shutdown has failed, and yield them.
 
     Their controller would delete and replace them too, but after a backoff that doubles each time, up to 15 minutes.
     """
-    for pod in pods:
-        if pod.owner_kind == "DaemonSet" and pod.has_ended and pod.reason in _SHUTDOWN_REASONS:
-            ctx.api.run(kubectl(f"--namespace={pod.namespace} delete pod {pod.name} --ignore-not-found --wait=false"))
+    ended = (pod for pod in pods if pod.owner_kind == "DaemonSet" and pod.has_ended and not pod.terminating)
+    by_namespace = grouped((pod for pod in ended if pod.reason in _SHUTDOWN_REASONS), lambda pod: pod.namespace)
+    for namespace, group in by_namespace.items():
+        batch = group[:_DELETIONS_AT_ONCE]
+        names = " ".join(pod.name for pod in batch)
+        if ctx.api.run(kubectl(f"--namespace={namespace} delete pod {names} --ignore-not-found --wait=false")).ok:
+            yield from batch
 
 
 def _is_down(ctx: GuardContext, name: str) -> bool:

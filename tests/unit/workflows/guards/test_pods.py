@@ -7,7 +7,6 @@ import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.model.sections.settings import Timeouts
-from kbootstrap.workflows.guards import pods
 from kbootstrap.workflows.guards.pods import no_new_failures
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.workflows.guards.stage import BROKEN, Stage
@@ -24,15 +23,13 @@ DNS = {"kind": "DaemonSet", "owner": "dns"}
 JOB = {"kind": "Job", "owner": "job"}
 
 
-@pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pods, "POLL_SECONDS", 0.001)
-    monkeypatch.setattr(pods, "SETTLE_SECONDS", 0.05)
+pytestmark = pytest.mark.usefixtures("clock")
 
 
 def stage(*answers: str | None) -> Stage:
     """Set up the API's pod lists for successive queries. The last one repeats."""
     found = Stage(replace(TOPOLOGIES["vip"]))
+    found.hosts["cp1"].expect(re.compile(".* delete pod .*"))
     evictable = bool(re.search("ReplicaSet|Job", answers[0] or ""))  # these lead to a second query, for replicas
     for answer in (*answers[:evictable], *answers):
         expect_workload(found.hosts["cp1"], answer)
@@ -40,7 +37,7 @@ def stage(*answers: str | None) -> Stage:
 
 
 def query_count(found: Stage) -> int:
-    return len(found.hosts["cp1"].ran)
+    return sum(" delete pod " not in command for command in found.hosts["cp1"].commands)
 
 
 @pytest.mark.parametrize(
@@ -94,10 +91,16 @@ def test_a_workload_that_does_not_come_back_stops_the_run(before, after, named) 
 
 def test_a_daemonset_does_not_wait_for_its_backoff() -> None:
     found = stage(pod("a", **DNS), pod("b", **DNS, **SHUT_DOWN), pod("c", **DNS))
-    found.hosts["cp1"].expect(re.compile(".* delete pod .*"))
     with no_new_failures(found.ctx("w1")):
         pass
     assert sum("--namespace=default delete pod b " in command for command in found.hosts["cp1"].commands) == 1
+
+
+def test_a_deleted_pod_must_be_replaced() -> None:
+    found = stage(pod("a", **DNS), pod("b", **DNS, **SHUT_DOWN), "")
+    with pytest.raises(CheckFailed) as caught, no_new_failures(found.ctx("w1")):
+        pass
+    assert caught.value.output == "default/b (NodeShutdown on w1)"
 
 
 def test_the_gate_that_an_earlier_release_left_open_passes() -> None:
@@ -136,7 +139,7 @@ def test_the_timeout_is_scaled() -> None:
     found.cluster = replace(
         found.cluster, settings=found.cluster.settings.model_copy(update={"timeouts": Timeouts(scale=0.1)})
     )
-    with pytest.raises(CheckFailed, match="after 0 s"), no_new_failures(found.ctx("w1")):
+    with pytest.raises(CheckFailed, match="after 18 s"), no_new_failures(found.ctx("w1")):
         pass
 
 
