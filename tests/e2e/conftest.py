@@ -12,7 +12,6 @@ from typing import Any, Protocol
 import pytest
 
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.lab import cgroups
 from kbootstrap.lab.spec import LabSpec, standard
 from tests.e2e import foreign
 from tests.e2e.continuous import Continuous, continuous_cluster
@@ -281,24 +280,6 @@ def drills_journey(journey: Journey) -> Iterator[Testbed]:
     """The cluster of the journey `drills`, on five hosts, with the unscaled fast failover timing."""
     with journey.part(standard(name=f"{PREFIX}drills", subnet=DRILLS_SUBNET), DRILL_SETTINGS) as testbed:
         yield testbed
-
-
-@pytest.fixture
-def equal_cpu_weights(testbed: Testbed) -> Iterator[None]:
-    """Give the workers the CPU weight of the control-plane hosts during a test.
-
-    Drills send probes through a worker. With its lower weight, they wait for a CPU whenever the other hosts are busy,
-    which is measured as an outage.
-    """
-    groups = cgroups.groups(testbed.spec.name)
-    files = (file for group in groups for name in ("cpu.shares", "cpu.weight") for file in group.glob(f"*/{name}"))
-    weights = {file: file.read_text() for file in files}
-    for file in weights:
-        file.write_text(max(weights.values(), key=int))
-    yield
-    for file, weight in weights.items():
-        with suppress(FileNotFoundError):  # a failed test can leave a host powered off
-            file.write_text(weight)
 
 
 @pytest.fixture(scope="module")

@@ -27,8 +27,6 @@ from tests.e2e.journey import IDENTITY
 from tests.e2e.observe import vip_holders
 from tests.e2e.testbed import Testbed
 
-pytestmark = pytest.mark.usefixtures("equal_cpu_weights")
-
 
 @pytest.fixture(scope="module")
 def testbed(drills_journey: Testbed) -> Testbed:

@@ -151,7 +151,6 @@ def test_a_backup_target_fails(testbed: Testbed) -> None:
     ],
     ids=["partition", "power", "quorum"],
 )
-@pytest.mark.usefixtures("equal_cpu_weights")
 def test_a_drill_measures_its_alert(testbed: Testbed, drill: list[str], alert: str) -> None:
     wait_until_quiet(testbed)
     _, [result] = drilled(testbed, *drill)

@@ -30,9 +30,9 @@ _READ_ONLY = HostFile(
 )
 """Cilium sets these parameters, which belong to the whole machine; the first cannot be reset until it reboots."""
 
-_WORKER_WEIGHT = 0.25
+_WORKER_WEIGHT = 0.5
 """A worker's CPU weight relative to other hosts. With equal weights, starting pods starves etcd and the apiservers of
-other hosts, which separate machines cannot do."""
+other hosts, which separate machines cannot do. With a quarter, a drill's requests through a worker wait for a CPU."""
 
 _VAR = ("var", "var/upper", "var/work")
 """The directories of a host whose /var is a separate file system."""

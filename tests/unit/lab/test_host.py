@@ -75,7 +75,7 @@ def test_a_disk_is_prepared_once(tmp_path: Path) -> None:
 
 
 def test_a_worker_yields_the_cpu_to_the_control_plane(tmp_path: Path) -> None:
-    assert [Container(standard(), name, tmp_path, tmp_path).boot().weight for name in ("cp1", "w1")] == [1, 0.25]
+    assert [Container(standard(), name, tmp_path, tmp_path).boot().weight for name in ("cp1", "w1")] == [1, 0.5]
 
 
 def test_hosts_have_distinct_identities(tmp_path: Path) -> None:
@@ -84,7 +84,7 @@ def test_hosts_have_distinct_identities(tmp_path: Path) -> None:
     assert len({(tmp_path / name / "upper/etc/machine-id").read_text() for name in ("cp1", "w1")}) == 2
 
 
-@given(lab=st.from_regex(r"[a-z][a-z0-9-]{0,10}", fullmatch=True))
+@given(lab=st.text("az09-", min_size=1, max_size=11))
 def test_interface_names_are_short_enough(lab: str) -> None:
     assert len(network.namespace_name(lab)) <= 15
 
