@@ -26,7 +26,7 @@ def tls_context(credentials: Credentials) -> ssl.SSLContext:
     The trust anchor may be the server's own certificate, regardless of its issuer.
     """
     if not credentials.ca:
-        tls = ssl.create_default_context()
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
         return tls
     tls = verifying_context(credentials.ca)

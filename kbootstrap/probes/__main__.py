@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from kbootstrap.compat import raise_file_limit
-from kbootstrap.kube.tls import tls_context
 from kbootstrap.priority import go_first
+from kbootstrap.probes.http.exchange import probe_context
 from kbootstrap.probes.prober import Prober
 from kbootstrap.probes.spec import Spec
 
@@ -49,7 +49,7 @@ def main() -> None:
     spec = Spec.from_json(sys.stdin.buffer.readline())
     with Path(spec.samples).open("x", encoding="utf-8") as file:
         began, startup_cpu = time.monotonic(), time.process_time()
-        prober = Prober(spec, tls_context(spec.credentials), file)
+        prober = Prober(spec, probe_context(spec.credentials), file)
         asyncio.run(_run(prober))
     cpu = (time.process_time() - startup_cpu) / (time.monotonic() - began)
     _print_line(json.dumps({"cpu": cpu, "late": prober.late, "unsent": prober.unsent}))

@@ -54,7 +54,7 @@ RETRY_SECONDS = 30.0
 USER_AGENT = "kbootstrap-probe"
 
 DELETE_SECONDS = 10.0
-"""How long to wait for the namespace to go: enough for a few objects. Minutes of writes take minutes to delete."""
+"""How long to wait for the namespaces of earlier runs to go, whose Ingresses have the same hostname."""
 
 CONNECT_SECONDS = 2.0
 INTERVAL = 0.2
@@ -148,10 +148,14 @@ def deployed_application(api: Client, application: Application, namespace: str, 
 
     Leftovers of killed runs are deleted first: the caller holds the cluster lock, so no other run is probing.
     """
-    for stale in list(api.names(NAMESPACES, labelSelector=LABEL)):
-        api.delete(f"{NAMESPACES}/{stale}")
+    stale = [f"{NAMESPACES}/{name}" for name in api.names(NAMESPACES, labelSelector=LABEL)]
+    for path in stale:
+        api.delete(path)
     try:
-        yield ProbeNamespace(namespace, _deploy(api, application, namespace))
+        node_port = _deploy(api, application, namespace)
+        if application.ingress_classes:
+            poll(lambda: not any(map(api.find, stale)), DELETE_SECONDS, INTERVAL)
+        yield ProbeNamespace(namespace, node_port)
     finally:
         _remove(api, namespace, emit)
 
@@ -212,13 +216,11 @@ def responds(target: Target, path: str) -> bool:
 
 
 def _remove(api: Client, namespace: str, emit: Sink) -> None:
-    """Delete the namespace and wait briefly until it is gone. Leftovers are reported but are not an error."""
+    """Delete the namespace and its pods; its controller removes the rest. A failure is only reported."""
     path = f"{NAMESPACES}/{namespace}"
     try:
         api.delete(path)
         # The application has no clients left, so skip the grace period. The rest is deleted with the namespace.
         api.delete(f"{path}/pods", gracePeriodSeconds="0")
-        if not poll(lambda: api.find(path) is None, DELETE_SECONDS, INTERVAL):
-            emit(Note(f"the probe namespace {namespace} is being deleted; this takes a while"))
     except KbootstrapError as error:
         emit(Note(f"the namespace {namespace} could not be deleted: {error}", level="warning"))

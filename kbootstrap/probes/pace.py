@@ -91,8 +91,8 @@ def ramp_up(recording: Recording, ceiling: float, needed: float = 0.0) -> None:
     if start >= ceiling or (best := _first_step(recording)) == math.inf:
         return
     while (sustained := recording.limit) < ceiling:
-        latency = _try_rate(recording, min(2 * sustained, ceiling))
-        if latency > max(best * QUEUEING_FACTOR, best + QUEUEING_SECONDS):
+        tolerated = max(best * QUEUEING_FACTOR, best + QUEUEING_SECONDS)
+        if (latency := _try_rate(recording, min(2 * sustained, ceiling), tolerated)) > tolerated:
             recording.set_limit(max(start, sustained / HEADROOM, min(sustained, needed)))
             return
         best = min(best, latency)
@@ -104,7 +104,7 @@ def _first_step(recording: Recording) -> float:
     While responses are slow, the rate is lowered to IDLE_RATE between attempts.
     """
     start, deadline = recording.limit, time.monotonic() + BASELINE_TIMEOUT
-    time.sleep(STEP_SECONDS)  # the first requests also open the keep-alive connections
+    time.sleep(STEP_SECONDS / 2)  # the first requests also open the keep-alive connections
     while True:
         since = time.monotonic()
         if (latency := _try_rate(recording, start)) < math.inf:
@@ -125,10 +125,14 @@ def give_up(recording: Recording, slowest: Jitter) -> None:
     recording.unclear = describe_overload(slowest)
 
 
-def _try_rate(recording: Recording, rate: float) -> float:
+def _try_rate(recording: Recording, rate: float, tolerated: float = math.inf) -> float:
+    """Return the typical latency at `rate`. The step ends halfway if that is already more than `tolerated`."""
     since = time.monotonic()
     recording.set_limit(rate)
-    time.sleep(STEP_SECONDS)
+    time.sleep(STEP_SECONDS / 2)
+    if tolerated < math.inf and (latency := typical_latency(recording.samples(), since, rate)) > tolerated:
+        return latency
+    time.sleep(STEP_SECONDS / 2)
     return typical_latency(recording.samples(), since, rate)
 
 

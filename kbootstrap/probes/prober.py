@@ -14,7 +14,7 @@ from kbootstrap.probes.http.exchange import ConnectionPool, Destination, Outcome
 from kbootstrap.probes.http.watch import Watcher
 from kbootstrap.probes.replicas import ready_replicas
 from kbootstrap.probes.samples import CUT, LIMIT, REPLICAS, SEEN, event_line, sample_line
-from kbootstrap.probes.spec import Probe, ReplicaCount, Spec, Watch
+from kbootstrap.probes.spec import Probe, ReplicaCount, Spec, Watch, object_name
 from kbootstrap.probes.throttle import (
     BUSY_SECONDS,
     IDLE_RATE,
@@ -33,6 +33,7 @@ STALL_SECONDS = 1.0
 
 LAST_EVENTS_SECONDS = 2.0
 """The time allowed for the watch to report the last writes."""
+LAST_EVENTS_PAUSE = 0.05
 
 Action = Callable[[int], Coroutine[Any, Any, None]]
 """A function that performs the scheduled action with the given serial number."""
@@ -55,6 +56,9 @@ class Prober:
     _stop: asyncio.Event = field(default_factory=asyncio.Event)
     _in_flight: set[asyncio.Task[None]] = field(default_factory=set)
     _pools: list[ConnectionPool] = field(default_factory=list)
+    _written: set[str] = field(default_factory=set)
+    """The names of the acknowledged objects that the watch must report."""
+    _watched: set[str] = field(default_factory=set)
     _error: BaseException | None = None
 
     def __post_init__(self) -> None:
@@ -130,6 +134,7 @@ class Prober:
 
     def _probe_action(self, number: int, probe: Probe) -> Action:
         ask = self._request_sender(probe)
+        is_watched = self.spec.watch is not None and self.spec.watch.path == probe.path
 
         async def act(serial: int) -> None:
             began = time.monotonic()
@@ -141,6 +146,8 @@ class Prober:
                 self._back_off()
             if seconds > SATURATED_SECONDS and not outcome.error and not self.spec.keep_resolution:
                 self.throttle.relieve(time.monotonic())
+            if is_watched and not outcome.error:
+                self._written.add(object_name(probe.name, serial))
             self.file.write(sample_line(number, serial, began, seconds, outcome))
 
         return act
@@ -178,11 +185,17 @@ class Prober:
 
     async def _run_watch(self, watch: Watch) -> None:
         way = Destination(watch.target, self.tls, self.spec.credentials.server_name)
-        await Watcher(way, watch.path, watch.timeout, partial(self._record, SEEN), partial(self._record, CUT)).run()
+        await Watcher(way, watch.path, watch.timeout, self._on_object, partial(self._record, CUT)).run()
+
+    def _on_object(self, at: float, name: str) -> None:
+        self._watched.add(name)
+        self._record(SEEN, at, name)
 
     async def _stop_watch(self, watching: asyncio.Task[None]) -> None:
         """Stop the watch after waiting briefly for the events of the last writes."""
-        await asyncio.wait([watching], timeout=LAST_EVENTS_SECONDS)
+        deadline = time.monotonic() + LAST_EVENTS_SECONDS
+        while not (self._written <= self._watched or watching.done()) and time.monotonic() < deadline:
+            await asyncio.wait([watching], timeout=LAST_EVENTS_PAUSE)
         if watching.done() and not watching.cancelled() and (error := watching.exception()) is not None:
             self._error = self._error or error
         watching.cancel()

@@ -4,11 +4,13 @@ Python threads share the GIL. While the main process gathered facts from all hos
 were delayed by up to 1.6 s (measured on two cores).
 """
 
+import gc
 import multiprocessing
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from multiprocessing.connection import Connection as Pipe
 
 from kbootstrap.errors import KbootstrapError, Unreachable
@@ -21,22 +23,23 @@ START_SECONDS = 30.0
 """Timeout for the process to start and connect; this takes half a second on an idle machine."""
 END_SECONDS = 5.0
 
+OpenTunnels = Callable[[Host, Sequence[Address]], tuple[int, ...]]
+"""Returns a local loopback port for each address, as seen from the host. Raises Unreachable."""
+
 
 @contextmanager
-def isolated_tunnels(host: Host, remotes: Sequence[Address], timeouts: Timeouts) -> Iterator[tuple[int, ...]]:
-    """Yield a local loopback port for each of `remotes`, which are addresses as seen from the host.
+def isolated_tunnels(timeouts: Timeouts) -> Iterator[OpenTunnels]:
+    """Start the tunnel process, and yield the function that opens tunnels in it. They last until the context ends.
 
-    Uses a separate SSH connection as the login user, without root. The tunnel process exits when this process dies.
-    Raises Unreachable.
+    Each call uses a separate SSH connection as the login user, without root. The process exits when this one dies.
     """
     context = multiprocessing.get_context("spawn")  # a fork would inherit locks held by other threads
     ours, theirs = context.Pipe()
-    login = replace(host, labels={}, taints=(), variables={})  # these fields may not be picklable
-    process = context.Process(target=_serve_tunnels, args=(login, tuple(remotes), timeouts, theirs), daemon=True)
+    process = context.Process(target=_serve_tunnels, args=(timeouts, theirs), daemon=True)
     process.start()
     theirs.close()
     try:
-        yield _receive_ports(ours, host)
+        yield partial(_request_ports, ours)
     finally:
         ours.close()
         process.join(END_SECONDS)
@@ -50,11 +53,12 @@ class _Failed:
     hint: str | None = None
 
 
-def _receive_ports(pipe: Pipe, host: Host) -> tuple[int, ...]:
-    """Receive the ports from the tunnel process. Raises Unreachable if it failed."""
+def _request_ports(pipe: Pipe, host: Host, remotes: Sequence[Address]) -> tuple[int, ...]:
+    login = replace(host, labels={}, taints=(), variables={})  # these fields may not be picklable
     try:
+        pipe.send((login, tuple(remotes)))
         reply = pipe.recv() if pipe.poll(START_SECONDS) else _Failed(f"no SSH tunnel after {START_SECONDS:.0f} s")
-    except EOFError:
+    except (EOFError, OSError):
         reply = _Failed("the SSH tunnel process exited before it opened the tunnels")
     if isinstance(reply, _Failed):
         raise Unreachable(reply.message, host=host.name, hint=reply.hint)
@@ -62,19 +66,21 @@ def _receive_ports(pipe: Pipe, host: Host) -> tuple[int, ...]:
     return ports
 
 
-def _serve_tunnels(host: Host, remotes: Sequence[Address], timeouts: Timeouts, pipe: Pipe) -> None:
+def _serve_tunnels(timeouts: Timeouts, pipe: Pipe) -> None:
     """Run the tunnel process until the other end of the pipe is closed."""
     from kbootstrap.transport.dial import Dialer  # noqa: PLC0415 - as in ssh.py
 
     os.setsid()  # only the parent process handles Ctrl-C
     go_first()
+    gc.freeze()  # a collection that scans all imported objects would delay requests
     dialer = Dialer(timeouts)
     with suppress(EOFError, OSError), ExitStack() as stack:
-        try:
-            link = dialer.open(host)
-        except KbootstrapError as error:
-            pipe.send(_Failed(error.message, error.hint))
-            return
-        stack.callback(dialer.close, link)
-        pipe.send(tuple(stack.enter_context(tunnel(link.transport, remote)) for remote in remotes))
-        pipe.recv()
+        while True:
+            host, remotes = pipe.recv()
+            try:
+                link = dialer.open(host)
+            except KbootstrapError as error:
+                pipe.send(_Failed(error.message, error.hint))
+                continue
+            stack.callback(dialer.close, link)
+            pipe.send(tuple(stack.enter_context(tunnel(link.transport, remote)) for remote in remotes))

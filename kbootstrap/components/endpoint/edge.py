@@ -16,12 +16,12 @@ from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
 from kbootstrap.model.cluster import Cluster, has_application_proxy
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
-from kbootstrap.model.values.families import url_host
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import REPLACED, Step
 from kbootstrap.steps.unit import Unit, UnitAbsent
+from kbootstrap.urls import url_host
 
 UNIT = "kube-edge-nginx.service"
 DIRECTORY = PurePosixPath(APPLICATIONS_DIR)

@@ -3,8 +3,9 @@
 from collections.abc import Collection, Iterable, Sequence
 
 from kbootstrap.grouping import grouped
-from kbootstrap.model.values.families import IpAddress, url_host
+from kbootstrap.model.values.families import IpAddress
 from kbootstrap.steps.step import quote
+from kbootstrap.urls import url_host
 
 TABLE = "kbootstrap-handover"
 

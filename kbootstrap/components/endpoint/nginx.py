@@ -12,11 +12,11 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, NGINX, Service, unit_path
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.reference import ports
-from kbootstrap.model.values.families import url_host
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
+from kbootstrap.urls import url_host
 
 UNIT = "kube-endpoint-nginx.service"
 CONFIG = CONFIG_DIR / "nginx.conf"

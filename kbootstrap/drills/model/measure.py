@@ -197,13 +197,13 @@ def _measure_broken_connections(limit: Limit, evidence: Evidence) -> Measurement
 
 
 def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
-    """Describe, by probe, the failures of requests sent after `since`.
+    """Describe, by probe, the requests that failed after `since`. One that timed out may have been sent before.
 
     A probe without any response is also reported, because hanging requests have not failed yet.
     """
     found = []
     for track in tracks:
-        reasons = [failure.reason for failure in track.failures if failure.began >= since]
+        reasons = [failure.reason for failure in track.failures if failure.began + failure.seconds >= since]
         if reasons:
             found.append(f"{track.name}: {len(reasons)} requests failed; first: {reasons[0]}")
         elif not any(began >= since for began in reversed(track.began)):

@@ -21,6 +21,9 @@ from kbootstrap.transport.connection import Connection
 ARMED_MARGIN = 30.0
 """How long after the drill's own undo the armed undo would run."""
 
+QUIET_SECONDS = 0.5
+"""The pause before the fault, so that requests that the preparation delayed do not count as its outage."""
+
 AWAIT_PAUSE = 0.25
 
 CALM_SECONDS = 3.0
@@ -85,6 +88,7 @@ def _prepare(ctx: DrillContext, state: DrillState, fault: Fault, awaits: Sequenc
         condition.prepare(ctx)
     arm(ctx.connections, fault.undo, mark, seconds)
     ctx.timeline.note(EventKind.ARMED, f"the undo runs automatically after {seconds:.0f} s")
+    time.sleep(QUIET_SECONDS)
 
 
 def max_fault_seconds(fault: Fault, awaits: Sequence[Condition]) -> float:
@@ -152,7 +156,7 @@ def _wait_for_recovery(ctx: DrillContext, state: DrillState) -> None:
     if seen.problems:
         state.problems += [f"no recovery within {timeout:.0f} s of undoing the fault", *seen.problems]
         return
-    failed = wait_until_no_failures(ctx.recording, CALM_SECONDS, at + CALM_TIMEOUT)
+    failed = wait_until_no_failures(ctx.recording, seen.began, CALM_SECONDS, CALM_TIMEOUT)
     if failed:
         state.problems += [f"requests fail {CALM_TIMEOUT:.0f} s after the cluster became healthy", *failed]
         return

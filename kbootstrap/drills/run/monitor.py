@@ -31,16 +31,20 @@ _GONE = re.compile(r"(\S+) (?:is gone|does not recover), connections ended: (\d+
 _ADDRESS = re.compile(r"(Deleted )?\d+: .* inet (\S+)/32 ")
 
 
-def script(directory: str, seconds: float, layout: Layout = OWN) -> str:
-    """Return a script that streams address changes and daemon logs until `directory` is removed or `seconds` pass."""
-    logs = "\n".join(f"timeout {seconds:.0f} {command} 2>/dev/null &" for command in layout.follow_logs(UNITS))
+def script(fifo: str, seconds: float, layout: Layout = OWN) -> str:
+    """Return a script that streams address changes and daemon logs until `fifo` gets a line or `seconds` pass."""
+    commands = ("ip -4 -oneline monitor address", *layout.follow_logs(UNITS))
+    # In dash, `$(jobs -p)` is empty. Reading the FIFO blocks without polling.
+    streams = "\n".join(f'timeout {seconds:.0f} {command} 2>/dev/null & pids="$pids $!"' for command in commands)
     return f"""\
-mkdir -p {directory}
-timeout {seconds:.0f} ip -4 -oneline monitor address 2>/dev/null &
-{logs}
-trap 'kill $(jobs -p) 2>/dev/null' EXIT
+mkdir -p "$(dirname {fifo})" && mkfifo {fifo} || exit 1
+exec 3<>{fifo}
+pids=
+trap 'kill $pids 2>/dev/null; rm -f {fifo}' EXIT
+trap exit HUP TERM
+{streams}
 echo {READY}
-while [ -d {directory} ]; do sleep 0.5; done
+read -r _ <&3
 """
 
 
@@ -97,7 +101,7 @@ def monitoring(
     layout: Layout = OWN,
 ) -> Iterator[None]:
     """Stream VIP, leader and proxy events from the hosts in this context. No stream resumes after a power-off."""
-    directory = f"/run/kbootstrap/lookout-{run}"
+    fifo = f"/run/kbootstrap/lookout-{run}"
     started = {host: threading.Event() for host in connections}
 
     def listen(host: str, parser: EventParser) -> None:
@@ -108,9 +112,7 @@ def monitoring(
                 parser.parse(line)
 
         with suppress(KbootstrapError):  # the host was powered off, or the drill has ended
-            connections[host].run_script(
-                script(directory, seconds, layout), timeout=seconds + END_SECONDS, on_line=on_line
-            )
+            connections[host].run_script(script(fifo, seconds, layout), timeout=seconds + END_SECONDS, on_line=on_line)
         started[host].set()
 
     threads = [
@@ -126,6 +128,6 @@ def monitoring(
     finally:
         for connection in connections.values():
             with suppress(KbootstrapError):
-                connection.run(f"rm -rf {directory}", timeout=END_SECONDS)
+                connection.run(f"[ ! -p {fifo} ] || echo 1<>{fifo}", timeout=END_SECONDS)
         for thread in threads:
             thread.join(END_SECONDS)

@@ -58,9 +58,11 @@ def pod_view(ctx: DrillContext, state: DrillState) -> Iterator[tuple[Condition, 
 
 
 def _succeeding(probes: Collection[str], ctx: DrillContext) -> str | None:
-    failures = [one.began for track in ctx.recording.pod_tracks() if track.name in probes for one in track.failures]
-    last = max([ctx.timeline.first(EventKind.FAULT) or 0.0, *failures])
-    return SUCCEEDING if time.monotonic() - last > PARTIAL_OUTAGE_SECONDS else None
+    since = time.monotonic() - PARTIAL_OUTAGE_SECONDS
+    if since <= (ctx.timeline.first(EventKind.FAULT) or 0.0):
+        return None
+    failures = (failure for track in ctx.recording.pod_tracks() if track.name in probes for failure in track.failures)
+    return None if any(failure.began >= since for failure in failures) else SUCCEEDING
 
 
 def _measure(ctx: DrillContext, state: DrillState, budgets: Mapping[str, float]) -> list[str]:

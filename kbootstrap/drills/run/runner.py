@@ -48,6 +48,9 @@ from kbootstrap.workflows.status.status import Status
 GRACE_SECONDS = 6.0
 """Grace period for transient problems at the start, such as a proxy that waits for three successful checks."""
 
+COUNT_SECONDS = 1.0
+"""Seconds between two counts of the application's replicas. A drill only plots them."""
+
 POD_RATE = 5.0
 POD_TIMEOUT = 2.0
 
@@ -175,6 +178,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, 
     settings = ProbeSettings(
         rate=rate,
         keep_resolution=True,
+        count_seconds=COUNT_SECONDS,
         needed_rate=max((REQUESTS_PER_BUDGET / one.seconds for one in limits if one.probes and one.seconds), default=0),
         # Load balancers are not nodes, so they do not expose NodePorts.
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",
@@ -220,7 +224,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, 
 
 def _wait_for_baseline(recording: Recording) -> None:
     """Wait until probe requests are fast; give up measuring if they stay slow. Raises DrillRefused if they fail."""
-    if failed := wait_until_no_failures(recording, BASELINE_SECONDS, time.monotonic() + BASELINE_TIMEOUT):
+    if failed := wait_until_no_failures(recording, recording.began, BASELINE_SECONDS, BASELINE_TIMEOUT):
         rate = min(recording.limit, recording.samples().lowest_limit(time.monotonic()))
         raise DrillRefused(
             f"requests fail before the fault is injected, at {rate:g} a second per probe{local_load()}",

@@ -11,6 +11,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
+from kbootstrap.waiting import poll_until_empty
 from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL, on_all
 from kbootstrap.workflows.status.diagnosis import degraded
 from kbootstrap.workflows.status.status import Status, read_basic_status
@@ -31,6 +32,8 @@ class ClusterHealth:
 
     status: Status
     problems: tuple[str, ...]
+    began: float = 0.0
+    """The CLOCK_MONOTONIC time at which the check began."""
 
 
 def status_problems(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[str, ...]:
@@ -44,13 +47,14 @@ def _problems(cluster: Cluster, status: Status) -> list[str]:
 
 def check_health(cluster: Cluster, connections: Mapping[str, Connection], at_once: int = MAX_PARALLEL) -> ClusterHealth:
     """Check the cluster's health once, querying `at_once` hosts in parallel, and return its status and problems."""
+    began = time.monotonic()
     status = read_basic_status(cluster, connections, at_once=at_once)
     problems = _problems(cluster, status) + _misplaced_vip(cluster, status)
     problems += [
         f"the apiserver {one.server} is {one.state} for the proxies of {', '.join(one.hosts)}: {one.reason}"
         for one in status.unused_apiservers
     ]
-    return ClusterHealth(status, tuple(problems) or _run_cluster_checks(cluster, connections, at_once))
+    return ClusterHealth(status, tuple(problems) or _run_cluster_checks(cluster, connections, at_once), began)
 
 
 def _misplaced_vip(cluster: Cluster, status: Status) -> list[str]:
@@ -100,12 +104,12 @@ def wait_until_steady(
         time.sleep(POLL_SECONDS)
 
 
-def wait_until_no_failures(recording: Recording, seconds: float, deadline: float) -> list[str]:
-    """Wait until no request has failed for `seconds`. Return the failures if the deadline passes first."""
-    since = time.monotonic()
-    while True:
-        time.sleep(max(0.0, min(since + seconds, deadline) - time.monotonic()))
-        failed = failed_since(recording.samples().tracks, since)
-        if not failed or time.monotonic() >= deadline:
-            return failed
-        since = time.monotonic()
+def wait_until_no_failures(recording: Recording, since: float, seconds: float, timeout: float) -> list[str]:
+    """Wait for a period of `seconds` after `since` without a failed request. At the timeout, return its failures."""
+    time.sleep(max(0.0, since + seconds - time.monotonic()))
+
+    def failures() -> list[str]:
+        start = time.monotonic() - seconds
+        return failed_since(recording.samples().tracks, start)
+
+    return poll_until_empty(failures, timeout, seconds / 2)

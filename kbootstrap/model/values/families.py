@@ -20,11 +20,6 @@ IpNetwork = IPv4Network | IPv6Network
 _BOTH = "write one IPv4 entry, or [IPv4, IPv6] for dual stack"
 
 
-def url_host(address: object) -> str:
-    """Return an address or hostname as it is written before `:PORT`: an IPv6 address is in brackets."""
-    return f"[{address}]" if ":" in str(address) else str(address)
-
-
 def comma_list(values: Iterable[object]) -> str:
     """Return the entries of all IP families as Kubernetes' flags take them."""
     return ",".join(map(str, values))

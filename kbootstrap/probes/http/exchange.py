@@ -11,8 +11,7 @@ import time
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from kbootstrap.kube.tls import tls_context
-from kbootstrap.model.values.families import url_host
+from kbootstrap.kube.tls import Credentials, tls_context
 from kbootstrap.probes.http.connection import (
     ConnectionClosed,
     HttpConnection,
@@ -22,6 +21,7 @@ from kbootstrap.probes.http.connection import (
 )
 from kbootstrap.probes.http.response import Response
 from kbootstrap.probes.spec import Probe, Target
+from kbootstrap.urls import url_host
 
 MESSAGE_LENGTH = 160
 """The maximum length of a recorded error message."""
@@ -79,13 +79,24 @@ class Destination:
         return "\r\n".join((*lines, "", "")).encode() + body
 
 
+def probe_context(credentials: Credentials) -> ssl.SSLContext:
+    """Build a probe's TLS context. With a client certificate of the cluster, it exchanges keys on P-256.
+
+    Every TLS 1.3 server has that curve (RFC 8446, 9.1). OpenSSL may prefer P-384, which doubles a handshake's CPU time.
+    """
+    tls = tls_context(credentials)
+    if credentials.certificate:
+        tls.set_ecdh_curve("prime256v1")
+    return tls
+
+
 def destination_for(probe: Probe, target: Target, tls: ssl.SSLContext, server_name: str) -> Destination:
     """Return the connection settings for a probe, using the run's TLS settings unless it has its own."""
     own = probe.credentials
     if not probe.secure:
         return Destination(target, server_name=own.server_name if own else "", strict=probe.strict)
     if own is not None:
-        tls, server_name = tls_context(own), own.server_name
+        tls, server_name = probe_context(own), own.server_name
     return Destination(target, tls, server_name, probe.strict)
 
 

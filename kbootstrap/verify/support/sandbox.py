@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.kube.client import ApiError
-from kbootstrap.model.values.families import url_host
+from kbootstrap.urls import url_host
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.kube import Kube, Object, is_ready
 from kbootstrap.verify.support.waiting import INTERVAL

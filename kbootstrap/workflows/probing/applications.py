@@ -67,7 +67,7 @@ async def _first_errors(probes: Iterable[Probe]) -> list[str]:
 
 async def _first_error(probe: Probe) -> str:
     """Retry the probe's request for a few seconds. Return the last error, or an empty string once one succeeds."""
-    route = destination_for(probe, probe.targets[0], ssl.create_default_context(), "")
+    route = destination_for(probe, probe.targets[0], ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), "")
     now = asyncio.get_running_loop().time
     deadline = now() + STARTING_SECONDS
     while (

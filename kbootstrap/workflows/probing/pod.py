@@ -27,8 +27,6 @@ from kbootstrap.probes.replicas import is_ready
 from kbootstrap.probes.spec import REQUEST_TIMEOUT, Probe, Spec, Target
 from kbootstrap.probes.throttle import IDLE_RATE, pod_limit
 from kbootstrap.render.renderer import render
-from kbootstrap.transport.isolated import isolated_tunnels
-from kbootstrap.transport.timeouts import Timeouts
 from kbootstrap.waiting import poll
 from kbootstrap.workflows.probing.applications import responding_probes
 from kbootstrap.workflows.probing.routes import LOOPBACK, Routes
@@ -106,8 +104,7 @@ def _relayed_probes(deployed: Deployed, node: str, pace: PodPace, stack: ExitSta
     if not line.replace(" ", "").isdigit():
         raise CommandFailed(f"the relay into the pod's network did not start: {line}", host=node)
     remotes = [(LOOPBACK, int(port)) for port in line.split()]
-    timeouts = Timeouts(connect=cluster.settings.timeouts.connect_seconds)
-    ports = stack.enter_context(isolated_tunnels(cluster.host(node), remotes, timeouts))
+    ports = deployed.routes.open_isolated(cluster.host(node), remotes)
     return {one.name: replace(one, targets=(Target(LOOPBACK, port),)) for one, port in zip(probes, ports, strict=True)}
 
 

@@ -38,6 +38,7 @@ from kbootstrap.probes.pace import ramp_up
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import (
+    COUNT_SECONDS,
     KEEP_ALIVE_CONNECTIONS,
     RATE,
     REQUEST_TIMEOUT,
@@ -93,6 +94,7 @@ class ProbeSettings:
     """The rate that resolves the shortest outage of interest. If it is sustained, it is kept even without headroom."""
     keep_resolution: bool = False
     """Whether measuring matters more than relieving saturated hosts, as in a drill, whose fault delays responses."""
+    count_seconds: float = COUNT_SECONDS
     timeout: float = REQUEST_TIMEOUT
     entry: Entry = "nodes"
     samples: Path | None = None
@@ -150,7 +152,7 @@ def probe_cluster(
             samples="",
             credentials=api.access.credentials,
             probes=probes,
-            replicas=ReplicaCount(endpoint, stage.pods),
+            replicas=ReplicaCount(endpoint, stage.pods, settings.count_seconds),
             watch=Watch(endpoint, stage.objects) if settings.watch else None,
             timeout=settings.timeout,
             limit=min(settings.rate, MIN_RATE),

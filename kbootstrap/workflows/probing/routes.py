@@ -5,6 +5,7 @@ import time
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Literal
 
 from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
@@ -12,7 +13,7 @@ from kbootstrap.errors import Unreachable
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.spec import Target
 from kbootstrap.transport.connection import Connection
-from kbootstrap.transport.isolated import isolated_tunnels
+from kbootstrap.transport.isolated import OpenTunnels, isolated_tunnels
 from kbootstrap.transport.timeouts import Timeouts
 
 TUNNEL_RATE = 10.0
@@ -40,7 +41,7 @@ class Origin:
     round_trip: float = 0.0
 
 
-@dataclass(slots=True)
+@dataclass
 class Routes:
     """Finds direct or tunneled addresses for probes. Tunnels close with `stack`; `tunnelled` is whether any is used."""
 
@@ -49,6 +50,12 @@ class Routes:
     through: str
     stack: ExitStack
     tunnelled: bool = False
+
+    @cached_property
+    def open_isolated(self) -> OpenTunnels:
+        """Opens tunnels in a separate process. All share one, whose start takes a second of CPU time."""
+        timeouts = Timeouts(connect=self.cluster.settings.timeouts.connect_seconds)
+        return self.stack.enter_context(isolated_tunnels(timeouts))
 
     def endpoint(self) -> Target:
         """Return the probes' target for the API endpoint. In endpoint mode `local`, it is a worker's own proxy."""
@@ -84,8 +91,7 @@ class Routes:
             return None
         connection = self.connections[host.name]
         targets = (here.endpoint, *here.ports)
-        limits = Timeouts(connect=self.cluster.settings.timeouts.connect_seconds)
-        own_ports = self.stack.enter_context(isolated_tunnels(host, [(one.host, one.port) for one in targets], limits))
+        own_ports = self.open_isolated(host, [(one.host, one.port) for one in targets])
         endpoint, *ports = (replace(one, host=LOOPBACK, port=own) for one, own in zip(targets, own_ports, strict=True))
         return Origin(
             endpoint=endpoint,

@@ -87,9 +87,8 @@ def test_the_manifests_describe_a_typical_application() -> None:
 
 @dataclass
 class FakeApi:
-    """A fake API whose namespaces disappear after a few polls. `fail` overrides the first responses."""
+    """A fake API. `fail` overrides the first responses."""
 
-    stays: int = 2
     stale: tuple[str, ...] = ()
     fail: list[Reaction] = field(default_factory=list)
     gone: set[str] = field(default_factory=set)
@@ -108,8 +107,7 @@ class FakeApi:
             return OK
         if path == NAMESPACES:
             return listed(self.stale)
-        self.stays -= path in self.gone
-        return OK if self.stays > 0 else Reaction(answer("404 Not Found", b'{"message": "it is gone"}'))
+        return OK if path not in self.gone else Reaction(answer("404 Not Found", b'{"message": "it is gone"}'))
 
     def _apply(self, path: str, body: dict) -> Reaction:  # type: ignore[type-arg]
         self.applied.append(path)
@@ -169,17 +167,15 @@ def test_the_application_is_removed_after_a_failure(tmp_path: Path) -> None:
     assert f"{NAMESPACES}/here" in fake.deleted
 
 
-def test_a_failed_removal_is_reported_but_not_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(application, "DELETE_SECONDS", 0.5)
+def test_a_failed_removal_is_reported_but_not_an_error(tmp_path: Path) -> None:
     events: list[Event] = []
-    with serving(tmp_path, FakeApi(stays=999)) as server:
-        with deployed_application(api(server), APPLICATION, "here", events.append):
-            pass
-        with deployed_application(api(server, 0.1), APPLICATION, "here", events.append):
-            server.stop()
-    first, second = (event.text for event in events)  # type: ignore[union-attr]
-    assert "is being deleted; this takes a while" in first
-    assert "could not be deleted" in second
+    with (
+        serving(tmp_path, FakeApi()) as server,
+        deployed_application(api(server, 0.1), APPLICATION, "here", events.append),
+    ):
+        server.stop()
+    [note] = events
+    assert "could not be deleted" in note.text
 
 
 @pytest.mark.parametrize(

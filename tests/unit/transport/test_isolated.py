@@ -17,8 +17,10 @@ from tests.unit.transport.test_forward import echo_server, exchange
 def test_each_remote_gets_a_port_and_all_close_together(make_server: Callable[..., Server]) -> None:
     host = replace(make_server().host(), labels=MappingProxyType({"disk": "fast"}))
     with echo_server() as one, echo_server() as other:
-        with isolated_tunnels(host, [("127.0.0.1", one), ("127.0.0.1", other)], Timeouts()) as ways:
-            assert [exchange(way, b"to and fro" * 1000) for way in ways] == [b"to and fro" * 1000] * 2
+        with isolated_tunnels(Timeouts()) as open_tunnels:
+            ways = open_tunnels(host, [("127.0.0.1", one), ("127.0.0.1", other)])
+            ways += open_tunnels(host, [("127.0.0.1", one)])
+            assert [exchange(way, b"to and fro" * 1000) for way in ways] == [b"to and fro" * 1000] * 3
         for way in ways:
             with pytest.raises(OSError):
                 socket.create_connection(("127.0.0.1", way), 1)
@@ -27,7 +29,7 @@ def test_each_remote_gets_a_port_and_all_close_together(make_server: Callable[..
 def test_a_connection_failure_is_reported(make_server: Callable[..., Server]) -> None:
     server = make_server()
     server.stop()
-    with pytest.raises(Unreachable) as caught, isolated_tunnels(server.host(), [("127.0.0.1", 1)], Timeouts()):
-        pass
+    with pytest.raises(Unreachable) as caught, isolated_tunnels(Timeouts()) as open_tunnels:
+        open_tunnels(server.host(), [("127.0.0.1", 1)])
     assert caught.value.host == "cp1"
     assert "refused the connection" in caught.value.message

@@ -7,7 +7,7 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import CILIUM
-from kbootstrap.model.values.families import url_host
+from kbootstrap.urls import url_host
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import dns, manifests
 from kbootstrap.verify.support.fanout import HostGroup

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import address_pools
 from kbootstrap.model.sections.address_pools import AddressRange
-from kbootstrap.model.values.families import url_host
+from kbootstrap.urls import url_host
 from kbootstrap.verify.runner.session import SPEC
 from kbootstrap.verify.support import manifests, waiting
 from kbootstrap.verify.support.fanout import HostGroup

@@ -32,6 +32,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make the cluster steady at once, without waits."""
     monkeypatch.setattr(steady, "check_health", lambda *_: ClusterHealth(status(), ()))
     monkeypatch.setattr(injection, "wait_until_no_failures", lambda *_: [])
+    monkeypatch.setattr(injection, "QUIET_SECONDS", 0.0)
     monkeypatch.setattr(injection, "AWAIT_PAUSE", 0.0)
     monkeypatch.setattr(heartbeats, "SILENT_SECONDS", 0.2)
 

@@ -1,12 +1,14 @@
 """Parsing of real host output into timeline events."""
 
 import re
+import subprocess
+from types import SimpleNamespace
 
 import pytest
 
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.results.result import EventKind
-from kbootstrap.drills.run.monitor import READY, EventParser, monitoring
+from kbootstrap.drills.run.monitor import READY, EventParser, monitoring, script
 from kbootstrap.events import Event, ignore
 from tests.fakes import FakeConnection
 
@@ -79,11 +81,21 @@ def test_hosts_are_monitored_while_the_context_is_open() -> None:
 
     host = FakeConnection("cp1")
     host.expect(matching("ip -4 -oneline monitor"), f"{READY}\n{TAKEN}\n")
-    host.expect("rm -rf /run/kbootstrap/lookout-run")
+    host.expect(matching("echo 1<>"))
     with monitoring({"cp1": host}, "run", 60.0, parser_for):
         pass
     assert [moment.text for moment in timeline.moments()] == ["the VIP is on cp1"]
-    assert host.commands[-1] == "rm -rf /run/kbootstrap/lookout-run"
+    assert host.commands[-1].endswith("echo 1<>/run/kbootstrap/lookout-run")
+
+
+@pytest.mark.slow
+def test_no_stream_outlives_the_monitor(tmp_path) -> None:
+    fifo, layout = tmp_path / "fifo", SimpleNamespace(follow_logs=lambda _: ["sh -c 'echo log; exec sleep 120'"])
+    with subprocess.Popen(["sh", "-c", script(str(fifo), 120, layout)], stdout=subprocess.PIPE, text=True) as shell:
+        assert "log\n" in shell.stdout
+        fifo.write_text("\n")
+        shell.communicate(timeout=60)  # a remaining stream would keep stdout open
+    assert not fifo.exists()
 
 
 def matching(words: str) -> "re.Pattern[str]":

@@ -78,7 +78,7 @@ class World:
             host.expect(lock, "busy" if self.locked else "held\n")
             host.expect(re.compile("(?s).*mark.json.*"), "\x1e\n0123456789abcdef\n")
             host.expect(re.compile("(?s).*monitor address.*"), f"listens\n{self.tells.get(host.name, '')}\n")
-            host.expect(re.compile("rm -rf /run/kbootstrap/lookout-.*"))
+            host.expect(re.compile(".* echo 1<>/run/kbootstrap/lookout-.*"))
             host.expect(re.compile(".*journal.jsonl.*"))
 
     @contextmanager
@@ -138,6 +138,7 @@ def enter(made: World, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setattr(runner, "wait_until_fast", made.quick)
     monkeypatch.setattr(injection, "wait_until_no_failures", lambda *_: [])
     monkeypatch.setattr(runner, "pod_view", lambda *_: nullcontext(()))
+    monkeypatch.setattr(injection, "QUIET_SECONDS", 0.0)
     monkeypatch.setattr(runner, "GRACE_SECONDS", 0.0)
 
 

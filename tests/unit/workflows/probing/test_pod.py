@@ -5,7 +5,7 @@ import socket
 import subprocess
 import sys
 import time
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -85,7 +85,7 @@ def test_requests_come_from_the_pods_network(tmp_path, monkeypatch):
     if subprocess.run("unshare --net --mount true", shell=True, check=False).returncode:
         pytest.skip("needs namespaces")
     monkeypatch.setattr(applications, "STARTING_SECONDS", 0)
-    monkeypatch.setattr(pod, "isolated_tunnels", lambda _host, remotes, _: nullcontext([port for _, port in remotes]))
+    monkeypatch.setattr(Routes, "open_isolated", lambda _self, _host, remotes: [port for _, port in remotes])
     lines, events, recording = [], [], Recording(())
     site = deployed(lines, shop="http://shop.default.svc/?a=$(b)", typo="http://shop.other.svc")
     with subprocess.Popen(["unshare", "--net", "--mount", "sh", "-c", POD], cwd=tmp_path, **PIPES) as process:

@@ -101,15 +101,14 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
         monkeypatch.setattr(probing, "serve_image", no_image)
         monkeypatch.setattr(probing, "ramp_up", lambda recording, ceiling, _needed: recording.set_limit(ceiling))
         monkeypatch.setattr(routes, "KUBELET_PORT", web.target.port)
-        monkeypatch.setattr(routes, "isolated_tunnels", at_once)
+        monkeypatch.setattr(routes.Routes, "open_isolated", at_once)
         yield World(replace(cluster(settings), hosts=tuple(hosts.values())), played, api, web, connections)
 
 
-@contextmanager
-def at_once(host: Host, remotes: Sequence[tuple[str, int]], _: object) -> Iterator[tuple[int, ...]]:
+def at_once(_: object, host: Host, remotes: Sequence[tuple[str, int]]) -> tuple[int, ...]:
     """The worker is this machine: its ports are here already."""
     assert (host.name, {address for address, _ in remotes}) == ("w1", {str(HERE)})
-    yield tuple(port for _, port in remotes)
+    return tuple(port for _, port in remotes)
 
 
 @contextmanager
