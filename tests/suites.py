@@ -63,7 +63,7 @@ _LVS_CHANGES = "(an_upgrade_causes or lvs_is_taken_out)"
 
 SUITES = {
     "lifecycle": Suite(
-        "A cluster of the latest release, from its takeover to its reset; part of `make test`",
+        "A cluster from its installation to its reset; part of `make test`",
         12,
         "lifecycle",
         artifacts=("age", "crane"),
@@ -233,7 +233,11 @@ SUITES = {
         stop_at_failure=True,
     ),
     "takeover": Suite(
-        "Clusters and plans of the first release; backups of each release", 11, "takeover", artifacts=("age",)
+        "Clusters and plans of the latest and the first release; backups of each release",
+        25,
+        "takeover_latest takeover",
+        versions=(NEWER,),
+        artifacts=("age",),
     ),
     "upgrades": Suite(
         "An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,), artifacts=JOURNEY
@@ -420,7 +424,7 @@ JOURNEYS = {
     "journey-hosts": Journey(
         "Hosts are patched, upgraded, replaced, added and removed",
         45,
-        "patch upgrade|upgrade_away maintenance|etcd_moves nodes upgrade_single",
+        "patch upgrade|upgrade_away maintenance|etcd_moves nodes upgrade_single|takeover_latest",
     ),
     "journey-keys": Journey(
         "Keys are revoked, rotated, renewed and damaged", 25, "revocation rotation certs|renewal|keys rotation_single"

@@ -55,7 +55,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the lifecycle test installs the latest release from the history
+          fetch-depth: 0 # compatibility tests read earlier releases from the history
           persist-credentials: false
       - run: sudo env CI=true make test
 

@@ -65,14 +65,6 @@ def up_under_probes(testbed: Testbed, *, from_pod: bool = False) -> None:
     assert not from_pod or failed[POD_DNS] == 0
 
 
-def take_over(testbed: Testbed, *, from_pod: bool = False) -> None:
-    """Run `up` on a release's cluster. Its DNS moves to port 53, and its tokens keep their strict lifetime."""
-    up_under_probes(testbed, from_pod=from_pod)
-    port = "{.spec.template.spec.containers[0].ports[0].containerPort}"
-    assert testbed.kubectl(f"-n kube-system get deployment coredns -o jsonpath='{port}'") == "53"
-    assert f"--{EXTENSION_FLAG}=false" in testbed.ssh(testbed.control_planes[0], "systemctl cat kube-apiserver")
-
-
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity: Path, release: str) -> None:
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
@@ -100,7 +92,11 @@ def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Testbed)
 
 
 def test_up_takes_over_the_cluster_without_downtime(taken: Testbed) -> None:
-    take_over(taken, from_pod=True)
+    """Its DNS moves to port 53, and its tokens keep their strict lifetime."""
+    up_under_probes(taken, from_pod=True)
+    port = "{.spec.template.spec.containers[0].ports[0].containerPort}"
+    assert taken.kubectl(f"-n kube-system get deployment coredns -o jsonpath='{port}'") == "53"
+    assert f"--{EXTENSION_FLAG}=false" in taken.ssh("cp1", "systemctl cat kube-apiserver")
     taken.require_converged()
     taken.run("verify").expect()
 
