@@ -18,6 +18,7 @@ SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/p
 PYTEST := $(BIN)/pytest --dist=worksteal -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
 # More processes than CPUs, because many tests wait.
 UNIT := $(PYTEST) --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
+LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 tests/unit tests/golden
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
@@ -28,7 +29,7 @@ TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream lo
   libcap2-bin tcsh zsh fish busybox-static age jq
 
 .PHONY: help demo demo-down quick test check unit simulated binaries contracts suites bench lock clean lab-packages test-packages installed \
-  check-when-idle test-stages coverage pythons release-check
+  check-when-idle test-stages test-journey-local coverage pythons release-check
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-15s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -61,9 +62,9 @@ demo-down: $(VENV)/.installed ## Delete the demo hosts
 	@$(KBOOTSTRAP) lab down
 
 quick: $(VENV)/.installed ## Run lint, type and layer checks, golden and fast unit tests (no root needed)
-	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow"'
+	@$(MAKE) --jobs=2 check unit UNIT='$(UNIT) -m "not slow and not long"'
 
-test: test-packages $(VENV)/.installed ## Run the checks, all unit, simulated and contract tests, and the cluster lifecycle suite (as root)
+test: test-packages $(VENV)/.installed ## Run the checks, the local tests that are not long, and a cluster's lifecycle (as root)
 	@$(MAKE) --jobs=4 check-when-idle test-stages
 
 # The checks have no deadlines, so they use the CPU time that waiting tests leave.
@@ -71,10 +72,16 @@ check-when-idle:
 	@chrt --idle 0 $(MAKE) check
 
 test-stages:
-	@$(MAKE) unit binaries installed
-	@$(MAKE) simulated
-	@$(MAKE) contracts
+	@PYTEST_ADDOPTS='-m "not long"' $(MAKE) simulated binaries installed
+	@$(LOCAL) -m "not long"
 	@$(SUITES) lifecycle
+
+test-journey-local: test-packages binaries ## Run the long unit, contract and simulated tests (as root)
+	@$(FETCH) restic
+	@$(LOCAL) -m long
+	@PYTEST_ADDOPTS='-m long' $(MAKE) simulated
+
+test-journeys test-release test-long: test-journey-local
 
 check: $(VENV)/.installed ## Run lint, type and layer checks, and build the manual in build/site
 	@$(BIN)/ruff check .
@@ -95,7 +102,7 @@ binaries: lab-packages $(VENV)/.installed
 	@nice $(FETCH) --kubernetes $(NEWER)
 	@nice $(FETCH) helm crane age
 
-contracts: test-packages binaries ## Run contract tests against the programs that kbootstrap depends on
+contracts: test-packages binaries ## Run all contract tests against the programs that kbootstrap depends on
 	@$(FETCH) restic
 	@GOGC=400 $(PYTEST) --numprocesses=auto tests/unit/contracts
 

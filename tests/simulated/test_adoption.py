@@ -10,6 +10,8 @@ from tests.simulated.kubeadm import kubeadm, with_external_etcd
 from tests.simulated.test_keys import SMALL, advice, unfinished
 from tests.simulated.test_operations import assert_settled
 
+pytestmark = pytest.mark.long
+
 
 def clone_machine_id(sim):
     sim["w1"].disk.put("/etc/machine-id", sim["cp1"].disk.text("/etc/machine-id"))

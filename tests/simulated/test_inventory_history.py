@@ -11,6 +11,8 @@ from tests.simulated import clusters
 from tests.simulated.clusters import HOSTS, address
 from tests.simulated.test_identity import RESTORE, STATE, age, as_released, refused
 
+pytestmark = pytest.mark.long
+
 __all__ = ["age"]
 OUTDATED = "inventory-outdated"
 SETTING = "host: {journal_max_use: 2G}\n"

@@ -7,6 +7,8 @@ import pytest
 from tests.simulated.clusters import HOSTS, inventory, running
 from tests.simulated.test_operations import assert_settled
 
+pytestmark = pytest.mark.long
+
 CA = "cat /etc/kubernetes/pki/ca.crt"
 KUBELET = "cat /etc/kubernetes/kubelet.conf"
 APISERVER = "cat /etc/kubernetes/pki/apiserver.crt"

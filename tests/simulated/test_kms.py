@@ -10,6 +10,8 @@ from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
 from tests.simulated.world.apiserver import Apiserver
 from tests.simulated.world.facts import NOT_LISTENING
 
+pytestmark = pytest.mark.long
+
 HOSTS = tuple(CONTROL_PLANES)
 CONFIG = "/etc/kubernetes/encryption.yaml"
 ROTATE = "rotate encryption -y"

@@ -7,6 +7,8 @@ from tests.simulated.kubeadm import kubeadm
 from tests.simulated.test_keys import unfinished
 from tests.simulated.world.controllers import MANIFESTS
 
+pytestmark = pytest.mark.long
+
 RESTORE = f"restore -y --no-verify --identity {KEY_FILE}"
 
 

@@ -22,6 +22,8 @@ from tests.simulated.matrix.cells import (
 )
 from tests.simulated.matrix.meeting import Broken, Meeting
 
+pytestmark = pytest.mark.long
+
 SIZE = os.environ.get("KBOOTSTRAP_MATRIX", "2")
 SEED = int(os.environ.get("KBOOTSTRAP_MATRIX_SEED", "0"))
 UNRECORDED_PHASES = ("health", "workloads")

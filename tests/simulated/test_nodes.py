@@ -7,6 +7,8 @@ import pytest
 from kbootstrap.workflows.planning import planner
 from tests.simulated.clusters import HOSTS, NEW, bare, running, secrets
 
+pytestmark = pytest.mark.long
+
 GO = "--yes --no-verify"
 IDENTITY = "/var/lib/kbootstrap/identity.json"
 

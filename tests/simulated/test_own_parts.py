@@ -8,6 +8,8 @@ from tests.simulated.test_operations import assert_settled
 from tests.simulated.world.host import binary
 from tests.simulated.world.network import HAPROXY
 
+pytestmark = pytest.mark.long
+
 HOSTS = ("cp1", "cp2", "cp3", "w1")
 BALANCER = (HAPROXY, "keepalived.service")
 DROP_IN = "systemd/system/kubelet.service.d/10-kubeadm.conf"

@@ -18,7 +18,7 @@ from kbootstrap.model.versions import Version
 from tests.unit.artifacts import test_availability
 from tests.unit.artifacts.publisher import Publisher
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 certificate, upstream, proxy = test_availability.certificate, test_availability.upstream, test_availability.proxy
 
 ROOT = Path(__file__).parents[2]

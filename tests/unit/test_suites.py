@@ -42,7 +42,7 @@ def test_a_suite_has_existing_modules_and_is_short(name: str) -> None:
     assert suite.minutes < MAX_MINUTES or name in ("arm64", "meetings", "history", "kubeadm")
 
 
-@pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.parametrize("module", SPLIT, ids=lambda path: str(path.relative_to(TESTS)))
 def test_selections_run_each_test_of_a_split_module_once(module: Path) -> None:
     suites = [replace(suite, modules=module.stem.removeprefix("test_")) for suite in suites_of(module).values()]

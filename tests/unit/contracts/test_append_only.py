@@ -18,6 +18,8 @@ from tests.unit.components.control_plane.test_backup_segments import OTHER, OWN,
 from tests.unit.contracts.seaweed import seaweed_server
 from tests.unit.contracts.test_rclone import RECIPIENT, backed_up
 
+pytestmark = pytest.mark.long
+
 ONLY_LAST = Keep(last=1, daily=0, weekly=0, monthly=0)
 
 

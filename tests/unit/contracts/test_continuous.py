@@ -40,6 +40,8 @@ from tests.e2e.releases import released_file
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.contracts.cached import program
 
+pytestmark = pytest.mark.long
+
 CLUSTER = Cluster(
     "demo", Version.parse(EXAMPLE_VERSION), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),)
 )

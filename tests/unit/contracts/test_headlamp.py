@@ -18,6 +18,8 @@ from kbootstrap.waiting import poll_until_empty
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster
 from tests.unit.model.test_addons import ADDONS, objects
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loopback]:

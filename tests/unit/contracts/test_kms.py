@@ -32,6 +32,8 @@ from tests.kms_plugin import Plugin
 from tests.local_host import read_here
 from tests.unit.contracts.cached import program
 
+pytestmark = pytest.mark.long
+
 SECRETS = "/api/v1/namespaces/default/secrets"
 
 

@@ -30,6 +30,8 @@ from tests.golden import contexts
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, diff, made
 
+pytestmark = pytest.mark.long
+
 POD = {"containers": [{"name": "web", "image": "web:1", "resources": {"requests": {"cpu": 0.5}}}], "hostPID": False}
 WORKLOAD = {
     "replicas": 2,

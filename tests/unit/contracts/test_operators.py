@@ -30,6 +30,8 @@ from tests.golden import contexts
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, diff, made
 
+pytestmark = pytest.mark.long
+
 
 def steps_of(api: Loopback, **sections: object) -> list[Step]:
     """The steps of the phase `addons` for these sections of an inventory, without the delivery of Helm."""

@@ -35,7 +35,7 @@ from tests.unit.components.endpoint_world import until
 from tests.unit.contracts import cached
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
-pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
+pytestmark = [pytest.mark.skipif(NGINX is None, reason="nginx is not installed"), pytest.mark.long]
 
 NET = f"127.{os.getpid() >> 8 & 127 | 128}.{os.getpid() & 255}"
 """Each process has addresses of its own, so that ports can be the real ones."""

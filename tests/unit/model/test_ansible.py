@@ -17,7 +17,7 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.commands.inventory import register
 from kbootstrap.errors import CommandFailed, InvalidInput
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/inventory.md"
 Import = Callable[..., tuple[dict, list[str]]]

@@ -12,6 +12,8 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.transport.ssh import connect, connect_all
 from tests.unit.transport.conftest import Server, make_key, refusal, works
 
+pytestmark = pytest.mark.long
+
 AddKey = Callable[[Path], None]
 MakeServer = Callable[..., Server]
 

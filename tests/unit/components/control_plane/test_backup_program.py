@@ -17,7 +17,7 @@ import pytest
 from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE
 from tests.unit.components.control_plane.backup_world import World, make_world
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.long
 
 
 @pytest.fixture
