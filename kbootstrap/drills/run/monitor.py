@@ -35,16 +35,16 @@ def script(fifo: str, seconds: float, layout: Layout = OWN) -> str:
     """Return a script that streams address changes and daemon logs until `fifo` gets a line or `seconds` pass."""
     commands = ("ip -4 -oneline monitor address", *layout.follow_logs(UNITS))
     # In dash, `$(jobs -p)` is empty. Reading the FIFO blocks without polling.
-    streams = "\n".join(f'timeout {seconds:.0f} {command} 2>/dev/null & pids="$pids $!"' for command in commands)
+    streams = "\n".join(f'{command} 2>/dev/null & pids="$pids $!"' for command in commands)
     return f"""\
 mkdir -p "$(dirname {fifo})" && mkfifo {fifo} || exit 1
 exec 3<>{fifo}
 pids=
-trap 'kill $pids 2>/dev/null; rm -f {fifo}' EXIT
+trap 'kill -KILL $pids 2>/dev/null; rm -f {fifo}' EXIT
 trap exit HUP TERM
 {streams}
 echo {READY}
-read -r _ <&3
+timeout --foreground {seconds:.0f} head -n 1 <&3
 """
 
 
