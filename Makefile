@@ -18,7 +18,8 @@ SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/p
 PYTEST := $(BIN)/pytest --dist=worksteal -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
 # More processes than CPUs, because many tests wait.
 UNIT := $(PYTEST) --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
-LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 tests/unit tests/golden
+# By module and in order, so that each server starts once, and the contract tests do not wait alone at the end.
+LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 --dist=loadfile --no-loadscope-reorder tests/golden tests/unit
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
 NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)

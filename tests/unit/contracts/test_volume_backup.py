@@ -18,8 +18,6 @@ from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed, InvalidInput
 from tests.unit.contracts.volume_world import UID, World, errors, pytestmark, world
 
-pytestmark = pytest.mark.long
-
 __all__ = ["pytestmark", "world"]
 
 

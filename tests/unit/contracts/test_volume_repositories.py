@@ -26,8 +26,6 @@ from tests.e2e.releases import ROOT
 from tests.unit.contracts.seaweed import seaweed_server
 from tests.unit.contracts.volume_world import UID, World, errors, pytestmark, world
 
-pytestmark = pytest.mark.long
-
 __all__ = ["pytestmark", "world"]
 
 

@@ -35,6 +35,7 @@ from kbootstrap.workflows.planning.artifacts import release_of
 from tests.golden import contexts
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(not all(map(shutil.which, ("rclone", "age", "jq"))), reason="rclone, age or jq is missing"),
     pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root"),
 ]
