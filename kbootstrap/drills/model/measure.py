@@ -34,6 +34,19 @@ def outage(what: str, seconds: float, *probes: str) -> Rule:
     return Rule(Limit(what, seconds, probes), _measure_outage)
 
 
+def backend_outage(what: str, seconds: float, *probes: str) -> Rule:
+    """Return a rule like `outage` for a fault that stalls one apiserver, whatever a client's connection or location.
+
+    A response to any of the API's probes ends a stall. One probe alone may reach that apiserver many times in a row.
+    """
+
+    def measure(limit: Limit, evidence: Evidence) -> Measurement:
+        tracks = active_tracks(evidence.observation, [probe for probe in probes if probe != kinds.ETCD_WRITE])
+        return _measure_outage(limit, evidence, tracks)
+
+    return Rule(Limit(what, seconds, probes), measure)
+
+
 def edge_outage(cluster: Cluster, seconds: float) -> tuple[Rule, ...]:
     """Return the outage rule for applications that load balancers serve by hostname; empty if there are none."""
     return (outage("applications by name", seconds, *EDGE),) if cluster.named_applications else ()
@@ -88,14 +101,15 @@ def recovers_within(what: str, seconds: float) -> Rule:
     return Rule(Limit(what, seconds), measure)
 
 
-def _measure_outage(limit: Limit, evidence: Evidence) -> Measurement:
+def _measure_outage(limit: Limit, evidence: Evidence, pooled: Sequence[Track] = ()) -> Measurement:
     """Measure the longest outage, or the longest stall if that is longer: requests may hang without failing.
 
     A stall includes normal latency, and is ignored if no request may fail. The value is None if an outage did not end
-    or no request was sent.
+    or no request was sent. The `pooled` tracks end each other's stalls.
     """
     found = [
-        _measure_track_outage(track, limit, evidence) for track in active_tracks(evidence.observation, limit.probes)
+        _measure_track_outage(track, limit, evidence, pooled if track in pooled else ())
+        for track in active_tracks(evidence.observation, limit.probes)
     ]
     none = Measurement(limit, None, "no request was sent")
     return max(found, key=lambda one: math.inf if one.seconds is None else one.seconds, default=none)
@@ -120,14 +134,14 @@ def active_tracks(seen: Observation, probes: Sequence[str]) -> list[Track]:
     return [track for track in seen.samples.tracks if kinds.kind_of(track.name) in probes and track.requests]
 
 
-def _measure_track_outage(track: Track, limit: Limit, evidence: Evidence) -> Measurement:
+def _measure_track_outage(track: Track, limit: Limit, evidence: Evidence, pooled: Sequence[Track]) -> Measurement:
     ended = evidence.observation.ended
     failed = [one for one in outages(track, ended) if one.ended > evidence.fault_at]
     if failed and failed[-1].began > max(track.began, default=0.0) and ended - failed[-1].began > NO_END_SECONDS:
         return Measurement(limit, None, f"{_describe_failures(track, failed)}; it did not end")
     longest = max((one.seconds for one in failed), default=0.0)
     lowest = evidence.observation.samples.lowest_limit(evidence.fault_at)
-    stall = longest_stall(track, evidence.fault_at, ended, lowest) if limit.seconds else 0.0
+    stall = longest_stall(track, evidence.fault_at, ended, lowest, pooled) if limit.seconds else 0.0
     detail = _describe_failures(track, failed) if failed else f"{track.name}: none failed"
     return Measurement(limit, max(longest, stall), detail)
 
@@ -147,8 +161,10 @@ def _describe_failures(track: Track, found: Sequence[Outage]) -> str:
     return f"{track.name}: {failed} requests failed; first: {reasons[0]}"
 
 
-def longest_stall(track: Track, since: float, until: float, lowest_rate: float = math.inf) -> float:
-    """Return the longest wait for a successful response after `since`.
+def longest_stall(
+    track: Track, since: float, until: float, lowest_rate: float = math.inf, pooled: Sequence[Track] = ()
+) -> float:
+    """Return the longest wait for a successful response after `since`, to this probe or a `pooled` one.
 
     This is the time between two successful responses, minus the time before the next request was due: neither a probe
     interval of 0.1 s nor a backoff to `lowest_rate` is an outage. Time in which requests were due but not sent counts.
@@ -159,6 +175,7 @@ def longest_stall(track: Track, since: float, until: float, lowest_rate: float =
     ended, began = [end for end, _ in requests], [begin for _, begin in requests]
     pending = list(accumulate(reversed(began), min))[::-1]
     gap = longest_gap(spacing(began), lowest_rate)
+    good += [at + seconds for other in pooled for at, seconds in zip(other.began, other.seconds, strict=True)]
     last = max([until, *good])
     moments = [since, *sorted(at for at in good if at > since), last]
 

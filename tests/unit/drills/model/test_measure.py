@@ -10,6 +10,8 @@ from hypothesis import strategies as st
 from kbootstrap.drills.model.drill import Evidence, Rule
 from kbootstrap.drills.model.measure import (
     READS,
+    WRITES,
+    backend_outage,
     describe_losses,
     failed_since,
     last_outage_end,
@@ -83,6 +85,22 @@ def test_hanging_requests_count_as_an_outage() -> None:
     found = measured(outage("reads", 1, *READS), observation(hung))
     assert not found.within
     assert measured(no_failures(*READS), observation(hung)).within
+
+
+@pytest.mark.parametrize(
+    ("name", "other_stalls", "failed", "within"),
+    [
+        ("write-kept.w1", False, False, True),
+        ("write-kept.w1", True, False, False),
+        ("write-kept.w1", False, True, False),
+        ("etcd-write", False, False, False),
+    ],
+    ids=["one apiserver stalls", "all stall", "requests fail", "etcd stalls"],
+)
+def test_a_stall_of_one_backend_ends_with_any_response(name, other_stalls, failed, within) -> None:
+    good, bad = [at for at in GRID if not 4.2 <= at < 7.0], [at for at in GRID if 4.2 <= at < 7.0]
+    seen = observation(track(name, good, bad if failed else []), track("write-new", good if other_stalls else GRID))
+    assert measured(backend_outage("writes", 2, *WRITES), seen).within == within
 
 
 def test_the_time_until_the_next_request_is_due_is_no_outage() -> None:
