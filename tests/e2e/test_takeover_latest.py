@@ -109,7 +109,9 @@ def test_the_saved_plan_of_the_release_is_read(taken: Testbed) -> None:
 
 
 def test_takeover(taken: Testbed) -> None:
+    """With a new setting for every host, because this version may have nothing to change."""
     before = cluster_id(taken)
+    taken.write({"kubelet": {"config": {"maxPods": 100}}})
     up_under_probes(taken)
     assert cluster_id(taken) == before
     taken.run("status").expect(0, "healthy")
