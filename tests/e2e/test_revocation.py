@@ -119,6 +119,19 @@ def test_clients_see_the_expected_user_and_permissions(testbed: Testbed) -> None
     assert (member.statuses(), plain.statuses()) == ({HTTPStatus.FORBIDDEN}, {HTTPStatus.OK})
 
 
+def test_an_apiserver_without_etcd_keeps_a_revocation_unconfirmed(testbed: Testbed) -> None:
+    user = issue(testbed, "--tenant=team")
+    testbed.ssh("cp3", "systemctl stop etcd")
+    try:
+        testbed.run("access", "revoke", user.name).expect(7, "not revoked yet: the apiserver of cp3")
+        assert user.states() == ["revoking"]
+        testbed.ssh("cp3", "systemctl stop kube-apiserver", timeout=120)  # as the hint says
+        testbed.run("access", "revoke", user.name).expect(0, "Revoked")
+    finally:
+        testbed.run("up").expect(0, "is ready")
+    assert (user.responses(), user.states()) == ({"forbidden"}, ["revoked"])
+
+
 def test_a_kubeconfig_that_impersonates_works_and_can_be_revoked(testbed: Testbed) -> None:
     """Earlier releases issued only this kind. A name that is too long for a certificate still gets it."""
     user = issue(testbed, "--tenant=team", name=secrets.token_hex(33))

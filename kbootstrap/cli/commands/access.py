@@ -105,7 +105,8 @@ def revoke(
         console.print("Nothing to revoke: the CA that signed it was replaced.")
     if done.revoked and done.unrecorded:
         hosts = ", ".join(done.unrecorded)
-        console.print(f"[yellow]![/] it is in effect, but not recorded on {hosts}: the next `kbootstrap up` does that")
+        console.print(f"[yellow]![/] not recorded on {hosts}: the next `kbootstrap up` does that")
+        console.print("  If an apiserver runs there without etcd, it may still serve reads from its cache.")
     for record in done.irrevocable:
         text = f"{record.id} is irrevocable and works until {record.expires}, or until `kbootstrap rotate ca`"
         console.print(f"[red]✗[/] {escape(text)}")

@@ -7,12 +7,17 @@ from kbootstrap.errors import Advice, CheckFailed, InvalidInput, KbootstrapError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.validation.schema_errors import did_you_mean
 from kbootstrap.operations.certificates.kubeconfig import access_needs, control_planes
+from kbootstrap.waiting import retry
+from kbootstrap.workflows.access.enforcement import still_allowed
 from kbootstrap.workflows.access.issued import IssuedKubeconfig
 from kbootstrap.workflows.access.operations import UNRECORDED, record_in_history, require_records
 from kbootstrap.workflows.access.store import Records, write_bindings, write_locally, write_to_hosts
 from kbootstrap.workflows.operation.proposal import Proposal, action
 from kbootstrap.workflows.operation.request import Kind, Needs, Request
 from kbootstrap.workflows.operation.run import Run
+
+PROPAGATION_SECONDS = 5
+"""The timeout for all apiservers to learn of a revocation, before scaling."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +75,19 @@ class Revoke:
                 f"{self.name} is not revoked yet: the apiserver of {', '.join(found.unchecked)} ignores revocations",
                 hint=Advice("{} completes it; if not, see 'How revocation works' in `kbootstrap manual access`", "up"),
             )
+        seconds = run.cluster.settings.timeouts.scaled(PROPAGATION_SECONDS)
+        retry(lambda: self._require_enforcement(run, revoked), seconds, 0.5, CheckFailed)
         irrevocable = tuple(record for record in named if not record.revocable and found.state(record) == "valid")
         unrecorded = tuple(host.name for host in run.cluster.control_planes if host.name not in stored)
         self.result = Revocation(revoked, irrevocable, unrecorded)
+
+    def _require_enforcement(self, run: Run, revoked: tuple[IssuedKubeconfig, ...]) -> None:
+        if hosts := ", ".join(still_allowed(run.cluster, control_planes(run), revoked)):
+            raise CheckFailed(
+                f"{self.name} is not revoked yet: the apiserver of {hosts} may still serve reads from its cache",
+                hint=Advice(
+                    "repair its etcd ({} shows how), or run `systemctl stop kube-apiserver` there; {} then confirms it",
+                    "status",
+                    ("access", "revoke", self.name),
+                ),
+            )

@@ -87,6 +87,11 @@ class IssuedKubeconfig:
         return KUBELET_CLIENT_USER if self.direct else self.identity
 
     @property
+    def impersonated_user(self) -> str:
+        """The user whom its binding lets the subject impersonate."""
+        return self.object_name if self.direct else self.user
+
+    @property
     def object_name(self) -> str:
         """The name of its ClusterRoleBinding and ClusterRole."""
         return f"{GROUP_PREFIX}{self.id}"
@@ -119,7 +124,7 @@ def rbac_objects(record: IssuedKubeconfig) -> list[Object]:
     }
     if record.admin or not record.needs_binding:
         return [binding]
-    user, groups = (record.object_name, ()) if record.direct else (record.user, record.groups)
+    user, groups = record.impersonated_user, () if record.direct else record.groups
     rules = [
         {"apiGroups": [""], "resources": [resource], "verbs": ["impersonate"], "resourceNames": list(names)}
         for resource, names in (("users", (user,)), ("groups", groups))

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 
 from kbootstrap.engine.journal import JournalEntry, append_to_journals
 from kbootstrap.engine.lock import new_owner
@@ -9,6 +10,7 @@ from kbootstrap.errors import Advice, CheckFailed, HostsFailed
 from kbootstrap.facts.installed.runs import ACCESS_JOURNAL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.workflows.access.enforcement import still_allowed
 from kbootstrap.workflows.access.store import Records, read_records
 from kbootstrap.workflows.hosts.access import connect_reachable
 from kbootstrap.workflows.hosts.gather import with_short_timeout
@@ -28,7 +30,9 @@ def connect_control_planes(cluster: Cluster) -> Iterator[Mapping[str, Connection
 def list_kubeconfigs(cluster: Cluster) -> Records:
     """Read the records of the cluster's kubeconfigs. Raises CheckFailed if no host has a cluster."""
     with connect_control_planes(cluster) as connections:
-        return require_records(cluster, connections)
+        records = require_records(cluster, connections)
+        allowed = still_allowed(cluster, connections, [record for record in records.unexpired() if record.revoked])
+    return replace(records, cached=frozenset().union(*allowed.values()))
 
 
 def record_in_history(connections: Mapping[str, Connection], command: str, changes: int, error: str = "") -> None:

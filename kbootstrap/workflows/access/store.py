@@ -91,6 +91,8 @@ class Records:
     """The IDs of the keys of all CAs that a host trusts."""
     unchecked: tuple[str, ...] = ()
     """The hosts whose apiserver would accept a revoked `direct` kubeconfig."""
+    cached: frozenset[str] = frozenset()
+    """The IDs of revoked kubeconfigs that an apiserver may still accept. Only `access list` reads them."""
 
     def is_bound(self, record: IssuedKubeconfig) -> bool:
         """Whether the API is known to have the kubeconfig's binding, with its subject."""
@@ -99,7 +101,8 @@ class Records:
 
     def state(self, record: IssuedKubeconfig) -> str:
         """Return `valid`, `revoked`, `revoking` (but still working), `ended` (by a new CA) or `unbound`."""
-        if record.revoked and not self.is_bound(record) and not (record.direct and self.unchecked):
+        works = self.is_bound(record) or record.id in self.cached or (record.direct and self.unchecked)
+        if record.revoked and not works:
             return "revoked"
         if record.ca_key not in self.ca_keys:
             return "ended"
