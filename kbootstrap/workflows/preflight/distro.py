@@ -1,4 +1,4 @@
-"""Check a host's distribution: whether it is supported, its SELinux mode, and services that break Kubernetes."""
+"""Check a host's distribution: whether it is supported, its security module, and services that break Kubernetes."""
 
 import re
 from collections.abc import Iterator
@@ -6,15 +6,22 @@ from collections.abc import Iterator
 from kbootstrap.components.host.distro import SELINUX_ENFORCES
 from kbootstrap.distros.catalogue import DISTROS, distro_of
 from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.facts.system.services import EnabledUnits
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
 
 ENFORCING = Succeeds(SELINUX_ENFORCES)
 CONFLICTS = EnabledUnits(tuple(unit for distro in DISTROS for unit in distro.conflicting_units))
-DISTRO_FACTS = (ENFORCING, CONFLICTS)
+CURL_CAN_READ = Succeeds(
+    "! grep -qsxE '(/usr/bin/)?curl [(]enforce[)]' /sys/kernel/security/apparmor/profiles"
+    f" || {CURL} file://{CA_CERTIFICATE}"
+)
+"""Whether AppArmor enforces no profile of curl, or one that allows the cluster's files."""
+DISTRO_FACTS = (ENFORCING, CURL_CAN_READ, CONFLICTS)
 
 
 def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
@@ -27,6 +34,14 @@ def check_distro(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem
             "system-selinux",
             "SELinux is enforcing, or will be after the next boot; its policy confines nginx and keepalived",
             "set host: {selinux: permissive} (kbootstrap changes the mode), or {selinux: allow} with your own policy",
+        )
+    if not facts[CURL_CAN_READ]:
+        yield Problem.of(
+            host.name,
+            "system-apparmor-curl",
+            f"AppArmor confines curl: unless it may read {KUBERNETES}, health checks fail with errors about the CA",
+            "on the host: apt-get install apparmor-utils && aa-complain /usr/bin/curl",
+            warning=True,
         )
     for unit in facts[CONFLICTS]:
         if unit in distro.conflicting_units:

@@ -21,7 +21,7 @@ from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.steps.file import File
 from kbootstrap.workflows.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
-from kbootstrap.workflows.preflight.distro import CONFLICTS, ENFORCING, check_distro
+from kbootstrap.workflows.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCING, check_distro
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.workflows.preflight_facts import facts
 
@@ -60,6 +60,9 @@ def test_preflight() -> None:
         found = check_distro(CLUSTER, host, facts(CLUSTER, host, changed, **identity))
         return [(one.message.partition(",")[0], one.fatal) for one in found]
 
+    assert findings("w1", {CURL_CAN_READ: False}) == [
+        ("AppArmor confines curl: unless it may read /etc/kubernetes", False)
+    ]
     hardened: dict[Any, object] = {ENFORCING: True, CONFLICTS: ("fapolicyd.service",)}
     assert findings("w1", hardened) == []
     assert findings("w1", {ENFORCING: False}, **ROCKY) == [("runs rocky 9.6", False)]
