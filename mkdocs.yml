@@ -60,6 +60,7 @@ nav:
       - explanation/api-endpoint.md
       - explanation/failover.md
       - explanation/hangs.md
+      - explanation/agent.md
       - explanation/continuous-backups.md
       - explanation/drift.md
       - explanation/upgrades.md

@@ -13,13 +13,16 @@ from benchmarks.noop import up_without_changes
 from benchmarks.report import columns, digits
 from benchmarks.testbed import PROGRAM, Testbed, run, temporary_testbed
 from kbootstrap.components.control_plane import kube_apiserver
-from kbootstrap.components.endpoint import health, keepalived
+from kbootstrap.components.endpoint import fitness, health, keepalived
 from tests.e2e.releases import LATEST, current_artifacts, install_release
 
 ROUNDS, REPEATS = 2, 5
 SETTLE_SECONDS, IDLE_SECONDS = 15, 30
 TAB = {"_KBOOTSTRAP_COMPLETE": "complete_bash", "COMP_WORDS": "kbootstrap u", "COMP_CWORD": "1"}
-IDLE_UNITS = {"watcher and keepalived": (health.UNIT, keepalived.UNIT), "apiserver": (kube_apiserver.UNIT,)}
+IDLE_UNITS = {
+    "watcher and keepalived": (health.UNIT, fitness.UNIT, keepalived.UNIT),
+    "apiserver": (kube_apiserver.UNIT,),
+}
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,5 +37,3 @@ hosts:
   cp3: {address: 198.18.0.13, roles: [control-plane]}
   w1: {address: 198.18.0.21, roles: [worker]}
   w2: {address: 198.18.0.22, roles: [worker]}
-# Added for `make demo`: five hosts share two CPUs on a small machine, where health checks would time out.
-timeouts: {scale: 2}

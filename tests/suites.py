@@ -335,7 +335,10 @@ SUITES = {
     ),
     "drills": Suite("Each drill passes", 28, "drills", artifacts=JOURNEY, select="test_it_passes"),
     "applications": Suite(
-        "What pods see of dead hosts and hung daemons; fencing", 12, "pod_probes hangs fence", artifacts=JOURNEY
+        "What pods see of dead hosts, hung daemons and a failed agent; fencing",
+        16,
+        "pod_probes hangs agent fence",
+        artifacts=JOURNEY,
     ),
     "timing": Suite(
         "No node turns NotReady in stalls of etcd, a rotation and an upgrade",
@@ -442,7 +445,7 @@ JOURNEYS = {
     "journey-drills": Journey(
         "Hosts die, daemons hang and etcd stalls: pods, drills, fencing and alerts",
         45,
-        "drills pod_probes hangs fence drills_fail timing outage_alerts drills_tier|schedules|alert_rules",
+        "drills pod_probes hangs agent fence drills_fail timing outage_alerts drills_tier|schedules|alert_rules",
     ),
     "journey-kubeadm": Journey(
         "A kubeadm cluster is discovered, restored, recovered, adopted and upgraded",

@@ -38,7 +38,7 @@ from kbootstrap.components.host.needrestart import exempt_services
 from kbootstrap.components.host.packages import packages
 from kbootstrap.components.host.system import host, reboot
 from kbootstrap.components.monitoring.agents import monitoring_agents
-from kbootstrap.components.monitoring.watchdog import watchdog
+from kbootstrap.components.monitoring.watchdog import AGENT_UNITS, watchdog
 from kbootstrap.components.node.cni_migration import cni_migration
 from kbootstrap.components.node.containerd import containerd
 from kbootstrap.components.node.flannel import flannel
@@ -59,7 +59,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "firewall": firewall,
         "firewall-cleanup": firewall_cleanup,
         "pki": key_files,
-        "packages": lambda ctx: [*exempt_services(ctx, ALL_UNITS), *packages(ctx)],
+        "packages": lambda ctx: [*exempt_services(ctx, set(ALL_UNITS).difference(AGENT_UNITS)), *packages(ctx)],
         "etcd": member,
         "etcd-alarms": disarm_alarms,
         "etcd-defrag": scheduled_defrag,

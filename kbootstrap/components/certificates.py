@@ -56,10 +56,7 @@ def local_apiserver(ctx: HostContext) -> str:
 
 
 def nearest_api(ctx: HostContext) -> str:
-    """`host:port` of the API for the host's daemons: the local proxy if there is one, which needs no VIP.
-
-    The controller-manager uses the same path as the nodes, so an outage of the load balancers marks no node as dead.
-    """
+    """`host:port` of the API for the host's daemons: the local proxy if there is one, which needs no VIP."""
     if has_proxy(ctx.cluster, ctx.host):
         return f"127.0.0.1:{ctx.cluster.settings.endpoint.port}"
     return ctx.cluster.api_server_for(ctx.host)

@@ -16,7 +16,7 @@ from kbootstrap.components.cluster import renewal, volume_backup
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
 from kbootstrap.components.control_plane import authorization, backup, defrag, etcd, kube_apiserver, kube_scheduler
 from kbootstrap.components.control_plane import kube_controller_manager as manager
-from kbootstrap.components.endpoint import edge, keepalived, lvs, nginx
+from kbootstrap.components.endpoint import edge, fitness, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.monitoring import logs, metrics, watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
@@ -151,7 +151,7 @@ DAEMONS = (
         )
     ),
     Daemon(nginx.UNIT, has_proxy, files=(nginx.CONFIG, endpoint.SERVERS)),
-    Daemon(endpoint.UNIT, has_proxy),
+    Daemon(endpoint.UNIT, has_proxy, files=(endpoint.SCRIPT, endpoint.JOB.config)),
     Daemon(
         endpoint.NODE_UNIT,
         lambda cluster, host: host.is_node and not has_proxy(cluster, host),
@@ -164,6 +164,9 @@ DAEMONS = (
     Daemon(registry.NGINX_UNIT, has_registry),
     Daemon(edge.UNIT, has_application_proxy, files=(edge.DIRECTORY, edge.ROTATION)),
     Daemon(lvs.ADDRESS_UNIT, is_real_server),
+    Daemon(
+        fitness.UNIT, holds_vip, files=(fitness.JOB.config, fitness.ALIVE_SCRIPT, fitness.USEFUL_SCRIPT), optional=True
+    ),
     Daemon(keepalived.UNIT, holds_vip, files=(keepalived.CONFIG, keepalived.MASQUERADE)),
     Daemon(
         containerd.UNIT,

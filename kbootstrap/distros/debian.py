@@ -126,7 +126,6 @@ class Debian(Distro):
 
     nginx_user = "www-data"
     nginx_stream_module = "modules/ngx_stream_module.so"
-    nobody_group = "nogroup"
 
     list_packages = "dpkg-query --show --showformat='${db:Status-Abbrev}${Package} ${Version}\\n' | sed -n 's/^.i //p'"
     probe_sources = f"""\

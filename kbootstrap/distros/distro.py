@@ -52,7 +52,6 @@ class Distro(ABC):
     nginx_user: str
     """The user of nginx's workers, and its group. It identifies connections that come from a proxy."""
     nginx_stream_module: str
-    nobody_group: str
     has_selinux: bool = False
     has_network_manager: bool = False
     has_needrestart: bool = False

@@ -119,7 +119,6 @@ class Rhel(Distro):
 
     nginx_user = "nginx"
     nginx_stream_module = "/usr/lib64/nginx/modules/ngx_stream_module.so"
-    nobody_group = "nobody"
     has_selinux = True
     has_network_manager = True
     conflicting_units = MappingProxyType(

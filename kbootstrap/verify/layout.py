@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from kbootstrap.components.daemons import credentials, daemons
+from kbootstrap.components.host.packages import wanted_packages
+from kbootstrap.facts.system import python
 from kbootstrap.model.cluster import (
     Cluster,
     Host,
@@ -154,6 +156,11 @@ def real_servers(cluster: Cluster, host: Host) -> tuple[RealServer, ...]:
     port = PROXY_FOR_DIRECTORS if lvs.method == "nat" else cluster.settings.endpoint.port
     forwarding = {"dr": "-g 100", "tunnel": "-i 100", "nat": "-m 100"}[lvs.method]
     return tuple(RealServer(item.name, f"{item.address}:{port}", forwarding) for item in cluster.control_planes)
+
+
+def packages(cluster: Cluster, host: Host) -> tuple[str, ...]:
+    """The packages of a host, without the agent's Python: clusters of earlier releases are healthy without it."""
+    return tuple(name for name in wanted_packages(cluster, host) if name != python.PACKAGE)
 
 
 def units(cluster: Cluster, host: Host) -> tuple[str, ...]:

@@ -36,7 +36,7 @@ _WHAT_FAILED = """\
 for u in $(systemctl list-units --failed --plain --no-legend | awk '{print $1}'); do
   echo "$u failed"; journalctl --no-pager --output=cat --unit=$u --lines=25
 done
-journalctl --no-pager --output=short-precise --unit=kube-endpoint-watch --unit=kube-endpoint-keepalived --lines=15
+journalctl --no-pager --output=short-precise -u kube-endpoint-watch -u 'kube-endpoint-[fk]*' --lines=25
 ls /usr/local/bin/kubectl >/dev/null 2>&1 || exit 0
 PATH=/usr/local/bin:$PATH
 timeout 10 kubectl get nodes,pods --all-namespaces --output=wide 2>&1 | grep -v ' Ready .*v1\\|1/1 .*Running'

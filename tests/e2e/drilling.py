@@ -15,6 +15,7 @@ INTERRUPTED = 7
 HEALED_SECONDS = 120
 """An armed undo runs 30 s after the drill's own undo was due, and twice as late on hosts with scaled timeouts."""
 DRIFT = "files changed since the last `up`"
+NO_CHECKS = "/^  track_file/,/}/d"
 SLOW_ADVERTS = r"s/advert_int .*/advert_int 10/;s/priority 2\(..\)$/priority \1/"
 """Breaks keepalived.conf: another host takes the VIP after three missed advertisements, 30 s. After a graceful stop it
 waits 8 s, because of the low priorities: with the default ones, a 10 s interval would not delay a handover."""

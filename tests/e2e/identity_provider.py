@@ -23,7 +23,7 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.keys import private_pem
 from kbootstrap.pki.spec import CertificateSpec
 from tests.debian_programs import unpacked
-from tests.unit.components.endpoint_world import until
+from tests.waiting import until
 
 PACKAGES = """
     glewlwyd libconfig9 libmariadb3 liborcania2.3 libyder2.0 libhoel1.4 librhonabwy1.1 libmicrohttpd12

@@ -10,7 +10,7 @@ from tests.e2e.conftest import TestbedFactory
 from tests.e2e.journey import IDENTITY, KEY
 from tests.e2e.observe import installed_state
 from tests.e2e.test_restore import require_secret
-from tests.e2e.testbed import Testbed
+from tests.e2e.testbed import SLOWDOWN, Testbed
 
 UNHEALTHY = 7
 """The exit code of `status`."""
@@ -29,7 +29,9 @@ class Life:
 
 def bare_hosts(testbeds: TestbedFactory, spec: LabSpec, **environment: str) -> Life:
     """Boot the hosts, with an inventory that enables backups."""
-    testbed = testbeds(spec, {"backup": {"recipients": [str(KEY.to_public())]}}, **environment)
+    testbed = testbeds(
+        spec, {"timeouts": {"scale": SLOWDOWN}, "backup": {"recipients": [str(KEY.to_public())]}}, **environment
+    )
     identity = testbed.directory / IDENTITY
     identity.touch(0o600)
     identity.write_text(f"{KEY}\n")

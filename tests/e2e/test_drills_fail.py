@@ -9,6 +9,7 @@ import pytest
 
 from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import (
+    NO_CHECKS,
     SLOW_ADVERTS,
     changed,
     drilled,
@@ -22,7 +23,7 @@ from tests.e2e.testbed import Testbed
 
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
 SERVERS = "/etc/kbootstrap/nginx-apiservers.conf"
-ENDPOINT = "/opt/kbootstrap/libexec/kube-endpoint"
+ENDPOINT = "/etc/kbootstrap/kube-endpoint.json"
 ETCD = "/etc/systemd/system/etcd.service"
 APISERVER = "/etc/systemd/system/kube-apiserver.service"
 
@@ -39,7 +40,7 @@ def testbed(drills_journey: Testbed) -> Testbed:
 
 
 def test_keepalived_does_not_check_the_proxy(testbed: Testbed) -> None:
-    with endpoint(testbed, KEEPALIVED, "/proxy_alive$/d;/proxy_useful$/d;/others_answer$/d"):
+    with endpoint(testbed, KEEPALIVED, NO_CHECKS):
         require_failed(testbed, "nginx-stop", match=r"requests: .* s, and 2 s are allowed")
 
 
@@ -64,7 +65,7 @@ def test_a_proxy_with_one_back_end(testbed: Testbed) -> None:
 
 
 def test_connections_to_a_dead_host_are_not_closed(testbed: Testbed) -> None:
-    with endpoint(testbed, ENDPOINT, "s/ss --kill/ss/"):
+    with endpoint(testbed, ENDPOINT, "s/www-data/nobody/"):
         for drill in ("control-plane-power-off", "control-plane-partition"):
             require_failed(testbed, drill, match=r"in-flight reads: .* s, and 4 s are allowed")
 

@@ -11,6 +11,7 @@ from kbootstrap.lab.spec import standard
 from tests.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.drilling import (
+    NO_CHECKS,
     REFUSED,
     SLOW_ADVERTS,
     changed,
@@ -135,7 +136,7 @@ def test_keepalived_announces_itself_every_ten_seconds(testbed: Testbed) -> None
 
 @pytest.mark.variant("obstacle")
 def test_keepalived_does_not_check_the_proxy(testbed: Testbed) -> None:
-    with keepalived(testbed, "/proxy_alive$/d;/proxy_useful$/d"):
+    with keepalived(testbed, NO_CHECKS):
         require_failed(testbed, "nginx-stop", match=r"requests: .* s, and 2 s are allowed")
         require_failed(testbed, "edge-stop", match=r"applications by name: .* s, and 2 s are allowed")
         require_failed(testbed, "partition-inbound", match=r"(reads|writes): .*, and 3 s are allowed")

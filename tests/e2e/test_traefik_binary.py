@@ -19,12 +19,12 @@ import yaml
 
 from kbootstrap.pki.create import create_pki
 from tests.image_archive import read_file
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_apiserver import KUBECONFIG, Apiserver, apiserver
 from tests.unit.model.test_addons import objects, with_all_addons
 from tests.unit.model.test_load_balancers import NOW, write_certificate
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 __all__ = ["apiserver"]
 

@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.control_plane import etcd, joining, leaving
-from kbootstrap.components.endpoint import edge, keepalived, nginx
+from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.node import flannel
 from kbootstrap.components.service import UNIT_DIRECTORY
@@ -217,7 +217,7 @@ def test_nft_accepts_the_rules(tmp_path: Path) -> None:
 @needs("shellcheck")
 def test_shellcheck_accepts_the_scripts(tmp_path: Path) -> None:
     scripts = [file for content, file in all_files().items() if SHEBANG.match(content)]
-    assert {etcd.GUARD, flannel.CNI_SCRIPT, keepalived.ALIVE_SCRIPT, keepalived.USEFUL_SCRIPT, endpoint.SCRIPT} <= {
+    assert {etcd.GUARD, flannel.CNI_SCRIPT, fitness.ALIVE_SCRIPT, fitness.USEFUL_SCRIPT, endpoint.SCRIPT} <= {
         script.path for script in scripts
     }
     for number, script in enumerate(scripts):

@@ -1,5 +1,6 @@
 """Format steps as text for review."""
 
+import re
 from collections.abc import Sequence
 
 import yaml
@@ -17,6 +18,7 @@ from kbootstrap.components.node.cni_plugins import CniPlugin
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
+from kbootstrap.facts.system.python import ZIPAPP
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.command import Command
@@ -46,7 +48,10 @@ def host_text(components: Sequence[tuple[str, list[Step]]]) -> str:
 def step_text(step: Step) -> str:
     """The desired state of a step as text. Raises TypeError for an unknown type of step."""
     match step:
+        case File(path) if path == ZIPAPP:
+            return f"=== the agent in {path}\n"
         case File(path, content, mode, owner, group):
+            content = re.sub(rb'"code": "\w+"', b'"code": "(digest)"', content)
             text = "(key material)\n" if b"-----BEGIN" in content or path.suffix == ".sha256" else content.decode()
             return f"=== file {path} {mode:04o} {owner}:{group}{' secret' if step.secret else ''}\n{text}"
         case Sysctls() | Manifests():

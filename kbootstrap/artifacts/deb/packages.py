@@ -71,6 +71,7 @@ def fetch_packages(
                     failures.append(error)
         else:
             if found is None:
+                failures[0].hint = f"{failures[0].hint}; or load a bundle, or install on the hosts: {' '.join(names)}"
                 raise failures[0]
             emit(Note(f"{failures[0]}; using the packages that were found before", level="warning"))
             return found

@@ -13,7 +13,7 @@ from typing import Any
 
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.host.system import CONFIG_DIR
+from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.service import http_service, unit_path
 from kbootstrap.facts.curl import CURL
@@ -27,6 +27,8 @@ from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
 UNIT = "kube-access-nginx.service"
+USER = "kube-access"
+"""Not the user of the proxies, which face the network: this nginx has the apiserver's keys in its memory."""
 DIRECTORY = CONFIG_DIR / "access"
 CONFIG = DIRECTORY / "authorization.yaml"
 WEBHOOK_KUBECONFIG = DIRECTORY / "webhook.conf"
@@ -72,9 +74,10 @@ def authorization(ctx: HostContext, serving: PurePosixPath, client: PurePosixPat
     settings = ctx.cluster.settings
     limit = settings.systemd.limit_nofile
     apiserver = f"{ctx.host.address}:{ctx.cluster.apiserver_port}"
-    config = _Nginx(apiserver, key_pair(serving), key_pair(client), ctx.distro.nginx_user, limit)
+    config = _Nginx(apiserver, key_pair(serving), key_pair(client), USER, limit)
     service = http_service("Authorization webhook that denies revoked kubeconfigs", NGINX_CONFIG, RUNTIME, limit)
     return [
+        system_user(USER, RUNTIME),
         Directory(DIRECTORY),
         File(CONFIG, _authorization_config(settings.kube_apiserver.extra_args)),
         File(WEBHOOK_KUBECONFIG, _webhook_kubeconfig()),

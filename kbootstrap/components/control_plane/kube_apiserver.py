@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from ipaddress import ip_address
 from pathlib import PurePosixPath
+from socket import IPPORT_RESERVED
 from types import MappingProxyType
 
 from kbootstrap.components.binaries import APISERVER
@@ -211,6 +212,7 @@ def _service(ctx: HostContext, accepted: tuple[str, ...], faults: tuple[str, ...
             "RuntimeDirectory": paths.RUNNING_ENCRYPTION_CONFIG.parent.name,
             **LOG_LIMIT,
             **STRICT_SANDBOX,
+            "CapabilityBoundingSet": "CAP_NET_BIND_SERVICE" if ctx.cluster.apiserver_port < IPPORT_RESERVED else "",
         },
     )
     inputs = (

@@ -21,6 +21,7 @@ from kbootstrap.components.service import (
 )
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
+from kbootstrap.model.cluster import has_proxy
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
@@ -51,7 +52,7 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
     """
     return [
         CONTROLLER_MANAGER.activate(ctx),
-        kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        kubeconfig(ctx, KUBECONFIG, _api(ctx), USER),
         File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
         *flag_files(ctx, "kube_controller_manager").around(_service(ctx, _transitional_grace(ctx))),
         *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
@@ -64,6 +65,13 @@ def node_monitor(ctx: HostContext) -> list[Step]:
     Healthy when `systemctl cat kube-controller-manager` shows the new node-monitor-grace-period.
     """
     return _service(ctx, _grace(ctx)) if ctx.limit is None and _transitional_grace(ctx) != _grace(ctx) else []
+
+
+def _api(ctx: HostContext) -> str:
+    """`host:port` of the API, by the workers' path: while they cannot renew their leases, it cannot mark them dead."""
+    if all(has_proxy(ctx.cluster, node) for node in ctx.cluster.nodes):
+        return nearest_api(ctx)
+    return ctx.cluster.api_server_for(ctx.host)
 
 
 def _grace(ctx: HostContext) -> int | None:

@@ -10,6 +10,7 @@ from ipaddress import IPv4Network
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.endpoint import fitness
 from kbootstrap.components.service import http_service, unit_path
 from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.installed.certificates import APPLICATIONS_DIR
@@ -20,7 +21,7 @@ from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import REPLACED, Step
-from kbootstrap.steps.unit import Unit, UnitAbsent
+from kbootstrap.steps.unit import Unit
 from kbootstrap.urls import url_host
 
 UNIT = "kube-edge-nginx.service"
@@ -118,7 +119,7 @@ def edge(ctx: HostContext) -> list[Step]:
     Healthy when `curl --resolve NAME:443:VIP https://NAME/` returns the application's response.
     """
     if not has_application_proxy(ctx.cluster, ctx.host):
-        return [UnitAbsent(UNIT), _remove_unused(())] if ctx.host.is_load_balancer else []
+        return []  # `cleanup` removes it, once keepalived no longer tracks it
     limit = ctx.cluster.settings.systemd.limit_nofile
     applications, served = ctx.cluster.settings.applications, _certificates(ctx)
     config = EdgeConfig(
@@ -144,7 +145,7 @@ def edge(ctx: HostContext) -> list[Step]:
         _remove_unused(tuple(file.path for file in certificates)),
         File(CONFIG, render("edge/nginx.conf.j2", config)),
         File(ROTATION, rotation),
-        service.file(UNIT),
+        fitness.tracked(service, fitness.EDGE_RUNNING).file(UNIT),
         Unit(UNIT, (unit_path(UNIT), CONFIG, *(file.path for file in certificates)), on_change="reload"),
     ]
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.endpoint import fitness
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, NGINX, Service, unit_path
@@ -85,22 +86,25 @@ def nginx(ctx: HostContext) -> list[Step]:
         user=ctx.distro.nginx_user,
     )
     command = (NGINX, "-c", str(CONFIG))
+    test = f"{' '.join(command)} -t -q"
+    with_agent = f"{test} && {endpoint.SCRIPT} reload"
+    without_agent = f"{endpoint.WRITE_FULL_LIST} && {test} && kill -HUP $$MAINPID"
     service = Service(
         description="Proxy to the Kubernetes API servers",
         documentation="https://nginx.org/en/docs/stream/ngx_stream_core_module.html",
         command=(*command, "-g", "daemon off;"),
         limit_nofile=limit,
-        before_start=(f"{endpoint.SCRIPT} list", f"{' '.join(command)} -t -q"),
-        reload=(f"{endpoint.SCRIPT} reload",),
+        before_start=(f'/bin/sh -c "{endpoint.WRITE_FULL_LIST}"', test),
+        reload=(f'/bin/sh -c "if {endpoint.SCRIPT} list; then {with_agent}; else {without_agent}; fi"',),
         stop_seconds=5,
         options={"RuntimeDirectory": RUNTIME.name, "KillSignal": "SIGQUIT", "KillMode": "mixed", **NETWORK_SANDBOX},
     )
     servers = endpoint.servers(ctx.cluster)
     return [
         # The unit comes before the configuration: after a reboot between the two, the old configuration needs no list.
-        endpoint.script_file(ctx, command, RUNTIME / "nginx.pid", config.user),
+        *endpoint.command(ctx, RUNTIME / "nginx.pid"),
         servers,
-        service.file(UNIT),
+        fitness.tracked(service, fitness.PROXY_RUNNING).file(UNIT),
         File(CONFIG, render("nginx/nginx.conf.j2", config)),
         Unit(UNIT, (unit_path(UNIT), CONFIG, servers.path), on_change="reload"),
         *endpoint.watch(ctx),

@@ -1,4 +1,4 @@
-"""What only some distributions need: separately packaged kernel modules, NetworkManager and SELinux."""
+"""What only some distributions need: separately packaged kernel modules, network managers and SELinux."""
 
 from collections.abc import Sequence
 from pathlib import PurePosixPath
@@ -7,7 +7,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.steps.command import Command, after_change
-from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.package import InstallModules
 from kbootstrap.steps.step import Step
 
@@ -16,6 +16,8 @@ RELOAD_NETWORK_MANAGER = "! systemctl is-active --quiet NetworkManager || nmcli 
 _NETWORK_MANAGER_STAMP = STATE_DIR / "stamps/NetworkManager.conf"
 _UNMANAGED = ("cni0", "flannel.*", "veth????????", "kube-ipvs0", "tunl0")
 """NetworkManager would put these into firewalld's default zone, and may run DHCP on them."""
+
+NETWORKD_FILE = PurePosixPath("/etc/systemd/networkd.conf.d/90-kbootstrap.conf")
 
 SELINUX_CONFIG = PurePosixPath("/etc/selinux/config")
 SELINUX_ENFORCES = (
@@ -61,7 +63,20 @@ def prepare_distro(ctx: HostContext, modules: Sequence[str]) -> list[Step]:
                 _NETWORK_MANAGER_STAMP,
             ),
         ]
-    return steps
+    return [*steps, *_protect_routes(ctx)]
+
+
+def _protect_routes(ctx: HostContext) -> list[Step]:
+    """Keep systemd-networkd from deleting the pod network's routes and rules. It reads the file when it restarts.
+
+    The routes of flannel's tunnels are on devices that it does not manage.
+    """
+    settings = ctx.cluster.settings
+    is_exposed = settings.network.cni == CILIUM or (settings.network.cni == "flannel" and not settings.is_tunnelled)
+    if not (ctx.host.is_node and is_exposed):
+        return [Absent(NETWORKD_FILE)]
+    content = b"[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules=no\n"
+    return [Directory(NETWORKD_FILE.parent), File(NETWORKD_FILE, content)]
 
 
 def _unmanaged_links(ctx: HostContext) -> Sequence[str]:

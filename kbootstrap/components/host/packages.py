@@ -14,6 +14,7 @@ from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system import python
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes, has_application_proxy, has_proxy, has_registry
 from kbootstrap.model.sections.addons import known_addons, settings_of
@@ -24,7 +25,7 @@ from kbootstrap.steps.modules import load_modules
 from kbootstrap.steps.package import INSTALLED, Packages, disable_units
 from kbootstrap.steps.step import Step
 
-_BASE = ("ca-certificates", "curl", "dbus")
+_BASE = ("ca-certificates", "curl", "dbus", python.PACKAGE)
 """For every host; a minimal Debian has none of them. Checks use curl, and kubelet's graceful shutdown needs D-Bus."""
 _NODE = ("conntrack", "ethtool", "iptables", "kmod", "mount", "nftables", "socat", "util-linux")
 """Tools that kubelet, kube-proxy, flannel and port-forward call."""

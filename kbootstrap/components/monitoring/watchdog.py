@@ -1,35 +1,38 @@
-"""The watchdog: a script on every host that kills a hung daemon, which systemd then restarts.
+"""The watchdog: a job of the agent on every host that kills a hung daemon, which systemd then restarts.
 
 Only the kubelet supports systemd's own watchdog. That cannot tell a hung process from a starved one, so its timeout is
-too long to keep a node Ready, and the script watches the kubelet as well.
+too long to keep a node Ready, and the agent watches the kubelet as well.
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from math import ceil
 from pathlib import PurePosixPath
 from types import MappingProxyType
 
+from kbootstrap.agent.watchdog import rules
+from kbootstrap.agent.watchdog.config import Config
 from kbootstrap.checks import endpoints
+from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import LIBEXEC
+from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.endpoint import edge, keepalived, nginx
+from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver
+from kbootstrap.components.endpoint import edge, fitness, health, keepalived, nginx
+from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.node import containerd, kubelet
-from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
-from kbootstrap.facts.curl import CURL
+from kbootstrap.components.registry import registry
 from kbootstrap.facts.system.hangs import HungUnits
-from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, holds_vip
+from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, has_registry, holds_vip
 from kbootstrap.model.reference import ports
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
-from kbootstrap.steps.file import File
+from kbootstrap.steps.file import Absent
 from kbootstrap.steps.step import Step
 
 UNIT = "kube-watchdog.service"
-SCRIPT = LIBEXEC / "kube-watchdog"
+JOB = Job("watchdog", CONFIG_DIR / "kube-watchdog.json")
 DIRECTORY = PurePosixPath("/run/kube-watchdog")
 """Has a file for each unit that does not respond."""
+_FORMER_SCRIPT = LIBEXEC / "kube-watchdog"
 
 WATCHED: Mapping[str, str] = MappingProxyType(
     {
@@ -41,71 +44,67 @@ WATCHED: Mapping[str, str] = MappingProxyType(
         "keepalived": keepalived.UNIT,
     }
 )
-HANGS = HungUnits((*WATCHED.values(), edge.UNIT), UNIT, DIRECTORY)
-
-
-@dataclass(frozen=True, slots=True)
-class WatchdogScript:
-    """Template variables of the watchdog. `round_seconds` and `timeout` are in seconds, other durations in rounds."""
-
-    round_seconds: float
-    timeout: float
-    frozen: int = 3
-    """Short enough for a kubelet or its proxy to be back within the node's grace period."""
-    unresponsive: int = 30
-    without_quorum: int = 60
-    """The additional wait of an etcd member if no other one is healthy: a common cause may pass by itself."""
-    probe_interval: int = 15
-    lookup_interval: int = 4
-    directory: PurePosixPath = DIRECTORY
-    curl: str = CURL
-    etcd_unit: str = etcd.UNIT
-    etcd_members: PurePosixPath = etcd.INITIAL_CLUSTER
-    etcd_port: int = etcd.CLIENT_PORT
-    etcd_ca: PurePosixPath = paths.ETCD_CA_CERTIFICATE
-    etcd_client: PurePosixPath = etcd.HEALTH_CLIENT
-    with_workers: tuple[str, ...] = (nginx.UNIT, edge.UNIT, keepalived.UNIT)
+"""The units that have a drill, by its name."""
+_OTHER_NGINX = (edge.UNIT, authorization.UNIT, registry.NGINX_UNIT)
+AGENT_UNITS = (health.UNIT, health.NODE_UNIT, fitness.UNIT, UNIT)
+"""systemd watches these itself."""
+HANGS = HungUnits((*WATCHED.values(), *_OTHER_NGINX, *AGENT_UNITS), UNIT, DIRECTORY)
 
 
 def watchdog(ctx: HostContext) -> list[Step]:
     """Install the watchdog. The daemons that it watches need no restart for that."""
-    service = Service(
-        description="Watchdog for the cluster's daemons",
-        documentation=f"file:{SCRIPT}",
-        command=(str(SCRIPT), str(ctx.host.address), *_targets(ctx.cluster, ctx.host)),
-        limit_nofile=1024,
-        stop_seconds=5,
-        oom_score=NODE_OOM_SCORE,
-        options={"RuntimeDirectory": DIRECTORY.name, **STRICT_SANDBOX, "CapabilityBoundingSet": "CAP_KILL"},
-    )
-    return [File(SCRIPT, render("watchdog/watchdog.sh.j2", _script(ctx.cluster)), 0o755), *service.steps(UNIT, SCRIPT)]
+    options = {"RuntimeDirectory": DIRECTORY.name, "CapabilityBoundingSet": "CAP_KILL"}
+    service = JOB.service(ctx.cluster, "Watchdog for the cluster's daemons", options)
+    return [*JOB.install(config_of(ctx.cluster, ctx.host)), *service.steps(UNIT, JOB.config), Absent(_FORMER_SCRIPT)]
 
 
 def restart_seconds(cluster: Cluster, unit: str) -> int:
     """The longest time from freezing one daemon of a healthy cluster until systemd starts it again."""
-    script = _script(cluster)
-    rounds = script.lookup_interval + script.frozen + 3  # the first sample, the kill, and RestartSec
-    if unit != etcd.UNIT:
-        return ceil(rounds * script.round_seconds)
-    rounds += script.without_quorum if len(cluster.etcd_members) < 3 else 0
-    return ceil(rounds * script.round_seconds + 2 * script.timeout)  # the first query may meet an election
+    rounds = rules.LOOKUP_INTERVAL + rules.FROZEN + 3  # the first sample, the kill, and RestartSec
+    if unit == etcd.UNIT:
+        rounds += 2 * rules.TIMEOUT  # the first query may meet an election
+        rounds += rules.WITHOUT_QUORUM if len(cluster.etcd_members) < 3 else 0
+    return ceil(rounds * cluster.settings.timeouts.of_daemons)
 
 
-def _script(cluster: Cluster) -> WatchdogScript:
-    scale = cluster.settings.timeouts.of_daemons
-    return WatchdogScript(round_seconds=scale, timeout=5 * scale)
+def config_of(cluster: Cluster, host: Host) -> Config:
+    """Return the configuration of a host's watchdog."""
+    peers = cluster.control_planes if host.is_control_plane else ()
+    return Config(
+        directory=str(DIRECTORY),
+        units=_endpoints(cluster, host),
+        with_workers=(nginx.UNIT, *_OTHER_NGINX, keepalived.UNIT),
+        on_timer=(keepalived.UNIT,),
+        apiserver_unit=kube_apiserver.UNIT,
+        apiserver_peers=[_livez(cluster, peer) for peer in peers if peer != host],
+        etcd_unit=etcd.UNIT,
+        etcd_members=str(etcd.INITIAL_CLUSTER),
+        etcd_port=etcd.CLIENT_PORT,
+        etcd_ca=str(paths.ETCD_CA_CERTIFICATE),
+        etcd_client=tuple(map(str, key_pair(etcd.HEALTH_CLIENT))),
+        address=str(host.address),
+        scale=cluster.settings.timeouts.of_daemons,
+    )
 
 
-def _targets(cluster: Cluster, host: Host) -> list[str]:
-    """`UNIT=ENDPOINT` for the host's daemons. No endpoint needs another daemon, or a quorum, to respond."""
-    apiserver = f"https://{host.address}:{cluster.apiserver_port}/livez?exclude=etcd"
-    targets = (
+def _endpoints(cluster: Cluster, host: Host) -> dict[str, str]:
+    """The health endpoints of a host's daemons. None needs another daemon, or a quorum, to respond.
+
+    An nginx that expects TLS rejects plain HTTP by itself.
+    """
+    daemons = (
         (host.is_etcd, etcd.UNIT, f"http://127.0.0.1:{ports.ETCD_METRICS}/health?serializable=true"),
-        (host.is_control_plane, kube_apiserver.UNIT, apiserver),
+        (host.is_control_plane, kube_apiserver.UNIT, _livez(cluster, host)),
+        (host.is_control_plane, authorization.UNIT, f"http://127.0.0.1:{ports.KUBECONFIG_WEBHOOK}"),
         (host.is_node, kubelet.UNIT, endpoints.KUBELET),
-        (host.is_node, containerd.UNIT, containerd.SOCKET),
-        (has_proxy(cluster, host), nginx.UNIT, f"http://127.0.0.1:{ports.PROXY_HEALTH}/"),
-        (has_application_proxy(cluster, host), edge.UNIT, f"http://127.0.0.1:{ports.EDGE_HEALTH}/"),
+        (host.is_node, containerd.UNIT, f"unix://{containerd.SOCKET}"),
+        (has_proxy(cluster, host), nginx.UNIT, f"greeting://127.0.0.1:{ports.PROXY_HEALTH}"),
+        (has_application_proxy(cluster, host), edge.UNIT, f"greeting://127.0.0.1:{ports.EDGE_HEALTH}"),
+        (has_registry(cluster, host), registry.NGINX_UNIT, f"http://{host.address}:{cluster.settings.registry.port}"),
         (holds_vip(cluster, host), keepalived.UNIT, ""),
     )
-    return [f"{unit}={endpoint}" for runs, unit, endpoint in targets if runs]
+    return {unit: url for runs, unit, url in daemons if runs}
+
+
+def _livez(cluster: Cluster, host: Host) -> str:
+    return f"https://{host.address}:{cluster.apiserver_port}/livez?exclude=etcd"

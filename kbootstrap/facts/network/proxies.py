@@ -6,9 +6,6 @@ from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 
-RECOVERING = "recovering"
-"""The reason given for an unready apiserver that responds again. It gets traffic after responding for long enough."""
-
 
 @dataclass(frozen=True, slots=True)
 class Upstream:

@@ -81,7 +81,7 @@ class VrrpStatus:
     states: Mapping[str, str]
     """MASTER, BACKUP, FAULT or INIT, by the name of the VRRP instance."""
     failing_scripts: tuple[str, ...]
-    """Names of the tracked scripts that fail. In FAULT without any, the interface is down or keepalived is stuck."""
+    """Names of the tracked checks that fail. In FAULT without any, the interface is down or keepalived is stuck."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,10 +107,10 @@ until grep -qF '< Interfaces >' "$dump"; do  # the section after those that are 
   [ $((tries -= 1)) -gt 0 ] || exit 0
   sleep 0.02
 done
-grep -E '^ VRRP (Instance|Script) = |^   (State|Status) = ' "$dump\""""
+grep -E '^ (VRRP Instance|VRRP Script|Track file) = |^   (State|Status) = ' "$dump\""""
 
     def value(self, output: bytes) -> VrrpStatus | None:
         text = output.decode(errors="replace")
         states = dict(re.findall(r"VRRP Instance = (\S+)\n +State = (\w+)", text))
-        failing = re.findall(r"VRRP Script = (\S+)\n +Status = BAD", text)
+        failing = re.findall(r"(?:VRRP Script|Track file) = (\S+)\n +Status = (?:BAD|1)", text)  # scripts up to 0.6
         return VrrpStatus(states, tuple(failing)) if states else None

@@ -1,8 +1,10 @@
 """A host's current boot, and whether it needs a reboot."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.python import ZIPAPP
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 """A file whose content changes with each boot (man 4 random)."""
@@ -27,7 +29,8 @@ _REPLACED_CODE = r" ..x. .* /(usr|lib|lib64|bin|sbin)/.* \(deleted\)$"
 def reboot_reasons_script() -> str:
     """Return shell code that prints a line for each reason why the host's updates need a reboot to take effect.
 
-    Only system services count: containers have their own libraries, and SSH sessions end by themselves.
+    Only system services count: containers have their own libraries, SSH sessions end by themselves, and the agent
+    can be restarted at any time.
     """
     return f"""\
 [ ! -e {REQUIRED} ] || echo "{REQUIRED} exists"
@@ -36,9 +39,16 @@ find {KERNELS} -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" -printf 'new
 root=$(sed -n '/^0::\\|:name=systemd:/ s|/init.scope$||p' {_PROCESSES}/1/cgroup 2>/dev/null | head -n 1)
 service="^$root/system[.]slice/\\([^/]*[.]slice/\\)*[^/]*[.]service\\$"
 maps=$(grep -sl "$service" {_PROCESSES}/[0-9]*/cgroup | sed 's/cgroup$/maps/')
-groups=$(grep -slE '{_REPLACED_CODE}' $maps /dev/null | sed 's/maps$/cgroup/')
+commands=$(grep -slE '{_REPLACED_CODE}' $maps /dev/null | sed 's/maps$/cmdline/')
+groups=$(for file in $commands; do grep -qsF {ZIPAPP} "$file" || echo "${{file%cmdline}}cgroup"; done)
 grep -sh "$service" $groups /dev/null | sed 's|.*/||; s/[.]service$//' | grep -vE '^sshd?(@|$)' | sort -u |
   awk '{{ units = units (NR > 1 ? ", " : "") $0 }} END {{ if (NR) print "old libraries or binaries in " units }}'"""
+
+
+def runs_replaced_code(units: Iterable[str]) -> str:
+    """Return a shell test for whether an update has replaced the binary or a library of one of these services."""
+    pids = f"systemctl show --property=MainPID --value {' '.join(units)}"
+    return f"grep -qsE '{_REPLACED_CODE}' $({pids} | sed 's|.*|{_PROCESSES}/&/maps|') /dev/null"
 
 
 @dataclass(frozen=True, slots=True)

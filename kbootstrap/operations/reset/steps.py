@@ -9,18 +9,24 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.endpoint.config import TABLE as SERVICE_TABLE
 from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_BIN, OPT
-from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver
 from kbootstrap.components.control_plane.backup import DIRECTORY as BACKUPS
-from kbootstrap.components.endpoint import edge, nginx
+from kbootstrap.components.endpoint import edge, fitness, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
 from kbootstrap.components.endpoint.keepalived import MASQUERADE_TABLE
 from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.components.host import needrestart
 from kbootstrap.components.host import system as host_files
-from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE, RELOAD_NETWORK_MANAGER, RESTORE_SELINUX
+from kbootstrap.components.host.distro import (
+    NETWORK_MANAGER_FILE,
+    NETWORKD_FILE,
+    RELOAD_NETWORK_MANAGER,
+    RESTORE_SELINUX,
+)
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.host.software import SERVICES_FILE
@@ -189,7 +195,7 @@ _NFT_NAMES = (
     "cni_hostport",
     MASQUERADE_TABLE,
     HANDOVER_TABLE,
-    endpoint.TABLE,
+    SERVICE_TABLE,
 )
 _CHAINS = f"KUBE-|FLANNEL-|CNI-|{cilium.CHAINS}"
 """The name prefixes of all chains of kube-proxy, kubelet, flannel, Cilium and the CNI plugins."""
@@ -235,6 +241,7 @@ def state(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         PurePosixPath("/run/containerd"),
         endpoint.DIRECTORY,
         endpoint.NODE_DIRECTORY,
+        fitness.DIRECTORY,
         edge.LOGS,
         flannel.SUBNET_FILE.parent,
         PurePosixPath("/var/log/pods"),
@@ -327,8 +334,14 @@ def programs(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
 def system(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
     """Return the steps that revert /etc/hosts, `host.files`, kernel and journal settings, users, swap and packages."""
     kernel = (host_files.MODULES_FILE, host_files.SYSCTL_LINK, SYSCTL_FILE, flannel.OFFLOAD_RULE)
-    files = (*kernel, host_files.JOURNAL_FILE, edge.ROTATION)
-    users = ((etcd.USER, etcd.DATA), (replication.USER, replication.DATA), (EXPORTER_USER, EXPORTER_HOME))
+    files = (*kernel, host_files.JOURNAL_FILE, NETWORKD_FILE, edge.ROTATION)
+    users = (
+        (etcd.USER, etcd.DATA),
+        (replication.USER, replication.DATA),
+        (EXPORTER_USER, EXPORTER_HOME),
+        (fitness.USER, fitness.DIRECTORY),
+        (authorization.USER, authorization.RUNTIME),
+    )
     steps: list[Step] = [
         *host_entries(""),
         ReleasedFiles(),

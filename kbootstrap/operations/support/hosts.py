@@ -8,8 +8,9 @@ from shlex import quote
 from kbootstrap.components.binaries import OPT
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane import kube_apiserver
-from kbootstrap.components.endpoint import edge, health, keepalived, nginx
+from kbootstrap.components.endpoint import edge, fitness, health, keepalived, nginx
 from kbootstrap.components.footprint import ALL_UNITS
+from kbootstrap.components.monitoring import watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import scale_assignment, scaled
@@ -29,6 +30,7 @@ FILE_BYTES = 2**20
 CONFIGURATION = (
     *(kubelet.CONFIG, kube_proxy.CONFIG, containerd.CONFIG, flannel.NETWORK_CONFIG, kube_apiserver.AUDIT_POLICY),
     *(nginx.CONFIG, health.SERVERS, edge.CONFIG, keepalived.CONFIG, SYSCTL_FILE, RESOLV_CONF),
+    *(health.JOB.config, fitness.JOB.config, watchdog.JOB.config),
 )
 """The only configuration files that are read. Never add a file that can hold keys or credentials."""
 

@@ -2,11 +2,13 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
+from kbootstrap.components.monitoring.watchdog import AGENT_UNITS
 from kbootstrap.engine.playbook import Phase
+from kbootstrap.facts.system.boot import runs_replaced_code
 from kbootstrap.facts.system.updates import Updates
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.upgrade.gates import rollout_stage
@@ -31,6 +33,13 @@ _RESUME_KEEPALIVED = Command(
     unless=f"[ ! -e {UNFINISHED} ] || {ACTIVE}",
 )
 """Without this, only a reboot would start it, and the updates may not need one."""
+_RESTART_AGENT = Command(
+    "restart the agent",
+    "\n".join(f"! {runs_replaced_code([unit])} || systemctl restart {unit}" for unit in AGENT_UNITS),
+    unless=f"! {runs_replaced_code(AGENT_UNITS)}",
+    shown=False,
+)
+_RESTART_AGENT_IF_NEEDED = replace(_RESTART_AGENT, title="restart the agent if the updates require it", unless="false")
 
 
 @dataclass(slots=True)
@@ -76,7 +85,13 @@ class Patch:
         return Proposal([stage], around=downloaded, health=run.cluster)
 
     def _steps(self, phase: Phase, ctx: HostContext) -> Sequence[Step]:
+        if phase.phase == "returns":
+            return [_RESTART_AGENT, *([_RESUME_KEEPALIVED] if ctx.host in ctx.cluster.vip_hosts else [])]
         if not phase.rolling:
-            return [_RESUME_KEEPALIVED] if phase.phase == "returns" and ctx.host in ctx.cluster.vip_hosts else []
+            return []
         updates = self.updates[ctx.host.name]
-        return [InstallUpdates(updates, ctx.distro), *([RebootIfNeeded(updates.is_due)] if self.reboot else [])]
+        return [
+            InstallUpdates(updates, ctx.distro),
+            *([_RESTART_AGENT_IF_NEEDED] if updates.is_due else []),
+            *([RebootIfNeeded(updates.is_due)] if self.reboot else []),
+        ]

@@ -5,7 +5,6 @@ from collections.abc import Iterator
 
 from testinfra.host import Host as Remote
 
-from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.facts.curl import CURL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
@@ -48,7 +47,7 @@ def module_commands(cluster: Cluster, host: Host) -> Iterator[str]:
     private = [entry.path for entry in (*layout.secrets(cluster, host), *layout.directories(cluster, host))]
     units, versioned = layout.units(cluster, host), filter(has_cluster_version, layout.binaries(cluster, host))
     arguments = {
-        "dpkg-query -f '${Status}' -W": wanted_packages(cluster, host),
+        "dpkg-query -f '${Status}' -W": layout.packages(cluster, host),
         "/usr/sbin/sysctl -n": [sysctl.name for sysctl in layout.sysctls(cluster, host)],
         "test -e": private,
         "stat -Lc %U": private,

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from ipaddress import IPv4Address
 
+from kbootstrap.components.endpoint.fitness import ALIVE_SCRIPT, USEFUL_SCRIPT
 from kbootstrap.components.endpoint.handover import drain_vips
-from kbootstrap.components.endpoint.keepalived import ALIVE_SCRIPT, USEFUL_SCRIPT
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.transport.connection import Connection

@@ -228,7 +228,11 @@ def _build_plan(
     architectures = {name: architecture_of(name, facts[name][Identity()].arch) for name in reachable}
     installed = InstalledArtifacts(cluster, reachable, architectures, emit)
     tools = [*([HELM] if charts else []), *([CRANE] if has_images and REGISTRY_IMAGES in components else [])]
-    artifacts = fetch_cluster_artifacts(installed, facts, list(connections), tools, chart_images or ())
+    # A restore prepares the hosts, and must not begin unless the `up` that follows can install their packages.
+    with_packages = not components.isdisjoint(("host", "packages"))
+    artifacts = fetch_cluster_artifacts(
+        installed, facts, list(connections), tools, chart_images or (), with_packages=with_packages
+    )
     of_nodes = sorted({architectures[name] for name in connections if cluster.host(name).is_node})
     for arch in of_nodes if existing is None else ():
         cache_test_image(installed, arch)

@@ -49,6 +49,8 @@ def fetch_cluster_artifacts(
     targets: Sequence[str],
     tools: Sequence[Binaries] = (),
     chart_images: Sequence[ImageName] = (),
+    *,
+    with_packages: bool = True,
 ) -> ClusterArtifacts:
     """Return the artifacts of the hosts in `targets`, with all that they lack in the cache. Raises ArtifactError.
 
@@ -78,7 +80,7 @@ def fetch_cluster_artifacts(
                 artifacts[node][ref.name if (ref := wanted[image]) else str(image)] = archive
     missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
     connections = {name: hosts.connections[name] for name in targets}
-    packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit)
+    packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit) if with_packages else {}
     return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls)
 
 

@@ -4,10 +4,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.ipvs import VirtualServer, VirtualServers
-from kbootstrap.facts.network.proxies import RECOVERING, ProxyUpstreams
+from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 
 _IPVS = VirtualServers()

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import timedelta
 from operator import itemgetter
 
+from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
@@ -13,7 +14,6 @@ from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
-from kbootstrap.facts.network.proxies import RECOVERING
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings

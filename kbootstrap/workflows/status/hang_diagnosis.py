@@ -2,19 +2,24 @@
 
 from collections.abc import Iterator
 
+from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
 from kbootstrap.components.monitoring import watchdog
 from kbootstrap.errors import Problem
 from kbootstrap.facts.system.hangs import WINDOW_HOURS
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.status import Status
 
+_SHARED = f"several hang: look for a common cause, such as an authorization webhook, in journalctl -u {APISERVER}"
+
 
 def hung_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report daemons that hang now."""
+    apiservers = [runtime.hangs.current.get(APISERVER) for runtime in status.host_runtimes.values()]
     for host, runtime in status.host_runtimes.items():
         for unit, how in runtime.hangs.current.items():
             what = f"{unit.removesuffix('.service')} hangs: it is {how}"
-            yield Problem.of(host, "unit-hung", what, status.restart_advice(host, unit))
+            is_shared = (unit, how) == (APISERVER, "unresponsive") and apiservers.count(how) > 1
+            yield Problem.of(host, "unit-hung", what, _SHARED if is_shared else status.restart_advice(host, unit))
 
 
 def past_hangs(status: Status) -> Iterator[Problem]:

@@ -7,10 +7,11 @@ from operator import attrgetter
 
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.endpoint import edge, keepalived, nginx
+from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
+from kbootstrap.facts.system.python import NO_PYTHON, REINSTALL
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import CILIUM
@@ -111,6 +112,10 @@ def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
         if runtime.bad_credentials and not is_bare:
             what = f"missing or unreadable: {named(runtime.bad_credentials)}"
             yield Problem.of(host, "credentials-missing", what, Advice("{} restores them", "up"))
+        if runtime.lacks_python:
+            what = f"{NO_PYTHON}: without the agent, failed apiservers and hung daemons are noticed late or never"
+            advice = Advice(f"{{}} installs a missing package; if it is installed, {REINSTALL}", "up")
+            yield Problem.of(host, "python-unusable", what, advice)
         if runtime.vrrp and "FAULT" in runtime.vrrp.states.values():
             yield _vrrp_fault(status, host, runtime.vrrp.failing_scripts)
         if runtime.disabled:
@@ -126,7 +131,7 @@ def _vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Pr
         return Problem.of(host, "vrrp-fault", what, status.restart_advice(host, keepalived.UNIT))
     if hung := [unit for unit in (nginx.UNIT, edge.UNIT) if status.is_hung(host, unit)]:
         advice = status.restart_advice(host, hung[0])
-    elif keepalived.ALIVE_CHECK in failing_scripts:
+    elif fitness.PROXY_CHECKS.intersection(failing_scripts):
         advice = f"its nginx does not respond: on the host, restart {nginx.UNIT}, or {edge.UNIT} if it has that"
     else:
         advice = "it recovers automatically once its proxy reaches a ready apiserver and the host reaches its peers"

@@ -30,6 +30,7 @@ from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, NewestServiceD
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.hangs import Hangs
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.python import AGENT_CAN_RUN
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host
@@ -75,6 +76,7 @@ class HostRuntime:
     """What the DNS pods answer for the cluster's newest Service; read on the first control-plane host."""
     kms: Mapping[str, str] = field(default_factory=dict)
     """Why its apiserver cannot use a KMS plugin, by the plugin's socket. A KMS v1 plugin only has to respond."""
+    lacks_python: bool = False
 
     @property
     def fault_messages(self) -> tuple[str, ...]:
@@ -97,6 +99,7 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host in addition to the basic facts of `status`."""
     yield RecentRestarts(expected_units(cluster, host))
     yield HANGS
+    yield AGENT_CAN_RUN
     yield _DRIFTED
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
@@ -143,6 +146,7 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             versions=frozenset(one.linked for one in facts.get(VERSIONS, {}).values()),
             hangs=facts[HANGS],
+            lacks_python=not facts[AGENT_CAN_RUN],
             newest_service=facts.get(_newest_service(cluster), ()),
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 from tests.simulated.shell.programs import joined, lines, options, program
 from tests.simulated.world import etcd
 from tests.simulated.world.apiserver import Apiserver
-from tests.simulated.world.host import DAEMONS, INSTALLED
+from tests.simulated.world.host import DAEMONS
 from tests.simulated.world.trust import Kubeconfig, is_trusted
 
 PROXY, KEEPALIVED = "kube-endpoint-nginx.service", "kube-endpoint-keepalived.service"
@@ -90,7 +90,6 @@ def connect(source, config):
     return api
 
 
-@program("kube-endpoint", table=INSTALLED)
 def kube_endpoint(shell, verb, address="", _seconds=""):
     host = shell.host
 
@@ -112,21 +111,24 @@ def kube_endpoint(shell, verb, address="", _seconds=""):
     return 0
 
 
-@program("kube-service", "kube-watchdog", table=INSTALLED)
-def without_effect(*_):
-    """Services and hangs are not simulated."""
-    return 0
+@program()
+def python3(shell, _isolated, _no_site, zipapp, job, config="", *arguments):
+    """The agent. Its watchers have no effect: Services and hangs are not simulated."""
+    if zipapp == "-c":
+        return 0
+    shell.read(zipapp), shell.read(config)
+    shell.host.world.settle()
+    if job == "endpoint":
+        return kube_endpoint(shell, *arguments)
+    if arguments[:1] == ("proxy_alive",):
+        return PROXY in shell.host.units
+    return arguments[:1] != ("proxy_useful",) or bool(_apiserver_at(shell.host, "127.0.0.1"))
 
 
 @program("kube-proxy", table=DAEMONS)
 def kube_proxy(_host, process):
     if "cleanup" in process.flags:
         raise OSError("the kernel lacks IPVS")
-
-
-@program("endpoint-alive", table=INSTALLED)
-def endpoint_alive(shell, *_):
-    return PROXY in shell.host.units
 
 
 def _request(shell, url, found):

@@ -1,9 +1,6 @@
 """The fast failover timing: its values, the order of a change, and the routing of the `kubernetes` Service."""
 
-import os
 import re
-import shutil
-import subprocess
 from dataclasses import replace
 
 import pytest
@@ -14,7 +11,6 @@ from kbootstrap.components.failover import GRACE_FLAG, LEASE_KEY, NodeTiming, no
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.sections.settings import Settings
 from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.components.endpoint_world import A, B, C, World, until
 
 VIP = TOPOLOGIES["vip"]
 
@@ -65,23 +61,3 @@ def test_only_the_fast_timing_has_dns_on_every_node(is_fast):
     specs = {item["kind"]: item.get("spec") for item in step.objects}
     assert ("DaemonSet" in specs, "trafficDistribution" in specs["Service"]) == (is_fast, is_fast)
     assert ("matchExpressions" in specs["PodDisruptionBudget"]["selector"]) == is_fast
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(os.geteuid() != 0 or shutil.which("nft") is None, reason="needs nftables and root")
-def test_the_service_avoids_an_unhealthy_apiserver_until_it_recovers(tmp_path):
-    def rules():
-        load = ["unshare", "--net", "sh", "-c", f"nft --file {tmp_path}/rules && nft list ruleset"]
-        return subprocess.check_output(load, text=True)
-
-    with World(tmp_path, times={"services": ("10.96.0.1",), "unready_limit": 6000}) as world:
-        world.write("rules", "")
-        world.write("bin/nft", f"#!/bin/sh\ncd {tmp_path} && cat >new && mv new rules", 0o755)
-        world.answers(B, "500")
-        world.start("watch", "1")
-        until(lambda: f"mod 2 map {{ 0 : {A}, 1 : {C} }}" in rules())
-        assert "reject" not in rules()
-        world.answers(B, "000 Connection timed out after 1001 milliseconds")
-        until(lambda: f"ip daddr {B} tcp dport 6443 reject" in rules())
-        world.answers(B)
-        until(lambda: rules() == "")

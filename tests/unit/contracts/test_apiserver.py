@@ -18,10 +18,10 @@ import pytest
 
 from kbootstrap.components.control_plane.kube_controller_manager import USER, release_script
 from kbootstrap.pki.create import create_pki
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import running
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 KUBECONFIG = """\

@@ -24,8 +24,8 @@ from kbootstrap.steps.file import File
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.image_registry import ImageRegistry
 from tests.local_host import shell
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
+from tests.waiting import until
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="containerd needs root")
 

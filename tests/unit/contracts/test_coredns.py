@@ -18,10 +18,10 @@ from kbootstrap.facts.network.dns import dns_query
 from kbootstrap.model.sections.dns import Plugin
 from kbootstrap.workflows.planning.dns_port import dns_port
 from tests.golden import contexts
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import made
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 LISTENERS = {"health": "", "ready": "", "prometheus": " :9153"}
 PAGE = Path(__file__).parents[3] / "docs/how-to/network.md"

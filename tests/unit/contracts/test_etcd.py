@@ -18,9 +18,9 @@ from kbootstrap.model.policy.membership import (
     needs_all_reachable,
     next_change,
 )
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program, programs
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 
 @dataclass(frozen=True)

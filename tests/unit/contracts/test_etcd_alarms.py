@@ -10,11 +10,11 @@ from kbootstrap.components.control_plane.alarms import DISARM
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from kbootstrap.layouts.catalogue import OWN
 from tests.local_host import shell
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command
 from tests.unit.transport.conftest import free_port
 from tests.unit.workflows.rollouts import ctx
+from tests.waiting import until
 
 VALUE = b"canary-0" * 2000
 

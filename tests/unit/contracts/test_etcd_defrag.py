@@ -22,11 +22,11 @@ from kbootstrap.operations import etcd_maintenance
 from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
 from tests.local_host import GROUP, USER, shell
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import command
 from tests.unit.transport.conftest import free_port
 from tests.unit.workflows.rollouts import ctx
+from tests.waiting import until
 
 CLUSTER = ctx(3, 0)
 HOSTS = ("cp1", "cp2", "cp3")

@@ -8,20 +8,21 @@ from shlex import quote
 
 import pytest
 
-from kbootstrap.components.binaries import LIBEXEC
+from kbootstrap.components.endpoint import fitness
 from kbootstrap.components.endpoint.keepalived import CONFIG, PROGRAM, VRRP_STATES, keepalived
 from kbootstrap.facts.network.vrrp import VrrpStatus
-from kbootstrap.steps.file import File
 from tests.golden.contexts import TOPOLOGIES, ctx
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0 or not Path(PROGRAM).exists(), reason="needs root and keepalived")
 
-FILES = {
-    step.path: step.content.decode() for step in keepalived(ctx(TOPOLOGIES["vip"], "cp1")) if isinstance(step, File)
-}
-FULL = re.sub(r"  vrrp_rt_priority .*\n", "", FILES[CONFIG].replace(str(LIBEXEC), "/run"))
+[_TEXT] = (step.content for step in keepalived(ctx(TOPOLOGIES["vip"], "cp1")) if getattr(step, "path", "") == CONFIG)
+FULL = re.sub(r"  vrrp_rt_priority .*\n", "", _TEXT.decode())
 """No real-time priority: without CAP_SYS_RESOURCE, a reload leaves keepalived with an RLIMIT_RTTIME of 0."""
-WITHOUT_OTHERS = re.sub(r"vrrp_script others_answer \{.*?\}\n|    others_answer\n", "", FULL, flags=re.DOTALL)
+WITH_SCRIPT = re.sub(r"  track_file \{.*?\}", "  track_script {\n proxy_alive\n }", FULL, flags=re.DOTALL).replace(
+    "vrrp_instance", "vrrp_script proxy_alive {\n script /bin/true\n user root\n }\nvrrp_instance"
+)
+"""As up to kbootstrap 0.6."""
+VERDICT = fitness.DIRECTORY / "proxy_useful"
 
 HOST = """\
 set -e
@@ -34,21 +35,14 @@ trap 'cat /run/log >&2' EXIT
 """
 
 
-def tracked(name: str, body: str) -> str:
-    """The beginning of a real script, up to the end of its wait for first runs, and then `body`."""
-    beginning, end, _ = FILES[LIBEXEC / f"endpoint-{name}"].partition("\nfi\n")
-    assert end
-    return f"{beginning}{end}{body}\n"
-
-
-def status_after(then: str, config: str = FULL, **scripts: str) -> VrrpStatus | None:
-    """Starts keepalived, runs the shell `then`, and reads the status. Tracked scripts succeed unless given."""
-    bodies = {"alive": ":", "useful": ":", "others": ":", **scripts}
+def status_after(then: str, config: str = FULL, before: str = "") -> VrrpStatus | None:
+    """Starts keepalived between the shell commands `before` and `then`, and reads its status."""
     script = "\n".join(
         (
             HOST,
-            *(f"printf %s {quote(tracked(name, body))} >/run/endpoint-{name}" for name, body in bodies.items()),
-            f"chmod 755 /run/endpoint-*; printf %s {quote(config)} >/run/conf; : >/run/log",
+            fitness.MAKE_DIRECTORIES,
+            before,
+            f"printf %s {quote(config)} >/run/conf; : >/run/log",
             f"{PROGRAM} --dont-fork --vrrp --log-console --no-syslog --use-file=/run/conf >>/run/log 2>&1 & MAINPID=$!",
             then,
             f"( {VRRP_STATES.command}\n)",
@@ -60,23 +54,20 @@ def status_after(then: str, config: str = FULL, **scripts: str) -> VrrpStatus | 
     return VRRP_STATES.value(done.stdout)
 
 
-def test_a_script_recovers_before_another_has_reported() -> None:
-    fails_once = "[ -e /tmp/failed ] || { touch /tmp/failed; exit 22; }"
-    slow_once = "[ -e /tmp/slept ] || { touch /tmp/slept; sleep 3.5; }"
-    status = status_after("logged 'Entering MASTER'", useful=fails_once, others=slow_once)
+def test_a_verdict_counts_at_the_start_and_ends_with_its_file() -> None:
+    status = status_after(f"logged FAULT; rm {VERDICT}; logged 'Entering MASTER'", before=f"echo 1 >{VERDICT}")
     assert status == VrrpStatus({"kube_endpoint": "MASTER"}, ())
 
 
-def test_a_reload_that_adds_a_script_leaves_the_vip_on_its_holder() -> None:
-    """As when a single control-plane host is joined by two more."""
+def test_a_reload_from_scripts_to_files_keeps_the_vip_until_a_check_fails() -> None:
     then = f"""\
 logged 'Entering MASTER'; : >/run/log; printf %s {quote(FULL)} >/run/conf
-kill -HUP $MAINPID
-logged 'others_answer) succeeded'
-if grep -E 'FAULT|BACKUP' /run/log; then exit 1; fi"""
-    assert status_after(then, WITHOUT_OTHERS) == VrrpStatus({"kube_endpoint": "MASTER"}, ())
+kill -HUP $MAINPID; logged Reloading; sleep 1
+if grep -E 'FAULT|BACKUP' /run/log; then exit 1; fi
+echo 1 >{VERDICT}.new; mv {VERDICT}.new {VERDICT}; logged FAULT"""
+    assert status_after(then, WITH_SCRIPT) == VrrpStatus({"kube_endpoint": "FAULT"}, ("proxy_useful",))
 
 
-def test_the_status_names_the_script_that_fails() -> None:
-    status = status_after("logged 'proxy_alive) succeeded'; logged 'others_answer) succeeded'", useful="exit 22")
-    assert status == VrrpStatus({"kube_endpoint": "FAULT"}, ("proxy_useful",))
+def test_the_status_names_a_failing_script_of_an_earlier_release() -> None:
+    status = status_after("logged 'proxy_alive) failed'", WITH_SCRIPT.replace("/bin/true", "/bin/false"))
+    assert status == VrrpStatus({"kube_endpoint": "FAULT"}, ("proxy_alive",))

@@ -35,10 +35,10 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
 from kbootstrap.workflows.access.issued import RBAC, IssuedKubeconfig, rbac_objects
 from tests.golden.contexts import cluster, ctx, pki
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import running
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 pytestmark = pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
@@ -131,7 +131,7 @@ def control_plane(extra_args: Mapping[str, str]) -> Iterator[ControlPlane]:
         places = {
             **{str(directory): str(at) for directory in (paths.PKI, authorization.DIRECTORY, authorization.RUNTIME)},
             f":{KUBECONFIG_WEBHOOK}": f":{free_port()}",
-            "user www-data;": f"user {pwd.getpwuid(os.getuid()).pw_name};",
+            f"user {authorization.USER};": f"user {pwd.getpwuid(os.getuid()).pw_name};",
         }
         plane = ControlPlane(of, at, places)
         for step in authorization.authorization(here, kube_apiserver.SERVING, kube_apiserver.KUBELET_CLIENT):

@@ -26,7 +26,7 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from tests.golden.contexts import cluster, ctx
 from tests.local_host import shell
-from tests.unit.components.endpoint_world import until
+from tests.waiting import until
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 LOGROTATE = shutil.which("logrotate", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")

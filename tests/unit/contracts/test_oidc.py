@@ -21,9 +21,9 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.golden.contexts import ctx
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.test_apiserver import running_apiserver
 from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.waiting import until
 
 REQUIRED = """{email_verified: true, ver: 2.0, level: 12345678, 'https://a.example/"ok"': False, hd: a.example}"""
 GOOD = {"email_verified": True, "ver": "2.0", "level": 12345678, 'https://a.example/"ok"': False, "hd": "a.example"}

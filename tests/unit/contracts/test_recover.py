@@ -21,10 +21,10 @@ from kbootstrap.backups.restore.survivors import (
 from kbootstrap.backups.restore.wal import LogEnd
 from kbootstrap.backups.serving.on_host import host_scratch
 from tests.unit.backups.rehearsal.test_on_host import LocalHost
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command, running
 from tests.unit.transport.conftest import free_port
+from tests.waiting import until
 
 pytestmark = pytest.mark.slow
 

@@ -31,8 +31,8 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
 from tests.debian_programs import unpacked
 from tests.golden.contexts import cluster, ctx, pki
-from tests.unit.components.endpoint_world import until
 from tests.unit.contracts import cached
+from tests.waiting import until
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin:/sbin")
 pytestmark = [pytest.mark.skipif(NGINX is None, reason="nginx is not installed"), pytest.mark.long]

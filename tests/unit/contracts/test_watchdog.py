@@ -1,17 +1,18 @@
-"""The watchdog's script with real daemons, in namespaces of their own. Only `systemctl show` is replaced."""
+"""The agent's watchdog with real daemons, in namespaces of their own. Only `systemctl show` is replaced."""
 
 import os
 import subprocess
-from dataclasses import replace
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from shlex import quote
+from tempfile import TemporaryDirectory
 
 import pytest
 
-from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.components.monitoring.watchdog import HANGS, WatchdogScript
+from kbootstrap.components.endpoint import fitness, keepalived, nginx
+from kbootstrap.components.monitoring.watchdog import HANGS, config_of
 from kbootstrap.components.service import NGINX
-from kbootstrap.render.renderer import render
+from tests.golden.contexts import TOPOLOGIES
+from tests.unit.agent.servers import install
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_keepalived import FULL
 
@@ -20,20 +21,24 @@ pytestmark = pytest.mark.skipif(
     reason="needs root, nginx and keepalived",
 )
 
-FAST = WatchdogScript(
-    round_seconds=0.02,
-    timeout=0.2,
-    unresponsive=10,
-    etcd_members=PurePosixPath("/run/members"),
-    etcd_ca=PurePosixPath("/run/tls.crt"),
-    etcd_client=PurePosixPath("/run/tls"),
+FAST = config_of(TOPOLOGIES["vip"], TOPOLOGIES["vip"].host("cp1"))._replace(
+    scale=0.06,
+    address="127.0.0.1",
+    apiserver_peers=["https://127.0.0.1:2"],
+    etcd_members="/run/members",
+    etcd_ca="/run/tls.crt",
+    etcd_client=["/run/tls.crt", "/run/tls.key"],
 )
 HOST = f"""\
 set -e
 mount -t tmpfs -o mode=755 none /run; cd /run; mkdir {FAST.directory}; ip link set lo up
-systemctl() {{ cat "/run/$3"; }}; export -f systemctl
+printf '#!/bin/sh\\nshift 2; for unit; do cat /run/$unit; echo; done' >systemctl; chmod +x systemctl; PATH=/run:$PATH
 started() {{ printf 'MainPID=%s\\nActiveState=%s\\n' $! "${{2:-active}}" >"/run/$1"; }}
-watch() {{ setpriv --bounding-set=-all,+kill bash /run/watchdog 127.0.0.1 "$@" >>/run/log 2>&1 & }}
+watch() {{
+  jq '.config.units = ($ARGS.positional | map(capture("(?<key>.*?)=(?<value>.*)")) | from_entries)' $config \\
+    --args "$@" >config
+  setpriv --bounding-set=-all,+kill $agent config >>/run/log 2>&1 &
+}}
 await() {{ for _ in {{1..600}}; do eval "$1" &>/dev/null && return; sleep 0.05; done; echo "never: $1" >&2; exit 1; }}
 gone() {{ await "[ ! -e /proc/$1 ]"; }}
 trap 'sleep 0.1; cat /run/log' EXIT
@@ -41,11 +46,13 @@ trap 'sleep 0.1; cat /run/log' EXIT
 LISTEN = """listen() { exec perl -MIO::Socket -e "\\$s = IO::Socket::$1, Listen => 999) or die; $2"; }"""
 
 
-def restarts(commands: str, script: WatchdogScript = FAST) -> list[str]:
+def restarts(commands: str, scale: float = FAST.scale) -> list[str]:
     """Run the shell commands, and return the watchdog's log."""
-    text = f"{HOST}printf %s {quote(render('watchdog/watchdog.sh.j2', script).decode())} >watchdog\n{commands}"
-    unshared = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-c", text]
-    done = subprocess.run(unshared, capture_output=True, text=True, timeout=120, check=False)
+    with TemporaryDirectory() as directory:
+        *agent, config = install(Path(directory), "watchdog", FAST._replace(scale=scale))
+        text = f"{HOST}agent={quote(' '.join(agent))} config={config}\n{commands}"
+        unshared = ["unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc", "bash", "-c", text]
+        done = subprocess.run(unshared, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     return sorted(done.stdout.replace(" restarting, because", "").splitlines())
 
@@ -60,15 +67,15 @@ listen 'INET->new(LocalPort => 3' sleep & started starting activating
 listen 'INET->new(LocalPort => 4' sleep & started firewalled
 sleep 99 & started closed
 at=https://127.0.0.1
-watch deadlocked=$at:1 socket=/run/s busy=$at:2 starting=$at:3 firewalled=$at:4 closed=$at:5
+watch deadlocked=$at:1 socket=unix:///run/s busy=$at:2 starting=$at:3 firewalled=$at:4 closed=$at:5
 gone $deadlocked; gone $socket; sleep 0.7
 """) == ["deadlocked: it did not respond", "socket: it did not respond"]
 
 
 def test_a_suspended_host_restarts_nothing() -> None:
     commands = """sleep 99 & started daemon; daemon=$!
-watch daemon=; sleep 0.2; kill -STOP $! $daemon; sleep 0.5; kill -CONT $! $daemon; sleep 0.2"""
-    assert restarts(commands, replace(FAST, frozen=10)) == []
+watch daemon=; sleep 1; kill -STOP $! $daemon; sleep 1.5; kill -CONT $! $daemon; sleep 0.5"""
+    assert restarts(commands, 0.2) == []
 
 
 @pytest.mark.parametrize("process", ["$master", "$(pgrep --newest --parent $master)"])
@@ -86,16 +93,16 @@ def test_keepalived_drops_the_vip_of_its_frozen_predecessor() -> None:
     commands = f"""
 ip link add eth0 type veth peer name peer; ip link set peer up; ip link set eth0 up
 ip address add 198.18.0.11/24 dev eth0
-for name in alive useful others; do cp /bin/true endpoint-$name; done
+{fitness.MAKE_DIRECTORIES}
 printf %s {quote(FULL)} >conf
 start() {{ {keepalived.PROGRAM} --dont-fork --vrrp --no-syslog --use-file=/run/conf & started {keepalived.UNIT}; }}
 start; main=$!; watch {keepalived.UNIT}=
 await 'ip address | grep /32'
 kill -STOP $(pgrep --parent $main); await '! pgrep -x keepalived'
 ip address | grep -q /32
-cp --remove-destination /bin/false endpoint-alive; start; await '! ip address | grep /32'
+echo 1 >{fitness.DIRECTORY}/proxy_alive; start; await '! ip address | grep /32'
 """
-    assert restarts(commands, replace(FAST, unresponsive=150)) == [f"{keepalived.UNIT}: it was frozen"]
+    assert restarts(commands, 0.1) == [f"{keepalived.UNIT}: it was frozen"]
 
 
 ETCD = """
@@ -121,7 +128,7 @@ kill -STOP ${{member[2]}} ${{member[3]}}; sleep 1
 kill -STOP ${{member[1]}}; sleep 1; [ ! -s log ]
 kill -CONT ${{member[2]}} ${{member[3]}}; gone ${{member[1]}}
 """
-    assert restarts(commands, replace(FAST, timeout=0.5, without_quorum=10**6)) == ["etcd.service: it was frozen"]
+    assert restarts(commands, 0.15) == ["etcd.service: it was frozen"]
 
 
 def test_an_etcd_member_that_the_quorum_may_need_is_left_alone() -> None:
@@ -129,13 +136,23 @@ def test_an_etcd_member_that_the_quorum_may_need_is_left_alone() -> None:
 kill $!; kill -KILL ${{member[3]}}
 listen 'INET->new(LocalPort => 1' sleep & started etcd.service
 watch etcd.service=http://127.0.0.1:1
-await '[ -e {FAST.directory}/etcd.service ]'; sleep 1.5
+await '[ -e {FAST.directory}/etcd.service ]'; sleep 2
 {HANGS.command}
 """
-    assert restarts(commands, replace(FAST, without_quorum=10**6)) == ["unresponsive etcd.service"]
+    assert restarts(commands) == ["unresponsive etcd.service"]
 
 
 def test_the_only_etcd_member_is_restarted_late() -> None:
     commands = """echo https://127.0.0.1:2380 >members; sleep 99 & started etcd.service; etcd=$!
 watch etcd.service=http://127.0.0.1:1; kill -STOP $etcd; gone $etcd"""
-    assert restarts(commands, replace(FAST, without_quorum=10)) == ["etcd.service: it was frozen"]
+    assert restarts(commands, 0.02) == ["etcd.service: it was frozen"]
+
+
+def test_an_apiserver_is_left_alone_while_the_others_hang_too() -> None:
+    commands = f"""{LISTEN}
+listen 'INET->new(LocalPort => 2' sleep & peer=$!
+listen 'INET->new(LocalPort => 1' sleep & started {FAST.apiserver_unit}; own=$!
+watch {FAST.apiserver_unit}=https://127.0.0.1:1
+await '[ -e {FAST.directory}/{FAST.apiserver_unit} ]'; sleep 2.5; [ ! -s log ]
+kill $peer; gone $own"""
+    assert restarts(commands) == [f"{FAST.apiserver_unit}: it did not respond"]

@@ -136,12 +136,14 @@ def test_services_that_run_replaced_code_require_a_reboot(tmp_path: Path, monkey
         ("system.slice/data.service", "r--p 00000000 fe:01 5   /usr/lib/locale/locale-archive (deleted)"),
         ("system.slice/java.service", "r-xp 00000000 fe:01 6   /tmp/usr/lib/native.so (deleted)"),
         ("system.slice/containerd.service", "r-xp 00000000 fe:01 7   /opt/kbootstrap/containerd/1/shim (deleted)"),
+        ("system.slice/agent.service", f"{libc} (deleted)"),
         ("system.slice/ssh.service", f"{libc} (deleted)"),
         ("kubepods.slice/cri-containerd-1.scope", f"{libc} (deleted)"),
     ]
     for pid, (group, mapping) in enumerate(processes):
         (tmp_path / str(pid)).mkdir()
         (tmp_path / f"{pid}/cgroup").write_text(f"0::/{group}\n")
+        (tmp_path / f"{pid}/cmdline").write_text(f"python3\0{boot.ZIPAPP}\0" if "agent" in group else "other")
         (tmp_path / f"{pid}/maps").write_text(f"7f00-7f10 {mapping}\n")
     for name in ("KERNELS", "_PROCESSES"):
         monkeypatch.setattr(boot, name, tmp_path)

@@ -22,8 +22,7 @@ def load(tmp_path: Path, spec: LabSpec) -> Cluster:
 
 
 def test_the_committed_inventory_matches_the_default_lab() -> None:
-    added = (REPOSITORY / "inventories/lab.yml").read_text().removeprefix(inventory(standard()))
-    assert added.splitlines()[1:] == ["timeouts: {scale: 2}"]
+    assert (REPOSITORY / "inventories/lab.yml").read_text() == inventory(standard())
 
 
 def test_the_inventory_is_valid_and_has_ssh_settings(tmp_path: Path) -> None:

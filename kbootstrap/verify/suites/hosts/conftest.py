@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 from testinfra.host import Host as Remote
 
-from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.model.cluster import Host
 from kbootstrap.verify import layout
 from kbootstrap.verify.runner.backend import COMMAND_SECONDS, create_host
@@ -13,7 +12,7 @@ from kbootstrap.verify.runner.session import REMOTES, SPEC
 from kbootstrap.verify.support.queries import module_commands
 
 EXPECTATIONS: dict[str, Any] = {
-    "package": wanted_packages,
+    "package": layout.packages,
     "module": layout.modules,
     "sysctl": layout.sysctls,
     "unit": layout.units,

@@ -3,7 +3,7 @@
 import pytest
 from testinfra.host import Host as Remote
 
-from kbootstrap.facts.network.proxies import RECOVERING
+from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.verify.support.queries import readyz
 

@@ -164,7 +164,7 @@ def test_a_changed_proxy_is_reloaded() -> None:
 
 def test_the_proxy_starts_without_the_watcher_and_from_any_half_written_state() -> None:
     steps = nginx(ctx(VIP, "cp1"))
-    assert f"ExecStartPre={endpoint.SCRIPT} list" in text(steps, UNIT)
+    assert f'ExecStartPre=/bin/sh -c "{endpoint.WRITE_FULL_LIST}"' in text(steps, UNIT)
     written = [step.path for step in steps if isinstance(step, File)]
     assert written.index(endpoint.SCRIPT) < written.index(unit_path(UNIT)) < written.index(CONFIG)
 
@@ -203,7 +203,8 @@ def test_the_controller_manager_reaches_the_api_like_the_nodes(
     component: Callable[[HostContext], list[Step]], topology: str
 ) -> None:
     place = ctx(TOPOLOGIES[topology], "cp1")
-    assert server(component(place)) == f"https://{nearest_api(place)}"
+    node = ctx(place.cluster, place.cluster.nodes[-1].name) if component is kube_controller_manager else place
+    assert server(component(place)) == f"https://{nearest_api(node)}"
 
 
 def test_priorities_and_peers_differ_from_host_to_host() -> None:

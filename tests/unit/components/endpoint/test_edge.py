@@ -7,10 +7,13 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.components.endpoint.edge import CONFIG, LOGS, RUNTIME, edge
+from kbootstrap.components.service import NGINX
 from kbootstrap.model.sections.applications import Application
 from kbootstrap.steps.file import File
 from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.components.endpoint.test_endpoint_nginx import NGINX, pytestmark  # noqa: F401 - applies here, too
+from tests.unit.contracts.test_agent_endpoint import STREAM
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(not Path(STREAM).exists(), reason="needs nginx's stream module")]
 
 LONGEST = ".".join("x" * 61 for _ in range(4))[:249] + ".com"
 

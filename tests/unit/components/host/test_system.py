@@ -39,7 +39,7 @@ def test_etcd_only_hosts_do_not_forward_packets() -> None:
     assert set(sysctls(EXTERNAL_ETCD, "etcd1")) == {"net.ipv4.tcp_thin_linear_timeouts"}
     assert "net.ipv4.tcp_thin_linear_timeouts" not in sysctls(EXTERNAL_ETCD, "cp1")
     assert modules(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ()
-    assert wanted_packages(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ("ca-certificates", "curl", "dbus")
+    assert wanted_packages(EXTERNAL_ETCD, EXTERNAL_ETCD.host("etcd1")) == ("ca-certificates", "curl", "dbus", "python3")
 
 
 def test_inventory_sysctls_override_defaults() -> None:

@@ -39,8 +39,12 @@ def test_patch_has_the_guards_and_gates_of_reboot(reboot: bool) -> None:
         assert (own.guards, own.gates, own.checks) == (theirs.guards, theirs.gates, theirs.checks)
         assert "reboot" not in own.components
         steps = work._steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN))
-        wanted = [InstallUpdates(Updates((FIX,))), *([RebootIfNeeded(updating=True)] if reboot else [])]
-        assert steps == (wanted if "reboot" in theirs.components else [])
+        wanted = [
+            InstallUpdates(Updates((FIX,))),
+            patch._RESTART_AGENT_IF_NEEDED,
+            *([RebootIfNeeded(updating=True)] if reboot else []),
+        ]
+        assert steps == (wanted if "reboot" in theirs.components else [patch._RESTART_AGENT] * (own.phase == "returns"))
 
 
 class AirGapped(LocalConnection):

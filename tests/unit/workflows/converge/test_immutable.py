@@ -279,11 +279,11 @@ def test_control_planes_hold_a_former_vip_with_an_external_load_balancer() -> No
 
 def test_keepalived_restarts_only_for_another_vip() -> None:
     place = contexts.ctx(made(endpoint={"vip": "198.18.0.101", "former_vips": ["198.18.0.100"]}), "cp1")
-    assert isinstance(keepalived(place)[-1], Unit)
-    assert keepalived(place)[-1].on_change == "reload"
+    last = max(index for index, step in enumerate(keepalived(place)) if isinstance(step, Unit))
+    assert keepalived(place)[last].on_change == "reload"
     place.facts._values.update(as_read(made(), "cp1")._values)
-    assert keepalived(place)[-1].on_change == "restart"
-    assert "hand 198.18.0.100 over" in str(keepalived(place)[-2])
+    assert keepalived(place)[last + 1].on_change == "restart"
+    assert "hand 198.18.0.100 over" in str(keepalived(place)[last])
 
 
 def test_every_key_has_a_migration() -> None:

@@ -130,6 +130,7 @@ def test_what_runs_on_a_load_balancer() -> None:
     assert names == {
         "kube-endpoint-nginx",
         "kube-endpoint-watch",
+        "kube-endpoint-fitness",
         "kube-endpoint-keepalived",
         "kube-edge-nginx",
         "kube-watchdog",

@@ -9,6 +9,7 @@ from kbootstrap.components.monitoring.watchdog import HANGS, UNIT
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.workflows.status.diagnosis import diagnose
+from kbootstrap.workflows.status.hang_diagnosis import hung_units
 from kbootstrap.workflows.status.status import build_full_status
 from kbootstrap.workflows.status.weak_points import weak_points
 from tests.unit.workflows.status.test_runtime import reported, seen
@@ -26,7 +27,7 @@ def frozen(unit):
 
 
 def test_a_hung_nginx_is_not_said_to_recover():
-    fault = {keepalived.VRRP_STATES: VrrpStatus({"api": "FAULT"}, (keepalived.ALIVE_CHECK,))}
+    fault = {keepalived.VRRP_STATES: VrrpStatus({"api": "FAULT"}, ("proxy_alive",))}
     hang, vrrp = reported(cp1=fault | frozen(nginx.UNIT))
     assert hang[:2] == ("cp1", "kube-endpoint-nginx hangs: it is frozen")
     assert all(f"restart {nginx.UNIT}" in advice for _, _, advice in (hang, vrrp, *reported(cp1=fault)))
@@ -57,3 +58,10 @@ def test_restarts_are_only_a_weak_point():
 @pytest.mark.parametrize(("state", "problems"), [({}, 0), ({"loaded": True}, 1), ({"enabled": "masked"}, 1)])
 def test_the_watchdog_is_expected_only_where_it_is_installed(state, problems):
     assert len(reported(w1={UnitState(UNIT): replace(NO_UNIT, **state)})) == problems
+
+
+def test_apiservers_that_hang_together_are_not_to_be_restarted() -> None:
+    hung = {HANGS: HANGS.value(b"unresponsive kube-apiserver.service\n")}
+    for hosts, advice in ((["cp1"], "restart"), (["cp1", "cp2"], "common cause")):
+        status = build_full_status(CLUSTER, seen(dict.fromkeys(hosts, hung)), {}, NOW)
+        assert [advice in problem.hint for problem in hung_units(status, CLUSTER.settings)] == [True] * len(hosts)

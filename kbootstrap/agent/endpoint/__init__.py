@@ -1,0 +1,1 @@
+"""`kube-endpoint`: selects the apiservers for a host's proxy and for the `kubernetes` Service."""

@@ -1,0 +1,1 @@
+"""Tells keepalived whether this host is fit to hold a virtual IP."""

@@ -1,0 +1,67 @@
+"""TLS servers with a readiness endpoint, and the agent's zipapp."""
+
+import os
+import ssl
+import sys
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from http.server import BaseHTTPRequestHandler
+from ipaddress import IPv4Address
+from socketserver import ThreadingTCPServer
+from threading import Thread
+
+from kbootstrap.components.agent import Job
+from kbootstrap.pki.issue import create_ca, issue_certificate
+from kbootstrap.pki.spec import CertificateSpec
+
+PYTHON = os.environ.get("AGENT_PYTHON", sys.executable)
+CA = create_ca("kubernetes-ca", "demo", datetime.now(UTC), 365)
+
+
+def install(directory, name, config):
+    """Write a job's files, and return its command."""
+    _, zipapp, file = Job(name, directory / f"{name}.json").install(config)
+    (directory / "agent.pyz").write_bytes(zipapp.content)
+    file.path.write_bytes(file.content)
+    return [PYTHON, "-I", "-S", str(directory / "agent.pyz"), name, str(file.path)]
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+    def do_GET(self):
+        time.sleep(self.server.response_delay)
+        status, body = self.server.status, self.server.address.encode()
+        self.send_response_only(status)
+        self.send_header(*(("Content-Length", len(body)) if status == 200 else ("Transfer-Encoding", "chunked")))
+        self.end_headers()
+        self.wfile.write(body if status == 200 else b"5000\r\n%s\r\n0\r\n\r\n" % bytes(0x5000))
+        self.close_connection = self.server.closes
+
+
+class Server(ThreadingTCPServer):
+    """Responds with its address, or with a long chunked error, as an apiserver does."""
+
+    daemon_threads, request_queue_size = True, 64
+    status, handshakes, handshake_delay, response_delay, closes = 200, 0, 0, 0, False
+
+    def __init__(self, directory, address="127.0.0.1", name=None, ca=CA):
+        super().__init__((address, 0), Handler)
+        spec = CertificateSpec("server", addresses=(IPv4Address(name or address),), server=True)
+        (directory / "server.pem").write_bytes(b"".join(issue_certificate(ca, spec, datetime.now(UTC), 1)))
+        (directory / "ca.crt").write_bytes(CA.certificate)
+        self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        self.context.load_cert_chain(directory / "server.pem")
+        self.address, self.authority = address, f"{address}:{self.server_address[1]}"
+        Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    def finish_request(self, request, client):
+        self.handshakes += 1
+        time.sleep(self.handshake_delay)
+        with suppress(OSError), self.context.wrap_socket(request, server_side=True) as self.latest:
+            super().finish_request(self.latest, client)
+
+    def server_close(self):
+        self.shutdown()
+        super().server_close()

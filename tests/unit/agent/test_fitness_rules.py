@@ -1,0 +1,67 @@
+"""When a host gives its virtual IPs up."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kbootstrap.agent.fitness.config import ALIVE, OTHERS, USEFUL, Config
+from kbootstrap.agent.fitness.rules import Verdict, decide, next_attempt, rules_of
+from tests.unit.agent.test_endpoint_rules import RESULTS
+
+CONFIG = Config("", "", ["p:1", "p:2"], "p:3", ["a:1", "b:1"], ["a:2"])
+RULES = rules_of(CONFIG)
+
+
+def after(name, attempts):
+    verdict = Verdict()
+    for word in attempts.split():
+        verdict, _ = decide(RULES[name], verdict, [RESULTS[letter].outcome for letter in word])
+    return verdict
+
+
+@pytest.mark.parametrize(
+    ("name", "attempts", "is_fit"),
+    [
+        (ALIVE, ".R .. .R", True),
+        (ALIVE, ".R .R", False),
+        (ALIVE, "S. S. ..", False),
+        (ALIVE, "S. S. .. ..", True),
+        (USEFUL, "E", True),
+        (USEFUL, "E S", False),
+        (USEFUL, "E E .", True),
+        (USEFUL, "E E L", False),
+        (USEFUL, "E E ?", True),
+        (OTHERS, "U UU. U UU.", True),
+        (OTHERS, "R RRR RRR", True),
+        (OTHERS, "U UUL UUL", True),
+        (OTHERS, "U UUU", False),
+    ],
+)
+def test_the_verdict(name, attempts, is_fit):
+    assert after(name, attempts).is_fit == is_fit
+
+
+def test_one_peer_is_tried_in_turn_and_all_only_after_a_failure():
+    assert [next_attempt(RULES[OTHERS], Verdict(), turn) for turn in (1, 2)] == [
+        (["tcp://b:1"], 0.3),
+        (["tcp://a:1"], 0.3),
+    ]
+    assert next_attempt(RULES[OTHERS], after(OTHERS, "U"), 0) == (["tcp://a:1", "tcp://b:1", "tcp://a:2"], 0.7)
+
+
+def test_slow_hosts_have_longer_timeouts():
+    assert [rule.timeout for rule in rules_of(CONFIG._replace(scale=4)).values()] == [4, 20, 2.8]
+
+
+def test_a_load_balancer_needs_no_apiserver():
+    assert rules_of(CONFIG._replace(api="")) == {ALIVE: RULES[ALIVE], USEFUL: RULES[OTHERS]}
+
+
+@given(st.sampled_from(list(RULES)), st.text(".LT? "))
+def test_the_agents_own_trouble_never_makes_a_host_unfit(name, attempts):
+    assert after(name, attempts).is_fit
+
+
+@given(st.sampled_from(list(RULES)), st.text(".ERSUL "))
+def test_every_host_recovers(name, attempts):
+    assert after(name, f"{attempts} . . .") == Verdict()
