@@ -22,6 +22,8 @@ class Baseline(BaseModel):
     """The number of pods that had not failed. The records of 0.6.0 lack this and `failed`."""
     failed: Mapping[str, frozenset[str]] = {}
     """The names of failed pods. They stay in the API long after they were replaced."""
+    deleted: tuple[PodState, ...] = ()
+    """Failed pods that kbootstrap has deleted since. They too count until they are replaced."""
 
     @classmethod
     def of(cls, run: str, queries: tuple[str, ...], pods: Collection[PodState]) -> Self:
@@ -41,6 +43,7 @@ class Baseline(BaseModel):
             queries=tuple(dict.fromkeys((*self.queries, *earlier.queries))),
             unhealthy={**self.unhealthy, **earlier.unhealthy},
             replicas={**self.replicas, **{owner: earlier.replicas.get(owner, 1) for owner in earlier.unhealthy}},
+            deleted=earlier.deleted,
             failed={**self.failed, **{owner: earlier.failed.get(owner, frozenset()) for owner in earlier.unhealthy}},
         )
 
@@ -50,7 +53,7 @@ class Baseline(BaseModel):
         Counts are compared because a rescheduled pod gets a new name. A failed pod counts until it is replaced.
         """
         worse = []
-        for owner, group in grouped(pods, _owner).items():
+        for owner, group in grouped((*pods, *self.deleted), _owner).items():
             replicas = _replicas(group)
             missing = max(0, self.replicas.get(owner, 1) - len(replicas))
             failed = [pod for pod in group if _has_failed(pod) and pod.name not in self.failed.get(owner, ())]

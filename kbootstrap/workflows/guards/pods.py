@@ -51,9 +51,8 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
     if is_rollout and not earlier:
         wait_for_open_gates(ctx)
     baseline = _read_baseline(ctx, earlier)
-    if baseline and is_rollout:
-        with _MEMORY:
-            ctx.memory[BASELINE + name] = baseline.model_dump_json()
+    if baseline:
+        _remember(ctx, baseline)
     yield
     if baseline is None:
         ctx.note("the pods could not be listed beforehand, so new pod failures cannot be detected")
@@ -101,6 +100,12 @@ def broken_nodes(ctx: GuardContext, baseline: Baseline) -> set[str]:
     return {pod.node for pod in failing} - serving
 
 
+def _remember(ctx: GuardContext, baseline: Baseline) -> None:
+    with _MEMORY:
+        if ctx.memory.get(ROLLOUT) == ctx.run:
+            ctx.memory[BASELINE + ctx.host.name] = baseline.model_dump_json()
+
+
 def _forget(ctx: GuardContext, name: str) -> None:
     with _MEMORY:
         ctx.memory.pop(BASELINE + name, None)
@@ -137,12 +142,15 @@ def _failing_pods(ctx: GuardContext, baseline: Baseline, pods: Sequence[PodState
 
 def _wait_for_pods(ctx: GuardContext, baseline: Baseline) -> list[str]:
     """Wait for the pods after work on a host, and describe those that fail. One that is deleted here keeps counting."""
-    deleted: list[PodState] = []
 
     def find_failures() -> list[str]:
         pods = _pods(ctx, baseline.queries)
-        failures = _failing_pods(ctx, baseline, None if pods is None else [*pods, *deleted])
-        deleted.extend(_skip_backoff(ctx, pods or ()))
+        failures = _failing_pods(ctx, baseline, pods)
+        if deleted := tuple(_skip_backoff(ctx, pods or ())):
+            baseline.deleted = tuple(
+                {(pod.namespace, pod.owner, pod.node): pod for pod in baseline.deleted + deleted}.values()
+            )
+            _remember(ctx, baseline)
         return failures
 
     return _settle(ctx, find_failures)

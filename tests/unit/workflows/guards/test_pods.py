@@ -96,11 +96,13 @@ def test_a_daemonset_does_not_wait_for_its_backoff() -> None:
     assert sum("--namespace=default delete pod b " in command for command in found.hosts["cp1"].commands) == 1
 
 
-def test_a_deleted_pod_must_be_replaced() -> None:
-    found = stage(pod("a", **DNS), pod("b", **DNS, **SHUT_DOWN), "")
-    with pytest.raises(CheckFailed) as caught, no_new_failures(found.ctx("w1")):
-        pass
-    assert caught.value.output == "default/b (NodeShutdown on w1)"
+def test_a_deleted_pod_must_be_replaced_also_for_the_next_run() -> None:
+    ctx = stage(pod("a", **DNS), pod("b", **DNS, **SHUT_DOWN), "").ctx("w1")
+    for run in ("first", "resumed"):
+        ctx.memory["rollout"] = run
+        with pytest.raises(CheckFailed) as caught, no_new_failures(replace(ctx, run=run)):
+            pass
+        assert caught.value.output == "default/b (NodeShutdown on w1)"
 
 
 def test_the_gate_that_an_earlier_release_left_open_passes() -> None:
