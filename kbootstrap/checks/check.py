@@ -48,7 +48,10 @@ class Check:
     """A condition to wait for instead of a probe."""
 
     def script(self, scale: float = 1.0) -> str:
-        """Return shell code that exits 0 once the probe succeeds, or 1 with its last output at the deadline."""
+        """Return shell code that exits 0 once the probe succeeds, or 1 with its last output at the deadline.
+
+        `scale` also lengthens the interval: on a slow host, the probes would starve the daemon that they wait for.
+        """
         return f"""\
 deadline=$(( $(date +%s) + {max(1, round(self.deadline * scale))} ))
 remaining() {{ left=$(( deadline - $(date +%s) )); [ "$left" -gt 0 ] && echo "$left" || echo 1; }}
@@ -56,6 +59,6 @@ while :; do
   if reply=$( ( {self.probe}
   ) 2>&1 ); then exit 0; fi
   if [ "$(date +%s)" -ge "$deadline" ]; then printf '%s\\n' "$reply"; exit 1; fi
-  sleep {self.interval}
+  sleep {self.interval * max(1, scale):g}
 done
 """

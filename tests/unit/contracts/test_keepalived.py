@@ -59,6 +59,16 @@ def test_a_verdict_counts_at_the_start_and_ends_with_its_file() -> None:
     assert status == VrrpStatus({"kube_endpoint": "MASTER"}, ())
 
 
+def test_two_verdicts_survive_a_reload_and_end_one_by_one() -> None:
+    other = fitness.DIRECTORY / "proxy_alive"
+    then = f"""\
+logged 'Entering MASTER'; echo 1 | tee {VERDICT} >{other}; logged FAULT; : >/run/log
+kill -HUP $MAINPID; logged Reloading; sleep 0.5; rm {other}; sleep 0.5
+if grep BACKUP /run/log; then exit 1; fi
+rm {VERDICT}; logged 'Entering MASTER'"""
+    assert status_after(then) == VrrpStatus({"kube_endpoint": "MASTER"}, ())
+
+
 def test_a_reload_from_scripts_to_files_keeps_the_vip_until_a_check_fails() -> None:
     then = f"""\
 logged 'Entering MASTER'; : >/run/log; printf %s {quote(FULL)} >/run/conf
