@@ -13,7 +13,7 @@ Vagrant.configure("2") do |config|
     {cpu}
     libvirt.kernel = "{box.kernel}"
     libvirt.initrd = "{box.initrd}"
-    libvirt.cmd_line = "root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off quiet"
+    libvirt.cmd_line = "root=/dev/vda rw console=ttyS0 net.ifnames=0 mitigations=off quiet {kernel_args}"
     libvirt.disk_driver :cache => "unsafe"
     libvirt.graphics_type = "none"
     libvirt.video_type = "none"
@@ -34,6 +34,7 @@ _EMULATOR = f"""\
 for word; do
   shift
   [ "$word" != tcg ] || word={accelerator.TCG}
+  [ "$word" != max ] || word={accelerator.EMULATED_CPU}
   set -- "$@" "$word"
 done
 exec qemu-system-x86_64 "$@"
@@ -45,7 +46,8 @@ def write(home: Path, box: Box, *, emulated: bool) -> None:
     emulator = home / "emulator"
     write_program(emulator, _EMULATOR)
     cpu = _TRANSLATOR.format(emulator=emulator) if emulated else _KVM
-    (home / "Vagrantfile").write_text(_VAGRANTFILE.format(box=box, cpu=cpu))
+    kernel_args = accelerator.EMULATED_KERNEL_ARGS if emulated else ""
+    (home / "Vagrantfile").write_text(_VAGRANTFILE.format(box=box, cpu=cpu, kernel_args=kernel_args))
 
 
 def write_program(path: Path, text: str) -> None:

@@ -97,6 +97,7 @@ def make(directory: Path, sandbox: Sandbox, box: Box, note: Note) -> Project:
         text += f"artifacts: {{versions: {LAB_VERSIONS}}}\n"
         if emulated:
             text = (text if original.name == _SMALLEST else text.replace("cpus: 2", "cpus: 1")) + _EMULATED
+            text = text.replace("{memory: 1536}", "{memory: 1536, cpus: 1}")  # one CPU is cheaper to emulate
             text += f"timeouts: {{scale: {8 * SLOWDOWN}}}\n"
         (directory / "inventories" / original.name).write_text(text)
     programs = directory / "bin"

@@ -10,6 +10,12 @@ KVM = "kvm"
 TCG = "tcg,thread=multi,tb-size=512"
 """Emulation with a 512 MiB translation cache, allocated on demand. A control plane does not fit into 128 MiB (17 bytes
 per byte of guest code): the cache was flushed 155 times in ten minutes of an `up`."""
+EMULATED_CPU = "max,-erms,-la57,-smap,-smep,-umip"
+"""The CPU model, without speed or security features that slow emulation: byte-wise copying (erms) takes three times as
+long, and la57 adds a fifth page-table level to walk. Booting takes 27.6 s instead of 30.9 s."""
+EMULATED_KERNEL_ARGS = "norandmaps tsc=reliable"
+"""With fixed addresses, QEMU reuses its translations of shared libraries: curl starts in 0.11 s instead of 0.24 s.
+A guest with several CPUs would distrust the TSC, and read an emulated HPET for every timestamp."""
 
 _DEVICE = Path("/dev/kvm")
 _PROBE_SECONDS = 10

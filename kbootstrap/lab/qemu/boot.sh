@@ -9,6 +9,7 @@
 #   LAB_QEMU      the emulator, with options for its machine   LAB_CONSOLE  the name of its serial port
 #   LAB_ACCEL, LAB_CPU_MODEL   the accelerator (tcg, kvm) and the CPU model
 #   LAB_MEMORY, LAB_CPUS       how large it is (MiB)
+#   LAB_KERNEL_ARGS            further arguments of the kernel
 set -eu
 
 for cgroup in $LAB_CGROUPS; do echo $$ >"$cgroup/supervisor/cgroup.procs"; done
@@ -24,7 +25,7 @@ exec nsenter --net="/run/netns/$LAB_SWITCH" -- $LAB_QEMU \
     -name "$LAB_MACHINE" -nodefaults -no-user-config -display none -serial stdio \
     -accel "$LAB_ACCEL" -cpu "$LAB_CPU_MODEL" -smp "$LAB_CPUS" -m "$LAB_MEMORY" \
     -kernel "$LAB_KERNEL" -initrd "$LAB_INITRD" \
-    -append "root=/dev/vda rw console=$LAB_CONSOLE net.ifnames=0 mitigations=off panic=1 quiet" \
+    -append "root=/dev/vda rw console=$LAB_CONSOLE net.ifnames=0 mitigations=off panic=1 quiet $LAB_KERNEL_ARGS" \
     -drive "file=$LAB_DIR/disk,format=raw,if=virtio,cache=unsafe,discard=unmap" \
     -netdev "tap,id=net,ifname=$LAB_HOST,script=no,downscript=no" \
     -device "virtio-net-pci,netdev=net,mac=$LAB_MAC,romfile=" -device virtio-rng-pci

@@ -10,7 +10,7 @@ from kbootstrap.lab.base import Recipe
 from kbootstrap.lab.command import run
 from kbootstrap.lab.contents import HostFile
 from kbootstrap.lab.host import Boot, Host
-from kbootstrap.lab.qemu.accelerator import KVM
+from kbootstrap.lab.qemu.accelerator import EMULATED_CPU, EMULATED_KERNEL_ARGS, KVM
 from kbootstrap.lab.spec import Hardware
 
 _DISK = "8G"
@@ -18,9 +18,6 @@ _DISK = "8G"
 _DISK_SECONDS = 300
 _EMULATED_WEIGHT = 4
 """The CPU weight relative to other hosts: an emulated host takes at least ten times as long for the same work."""
-_EMULATED_CPU = "max,-erms,-la57,-smap,-smep,-umip"
-"""The CPU model, without speed or security features that slow emulation: byte-wise copying (erms) takes three times as
-long, and la57 adds a fifth page-table level to walk. Booting takes 27.6 s instead of 30.9 s."""
 
 _ARM64 = {"LAB_QEMU": "qemu-system-aarch64 -machine virt", "LAB_CONSOLE": "ttyAMA0", "LAB_CPU_MODEL": "cortex-a72"}
 """A CPU model without pointer authentication, which is slow to emulate."""
@@ -83,7 +80,8 @@ class VirtualMachine(Host):
             "LAB_KERNEL": str(kernel(self.base)),
             "LAB_INITRD": str(_boot_file(self.base, "initrd.img-*")),
             "LAB_ACCEL": self.accelerator,
-            "LAB_CPU_MODEL": _EMULATED_CPU if emulated else "max",
+            "LAB_CPU_MODEL": EMULATED_CPU if emulated else "max",
+            "LAB_KERNEL_ARGS": EMULATED_KERNEL_ARGS if emulated else "",
             "LAB_MEMORY": str(self.hardware.memory),
             "LAB_CPUS": str(self.hardware.cpus),
             **(_ARM64 if self.hardware.arch == "arm64" else {}),

@@ -34,6 +34,7 @@ def test_it_boots_the_kernel_of_its_base(tmp_path: Path) -> None:
         "LAB_KERNEL": f"{tmp_path}/base/boot/vmlinuz-6.1.0-1",
         "LAB_INITRD": f"{tmp_path}/base/boot/initrd.img-6.1.0-1",
         "LAB_ACCEL": "tcg",
+        "LAB_KERNEL_ARGS": "norandmaps tsc=reliable",
         "LAB_MEMORY": "1024",
         "LAB_CPUS": "1",
     }
