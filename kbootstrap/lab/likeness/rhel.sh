@@ -31,7 +31,7 @@ package() { # NAME TAGS SECTIONS FILE...: describes a package that takes the fil
 }
 
 # Those of a minimal installation have no files: Debian's stay in place.
-present='ca-certificates dbus diffutils iproute iptables-nft kmod nftables openssh-clients procps-ng tar util-linux'
+present='ca-certificates dbus diffutils iproute iptables-nft kmod nftables openssh-clients procps-ng python3 tar util-linux'
 for name in $present curl perl-Errno perl-IO perl-Socket; do package "$name" '' ''; done
 package curl-minimal "$(printf 'Provides: curl = 1\nConflicts: curl')" ''
 package rocky-release "Provides: system-release, system-release(releasever) = $major" ''
