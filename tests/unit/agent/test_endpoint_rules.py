@@ -8,9 +8,7 @@ from kbootstrap.agent.endpoint.health import READY, Health, choose
 from kbootstrap.agent.endpoint.rules import History, Round, State, decide
 from kbootstrap.agent.results import Outcome, Result
 
-RESULTS = {
-    letter: Result(Outcome[name], name.lower()) for letter, name in zip(".ERTSUL?", Outcome.__members__, strict=True)
-}
+RESULTS = {".ERTSUL?"[index]: Result(outcome, outcome.name.lower()) for index, outcome in enumerate(Outcome)}
 ROUNDS = st.lists(st.text("...ERTSUL?", min_size=3, max_size=3), max_size=60).map(" ".join)
 
 
@@ -29,7 +27,7 @@ class Watcher:
 
     def play(self, rounds):
         for word in rounds.split():
-            results = dict(zip("abc", map(RESULTS.get, word), strict=True))
+            results = {address: RESULTS[word[index]] for index, address in enumerate("abc")}
             seen = Round(results, dict.fromkeys(self.pending, RESULTS[self.final]), self.health, self.out)
             self.state, self.last = decide(self.state, seen, self.now, *self.timing)
             before, self.pending = self.chosen, self.last.final_checks
