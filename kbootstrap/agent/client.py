@@ -41,8 +41,8 @@ class Client:
 
     def __init__(self, url: str, tls: Tls, *, keep_alive: bool = True) -> None:
         self._scheme, _, self._location = url.partition("://")
-        authority, _, path = self._location.partition("/")
-        self._host, _, self._port = authority.partition(":")
+        netloc, _, path = self._location.partition("/")
+        self._host, _, self._port = netloc.partition(":")
         self._path, self._tls, self._keep_alive = f"/{path}", tls, keep_alive
         self._socket: socket.socket | None = None
         self._responses = 0

@@ -257,8 +257,8 @@ def vip_held(scope: CheckContext) -> Check:
 def balancer_ready(scope: CheckContext) -> Check:
     """Check that the host's proxies are up and that it can take over a virtual IP.
 
-    keepalived starts before the proxies listen. It needs two consecutive successful health checks, and up to two more
-    intervals to act on them. Before that, no host would take over the next load balancer's address.
+    keepalived starts before the proxies listen. The agent needs two successful health checks, and keepalived
+    some more time to leave its fault state. Before that, no host would take over the next load balancer's address.
     """
     check_interval = ceil(scope.cluster.settings.timeouts.of_daemons)
     return Check(

@@ -77,7 +77,7 @@ class Actions(NamedTuple):
 
 
 def decide(state: State, seen: Round, now: float, interval: float, scale: float) -> tuple[State, Actions]:
-    """Judge the apiservers after a round of checks."""
+    """Classify the apiservers after a round of checks."""
     ready = [seen.results[address].outcome for address, health in seen.health.items() if health.is_ready]
     has_healthy = Outcome.OK in ready
     evidence = _evidence([result.outcome for result in seen.results.values()], has_healthy)

@@ -36,7 +36,7 @@ def sample_process(pid: int) -> Process | None:
 
 
 def is_busy(processes: Iterable[Process]) -> bool:
-    """Whether a thread runs, waits for a CPU or a disk, or is stopped, which is judged separately."""
+    """Whether a thread runs, waits for a CPU or a disk, or is stopped, which has a rule of its own."""
     for process in processes:
         with suppress(FileNotFoundError, ProcessLookupError):
             for thread in os.listdir(f"/proc/{process.pid}/task"):

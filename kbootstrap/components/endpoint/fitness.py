@@ -28,7 +28,7 @@ DIRECTORY = PurePosixPath("/run/kube-endpoint-fitness")
 ALIVE_SCRIPT = LIBEXEC / "endpoint-alive"
 USEFUL_SCRIPT = LIBEXEC / "endpoint-useful"
 MAKE_DIRECTORIES = f"/bin/mkdir -p {DIRECTORY} {health.DIRECTORY}"
-"""keepalived ignores a file whose directory is missing when it starts, or is created anew."""
+"""keepalived ignores a file whose directory is missing when it starts, or is recreated."""
 
 PROXY_RUNNING, EDGE_RUNNING = "proxy_running", "edge_running"
 """The checks that the units of the two proxies keep themselves, without the agent."""

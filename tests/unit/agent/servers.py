@@ -53,7 +53,7 @@ class Server(ThreadingTCPServer):
         (directory / "ca.crt").write_bytes(CA.certificate)
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(directory / "server.pem")
-        self.address, self.authority = address, f"{address}:{self.server_address[1]}"
+        self.address, self.netloc = address, f"{address}:{self.server_address[1]}"
         Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
 
     def finish_request(self, request, client):

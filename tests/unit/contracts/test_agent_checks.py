@@ -22,7 +22,7 @@ def check(client, timeout=30):
 
 
 def client_of(server, directory):
-    return Client(f"https://{server.authority}/readyz", Tls(str(directory / "ca.crt")))
+    return Client(f"https://{server.netloc}/readyz", Tls(str(directory / "ca.crt")))
 
 
 def drop_packets(stream):

@@ -57,7 +57,7 @@ class Proxy:
         until((directory / "nginx.pid").exists)
 
     def list_servers(self, *addresses):
-        servers = Servers(tuple(self.servers[address].authority for address in addresses))
+        servers = Servers(tuple(self.servers[address].netloc for address in addresses))
         (self.directory / "servers").write_bytes(render("nginx/servers.conf.j2", servers))
 
     def start(self, *command, **options):
@@ -76,9 +76,9 @@ class Proxy:
     def shown(self):
         return {row[0]: row[1:] for row in (line.split("\t") for line in self.run("show")[1].splitlines())}
 
-    def connect(self, authority=None):
+    def connect(self, netloc=None):
         context = ssl._create_unverified_context()
-        return closing(HTTPSConnection(authority or f"127.0.0.1:{self.port}", timeout=30, context=context))
+        return closing(HTTPSConnection(netloc or f"127.0.0.1:{self.port}", timeout=30, context=context))
 
     def open_to(self, address):
         connections = (self.stack.enter_context(self.connect()) for _ in range(9))
@@ -152,7 +152,7 @@ def test_wrong_arguments_and_files(proxy, tmp_path):
 
 def test_a_slow_apiserver_keeps_its_connections_and_a_failing_one_loses_those_of_nginx(proxy, tmp_path):
     slow, failing = proxy.open_to(B), proxy.open_to(C)
-    direct = proxy.stack.enter_context(proxy.connect(proxy.servers[C].authority))
+    direct = proxy.stack.enter_context(proxy.connect(proxy.servers[C].netloc))
     ask(direct)
     proxy.servers[B].handshake_delay, proxy.servers[C].status = 1.3, 500
     proxy.start(*proxy.command, "watch", "1")
@@ -182,7 +182,7 @@ def test_the_watcher_notifies_systemd_and_ends_an_expired_maintenance(proxy, tmp
 
 def test_the_fitness_follows_the_proxy_and_the_apiserver(proxy, tmp_path):
     server, booting = proxy.servers[A], f"127.0.0.1:{free_port()}"
-    config = fitness.Config(str(tmp_path), proxy.config.ca, [proxy.alive], server.authority, [booting])
+    config = fitness.Config(str(tmp_path), proxy.config.ca, [proxy.alive], server.netloc, [booting])
     proxy.command = install(tmp_path, "fitness", config)
     assert [proxy.run(name) for name in (fitness.ALIVE, fitness.USEFUL, fitness.OTHERS)] == [(0, "")] * 3
     proxy.start(*proxy.command, "watch")

@@ -48,7 +48,7 @@ class Site:
             monkeypatch.setattr(planner, name, lambda *_: None)
         monkeypatch.setattr(local_files, "read_facts", self._read)
 
-    def _fetch(self, hosts, facts, *_):
+    def _fetch(self, hosts, facts, *_, **__):
         ctx, files = contexts.ctx(hosts.cluster, "cp1"), artifacts.read_inventory_files(hosts.cluster)
         files.update(artifacts.read_daemon_files(hosts.cluster))
         return artifacts.ClusterArtifacts(ctx.release, dict.fromkeys(facts, ctx.artifacts), {}, files)
