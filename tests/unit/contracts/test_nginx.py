@@ -128,7 +128,7 @@ def served(nodes: tuple[Node, ...], *running: Node, **application: object) -> It
         Host("lb1", IPv4Address(f"{NET}.91"), frozenset({Role.LOAD_BALANCER})),
         *(Host(f"w{node.number}", IPv4Address(node.address), frozenset({Role.WORKER})) for node in nodes),
     )
-    shop = {"protocol": "http", "server_names": ["shop.example.com"], "node_port": NODE_PORT, "timeout_seconds": 1}
+    shop = {"protocol": "http", "server_names": ["shop.example.com"], "node_port": NODE_PORT, "timeout_seconds": 9}
     settings = {"endpoint": {"mode": "external", "vip": "198.18.0.100"}, "applications": {"shop": shop | application}}
     with ExitStack() as stack:
         # Not pytest's own directory, which nginx's workers cannot access.
@@ -159,14 +159,9 @@ def served(nodes: tuple[Node, ...], *running: Node, **application: object) -> It
         process = subprocess.Popen([NGINX, "-c", f"{at}/config/{CONFIG.name}", "-g", "daemon off;"])
         stack.callback(process.wait, 10)
         stack.callback(process.terminate)
-        until(lambda: process.poll() is not None or listens(VIP, 80 + PORT_OFFSET))
+        until(lambda: process.poll() is not None or (at / "run/nginx.pid").exists())  # all ports listen by then
         assert process.poll() is None
         yield here
-
-
-def listens(address: str, port: int) -> bool:
-    with socket.socket() as one:
-        return one.connect_ex((address, port)) == 0
 
 
 def make_certificate(path: Path) -> None:
@@ -184,14 +179,14 @@ HTTPS: Mapping[str, object] = {"protocol": "https", "certificate": "/shop.crt", 
 
 def test_a_slow_request_is_sent_to_one_node_only() -> None:
     shop = nodes()
-    with served(shop, *shop) as proxy:
+    with served(shop, *shop, timeout_seconds=1) as proxy:
         assert proxy.ask("shop.example.com", "/slow")[0] == 504
     assert [request for node in shop for request in node.requests] == ["GET /slow"]
 
 
 def test_slow_requests_do_not_block_other_clients() -> None:
     shop = nodes()
-    with served(shop, *shop) as proxy, ThreadPoolExecutor() as pool:
+    with served(shop, *shop, timeout_seconds=1) as proxy, ThreadPoolExecutor() as pool:
         slow = [pool.submit(proxy.ask, "shop.example.com", "/slow") for _ in range(6)]
         assert {one.result()[0] for one in slow} == {504}
         assert {node.requests.count("GET /slow") for node in shop} == {2}, "all nodes have failed by nginx's count"
@@ -206,7 +201,7 @@ def test_nodes_that_refuse_connections_or_time_out_are_skipped() -> None:
             waiting = stack.enter_context(socket.socket())
             waiting.setblocking(False)
             waiting.connect_ex((silent.address, NODE_PORT))
-        with served((silent, refuses, up), up, timeout_seconds=10) as proxy:
+        with served((silent, refuses, up), up) as proxy:
             answers = [proxy.ask("shop.example.com", method=method) for method in ("GET", "POST") * 4]
     assert answers == [(200, up.address)] * 8
 
