@@ -15,10 +15,11 @@ from benchmarks.cpu import cpu_command
 from benchmarks.report import columns, digits
 from benchmarks.testbed import temporary_testbed
 from benchmarks.writer import RATE, Writer
+from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.components.control_plane import backup, etcd
 from kbootstrap.errors import CheckFailed
-from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment, parse_segment
+from kbootstrap.facts.installed.changes import Segment, parse_segment
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Track

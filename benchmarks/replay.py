@@ -16,11 +16,10 @@ from tempfile import TemporaryDirectory
 
 from benchmarks.continuous import DAY_SECONDS
 from benchmarks.writer import RATE
+from kbootstrap.agent.backup.config import ROUND_SECONDS, Config
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.backups.serving.replay import read_keys
-from kbootstrap.components.control_plane.backup import BackupScript
 from kbootstrap.errors import CheckFailed
-from kbootstrap.facts.installed.changes import ROUND_SECONDS
 from tests.e2e.small_cluster import KUBERNETES, segment_lines, segment_path, small_cluster, write_segment
 from tests.unit.backups.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
 
@@ -60,7 +59,7 @@ def measure(rounds: int, log: Callable[[str], None], copies: float = 1.0) -> Day
     with TemporaryDirectory() as name:
         factory, secrets = _snapshot(Path(name))
         rewrites = cycle(secrets.items())
-        limits = {one: BackupScript.__dataclass_fields__[one].default for one in ("replay_bytes", "replay_ratio")}
+        limits = {one: Config._field_defaults[one] for one in ("replay_bytes", "replay_ratio")}
         due = max(limits["replay_bytes"], limits["replay_ratio"] * len(factory.database))
         length = due // len(segment_lines(0, 0, [*islice(rewrites, WRITES)])) + 2  # it follows the round that is over
         log(f"replay: {length * WRITES:,} changes after a snapshot of {len(factory.database) / 1e6:.0f} MB")

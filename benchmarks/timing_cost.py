@@ -12,10 +12,11 @@ import pyrage  # type: ignore[import-untyped]
 from benchmarks import kwok
 from benchmarks.continuous import DAY_SECONDS, segments_within
 from benchmarks.testbed import Testbed, temporary_testbed
+from kbootstrap.agent.backup.config import ROUND_SECONDS
+from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.components.control_plane import backup
 from kbootstrap.components.endpoint import health
 from kbootstrap.errors import CommandFailed
-from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.kube.client import Client
 from kbootstrap.workflows.hosts.access import connect_hosts

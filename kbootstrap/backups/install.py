@@ -9,7 +9,7 @@ from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.backups.hosts import backup_needs, reachable_members
 from kbootstrap.components.binaries import backup_binaries
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane.backup import backup
+from kbootstrap.components.control_plane.backup import SCRIPT, backup
 from kbootstrap.components.control_plane.etcd_tools import FALLBACK, etcd_tools
 from kbootstrap.components.host.packages import backup_packages
 from kbootstrap.distros.catalogue import distro_of
@@ -18,9 +18,11 @@ from kbootstrap.engine.plan import make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import is_selected
 from kbootstrap.errors import Advice, CheckFailed
-from kbootstrap.events import Sink, ignore
+from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.fact import Facts, read_facts
+from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PACKAGE, REINSTALL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.create import create_pki
@@ -37,6 +39,7 @@ from kbootstrap.workflows.planning.binaries import choose_binaries, files_of
 from kbootstrap.workflows.planning.installed import InstalledArtifacts
 from kbootstrap.workflows.planning.planner import ExtraSteps, PlanContext
 
+_HAS_BACKUPS = Succeeds(f"[ -x {SCRIPT} ]")
 PHASE = "backup-tools"
 PLAYBOOK = Playbook(name="backup", phases=(Phase(phase=PHASE, hosts="etcd", components=("backup",)),))
 
@@ -56,7 +59,7 @@ class InstallBackups:
 
 
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> PlanContext:
-    wanted = (Identity(), InstalledPackages(), layout_of(cluster).etcd_status)
+    wanted = (Identity(), InstalledPackages(), layout_of(cluster).etcd_status, HAS_PYTHON, _HAS_BACKUPS)
     facts = on_all(connections, lambda _name, host: read_facts(host, wanted))
     distros = {name: distro_of(seen[Identity()]) for name, seen in facts.items()}
     packages = {name: distros[name].package_names(backup_packages(cluster, cluster.host(name))) for name in facts}
@@ -71,6 +74,9 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -
 
     def steps(_phase: Phase, ctx: HostContext) -> list[Step]:
         name, environment = ctx.host.name, proxy.environment if proxy else {}
+        if ctx.facts[_HAS_BACKUPS] and not ctx.facts[HAS_PYTHON] and PACKAGE not in missing[name]:
+            emit(Note(f"{NO_PYTHON}, so its backups keep their program and settings; {REINSTALL}", name, "warning"))
+            return []
         tools = Packages(packages[name], fetched.packages.get(name), {}, environment, ctx.distro)
         return [*etcd_tools(ctx), tools, *backup(ctx)]
 

@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from kbootstrap.agent.storage.moments import History
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.hosts import etcd_hosts
 from kbootstrap.backups.volumes.runs import last_volume_runs
@@ -11,8 +12,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import BackupListing
-from kbootstrap.facts.installed.changes import DAMAGED, RecordedChanges, parse_segment
-from kbootstrap.facts.installed.moments import unbroken_chains
+from kbootstrap.facts.installed.changes import RecordedChanges, unbroken_chains
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES, refresh
@@ -58,15 +58,14 @@ def list_from_here(
 ) -> tuple[BackupListing, RecordedChanges]:
     """Replace a host's record of the targets with what this machine finds there. A bare host has no record."""
     locations, chains = dict(listing.locations), dict(recorded.chains)
-    owner = "" if recorded.owner is None else recorded.owner or "-"
     with target_sources(cluster, emit) as targets:
         for target in targets:
             try:
                 copies = target.location().copies()
-                names = [name for name in target.segments() if parse_segment(name.removesuffix(DAMAGED))]
+                history = History((), target.segments(), recorded.owner)
             except CommandFailed as error:
                 emit(Note(f"{error.message}; the list has what it held before", level="warning"))
                 continue
             emit(Note(f"{target.name} was listed from this machine"))
-            locations[target.name], chains[target.name] = copies, unbroken_chains(names, owner=owner)
+            locations[target.name], chains[target.name] = copies, unbroken_chains(history)
     return replace(listing, locations=locations), replace(recorded, chains=chains)

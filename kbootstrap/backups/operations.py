@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TypeVar
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.backups.archives.pruning import prune_target
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.hosts import backup_needs, etcd_hosts, reachable_members
@@ -17,7 +18,6 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection

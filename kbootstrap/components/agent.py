@@ -20,7 +20,7 @@ from kbootstrap.steps.step import Change, Paths, Step, quote
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
 
-_REFUSAL = f"{NO_PYTHON}, so the host keeps its present health checks; {REINSTALL}"
+_REFUSAL = f"{NO_PYTHON}, so the host keeps its present programs; {REINSTALL}"
 _REQUIRE_PYTHON = Command(
     "check that Python can run the agent",
     f"{HAS_PYTHON.command} 2>/dev/null || {{ echo {quote(_REFUSAL)} >&2; exit 1; }}",
@@ -31,8 +31,13 @@ _REQUIRE_PYTHON = Command(
 
 class _Zipapp(File):
     def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        """Write the file only for the first job of a plan."""
+        """Write the file only once in a plan."""
         return None if self.path in touched else super().diff(seen, touched)
+
+
+def zipapp() -> Step:
+    """Write the agent. The packages' phase does that first, since the phases of the jobs run side by side."""
+    return _Zipapp(ZIPAPP, archive())
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,15 +50,15 @@ class Job:
     def install(self, config: NamedTuple) -> list[Step]:
         """Write the zipapp and the configuration. That has a digest of the job's code, so it is a unit's only input."""
         text = json.dumps({"code": code_digest(self.name), "config": config._asdict()}, indent=2)
-        return [_REQUIRE_PYTHON, _Zipapp(ZIPAPP, archive()), File(self.config, f"{text}\n".encode())]
+        return [_REQUIRE_PYTHON, zipapp(), File(self.config, f"{text}\n".encode())]
 
     def command(self, *arguments: str) -> tuple[str, ...]:
         """Return the command line that runs the job."""
         return (*PYTHON, str(ZIPAPP), self.name, str(self.config), *arguments)
 
-    def script(self, path: PurePosixPath, *arguments: str) -> File:
+    def script(self, path: PurePosixPath, *arguments: str, preamble: str = "") -> File:
         """Write a command that runs the job with these arguments and its own."""
-        text = f'#!/bin/sh\n# Written by kbootstrap.\nexec {shlex.join(self.command(*arguments))} "$@"\n'
+        text = f'#!/bin/sh\n# Written by kbootstrap.\n{preamble}exec {shlex.join(self.command(*arguments))} "$@"\n'
         return File(path, text.encode(), 0o755)
 
     def service(self, cluster: Cluster, description: str, options: Mapping[str, str], *arguments: str) -> Service:

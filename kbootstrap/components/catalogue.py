@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from types import MappingProxyType
 
+from kbootstrap.components.agent import zipapp
 from kbootstrap.components.binaries import control_plane_binaries, node_binaries
 from kbootstrap.components.cluster.additions import custom_objects, inventory_objects, pod_network
 from kbootstrap.components.cluster.admin import admin
@@ -59,7 +60,11 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "firewall": firewall,
         "firewall-cleanup": firewall_cleanup,
         "pki": key_files,
-        "packages": lambda ctx: [*exempt_services(ctx, set(ALL_UNITS).difference(AGENT_UNITS)), *packages(ctx)],
+        "packages": lambda ctx: [
+            *exempt_services(ctx, set(ALL_UNITS).difference(AGENT_UNITS)),
+            *packages(ctx),
+            zipapp(),
+        ],
         "etcd": member,
         "etcd-alarms": disarm_alarms,
         "etcd-defrag": scheduled_defrag,

@@ -38,9 +38,14 @@ run_etcdctl() {
     ETCDCTL_KEY=$(option "$process" key-file) exec "$(beside_etcd "$process" etcdctl)" "$@"
 }
 
-apiserver_file() { # FLAG: prints the path of the file that it names, or nothing; fails on a host without an apiserver
+apiserver_process() { # prints the /proc directory of the cluster's apiserver. That of a rehearsal listens on loopback.
   for process in $(processes kube-apiserver); do
-    [ "$(option "$process" bind-address)" != 127.0.0.1 ] || continue # a rehearsal
+    if [ "$(option "$process" bind-address)" != 127.0.0.1 ]; then echo "$process" && return; fi
+  done
+}
+
+apiserver_file() { # FLAG: prints the path of the file that it names, or nothing; fails on a host without an apiserver
+  for process in $(apiserver_process); do
     file=$(option "$process" "$1")
     if [ "$process/root$file" -ef "$file" ]; then echo "$file"; else echo "${file:+$process/root$file}"; fi
     return

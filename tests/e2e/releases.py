@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import jinja2
 import pytest
 
 from kbootstrap.artifacts.store.cache import default_cache
@@ -33,6 +34,16 @@ def with_release(testbed: Testbed, commit: str) -> Testbed:
 def released_file(commit: str, path: str) -> str:
     """Return a file of a release."""
     return subprocess.check_output(["git", "-C", ROOT, "show", f"{commit}:{path}"], text=True)
+
+
+def released_template(commit: str, name: str, variables: dict[str, object]) -> str:
+    """Render a template of a release."""
+    loader = jinja2.FunctionLoader(lambda path: released_file(commit, f"templates/{path}"))
+    return (
+        jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
+        .get_template(name)
+        .render(variables)
+    )
 
 
 def current_artifacts() -> dict[str, object]:

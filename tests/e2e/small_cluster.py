@@ -13,6 +13,8 @@ from typing import Any
 
 import pyrage  # type: ignore[import-untyped]
 
+from kbootstrap.agent.backup.config import ROUND_SECONDS
+from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
@@ -22,7 +24,6 @@ from kbootstrap.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _prepar
 from kbootstrap.backups.serving.maintenance import disarm_alarms
 from kbootstrap.backups.serving.replay import replay
 from kbootstrap.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
-from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.kube.client import ApiAccess, Client
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version

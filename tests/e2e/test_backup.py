@@ -11,6 +11,7 @@ from typing import Any
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
+from kbootstrap.components.control_plane.backup import JOB
 from kbootstrap.lab.spec import standard
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.damage import follow_advice
@@ -137,7 +138,9 @@ def test_generations(testbed: Testbed) -> None:
         "set -e\n" + "\n".join(_as_if_made(backup, f"{testbed.spec.name}-{day:{STAMP}}-cp1", day) for day in days),
     )
     keep = {"last": 2, "daily": 7, "weekly": 4, "monthly": 2}
-    testbed.ssh("cp1", f"sed -i -E 's/^readonly KEEP=.*/readonly KEEP=({_words(keep)})/' {PROGRAM}")
+    stored = json.loads(testbed.ssh("cp1", f"cat {JOB.config}"))
+    stored["config"]["keep"] |= keep
+    testbed.ssh("cp1", f"cat >{JOB.config}", stdin=json.dumps(stored))
     testbed.run("backup", "prune", "--plan").expect(0, "would be deleted")
     assert len(places(testbed)) >= 60
     testbed.run("backup", "prune").expect()
@@ -153,12 +156,8 @@ def test_generations(testbed: Testbed) -> None:
 
 def _as_if_made(backup: str, other: str, when: datetime) -> str:
     """A shell command that copies a backup on its host with another name and time, and a lower revision."""
-    change = f'.id = "{other}" | .made = "{when:%Y-%m-%dT%H:%M:%SZ}" | .revision = 1'
-    return f"cd {DIRECTORY}; cp {backup}.tar.age {other}.tar.age; jq -c '{change}' {backup}.json >{other}.json"
-
-
-def _words(keep: dict[str, int]) -> str:
-    return " ".join(f"{name}={count}" for name, count in {**KEEP, **keep}.items())
+    change = f's/{backup}/{other}/; s/"made":"[^"]*/"made":"{when:%FT%TZ}/; s/"revision":[0-9]*/"revision":1/'
+    return f"cd {DIRECTORY}; cp {backup}.tar.age {other}.tar.age; sed '{change}' {backup}.json >{other}.json"
 
 
 def _time(backup: str) -> datetime:
@@ -224,7 +223,7 @@ def test_the_disk_fills_while_the_snapshot_is_taken(testbed: Testbed, store: Obj
     )
     try:
         testbed.run("backup", "run").expect(1, "the snapshot could not be taken", "no space left on device")
-        assert "no space left" in testbed.ssh("cp1", f"jq -r .error {DIRECTORY}/last.json")
+        assert "no space left" in testbed.ssh("cp1", f"cat {DIRECTORY}/last.json")
         assert testbed.ssh("cp1", f"ls {DIRECTORY}") == "last.json\nothers"
     finally:
         testbed.ssh("cp1", f"mv {ETCDCTL}.real {ETCDCTL}")
@@ -271,7 +270,9 @@ def test_a_killed_run_leaves_nothing_and_is_reported(testbed: Testbed, store: Ob
     testbed.ssh("cp1", "systemctl start --no-block etcd-backup.service")
     wait_until(lambda: testbed.ssh("cp1", f"ls {DIRECTORY}/.running || true") != "", seconds=60, what="a run")
     testbed.ssh("cp1", "systemctl kill --signal=KILL etcd-backup.service")
-    wait_until(lambda: testbed.ssh("cp1", f"jq .ok {DIRECTORY}/last.json") == "false", seconds=60, what="a note of it")
+    wait_until(
+        lambda: not json.loads(testbed.ssh("cp1", f"cat {DIRECTORY}/last.json"))["ok"], seconds=60, what="a note of it"
+    )
     testbed.run("status").expect(CHECK_FAILED, "it was killed")
     assert places(testbed)[before] == PLACES
     made(testbed)

@@ -111,7 +111,9 @@ def require_secret(testbed: Testbed) -> None:
 
 def newest_version(testbed: Testbed) -> str:
     """Return the resourceVersion from which an informer would watch after a full list."""
-    return testbed.kubectl("get --raw '/api/v1/namespaces/shop/configmaps?limit=1' | jq -r .metadata.resourceVersion")
+    return json.loads(testbed.kubectl("get --raw '/api/v1/namespaces/shop/configmaps?limit=1'"))["metadata"][
+        "resourceVersion"
+    ]
 
 
 def require_watches(testbed: Testbed, since: str) -> None:

@@ -7,6 +7,7 @@ from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.store.cache import CachedFile
@@ -33,7 +34,7 @@ from kbootstrap.drills.reports import terminal, trends
 from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import Problem
-from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.upgrade.upgrade import Rollout

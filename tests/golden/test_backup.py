@@ -1,4 +1,4 @@
-"""Compare the backup files of an etcd host with a golden file, and check them with shellcheck and systemd."""
+"""Compare the backup files of an etcd host with a golden file, and check them with systemd."""
 
 import re
 from pathlib import Path
@@ -99,14 +99,6 @@ def test_metrics_go_with_the_program(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["theirs.prom"]
 
 
-@needs("shellcheck")
-@pytest.mark.parametrize("section", [SECTION, {"recipients": SECTION["recipients"]}])
-def test_shellcheck_accepts_the_script(section: dict[str, object], tmp_path: Path) -> None:
-    file = tmp_path / "etcd-backup"
-    file.write_bytes(files(section)["etcd-backup"].content)
-    run("shellcheck", str(file))
-
-
 @needs("systemd-analyze")
 def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     units = [file for file in files(SECTION).values() if file.path.parent == UNIT_DIRECTORY]
@@ -129,5 +121,10 @@ def test_continuous_backups_run_the_recorder_and_can_start_a_backup(schedule) ->
     assert retired == (set() if schedule else {backup.TIMER})
     units = {step.path.name: step.content.decode() for step in made if isinstance(step, File)}
     assert "record-changes" in units[backup.RECORDER]
-    assert "ProtectSystem=strict" in units[backup.RECORDER]
     assert backup.SERVICE in units
+
+
+@pytest.mark.parametrize(("target", "protection"), [("offsite", b"strict"), ("disk", b"full")])
+def test_the_sandbox_lets_a_local_target_be_created_later(target, protection) -> None:
+    found = files({**SECTION, "continuous": True, "targets": {target: SECTION["targets"][target]}})
+    assert all(b"ProtectSystem=" + protection in found[unit].content for unit in (backup.RECORDER, backup.SERVICE))

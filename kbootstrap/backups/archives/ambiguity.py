@@ -2,11 +2,12 @@
 
 from collections.abc import Collection, Sequence
 
+from kbootstrap.agent.storage.names import owns
 from kbootstrap.backups.archives.chains import ChainIndex
 from kbootstrap.backups.archives.errors import BackupUnusable
 from kbootstrap.backups.archives.moments import Moment, describe_time
 from kbootstrap.errors import Advice
-from kbootstrap.facts.installed.backups import BackupCopy, owns
+from kbootstrap.facts.installed.backups import BackupCopy
 from kbootstrap.facts.installed.changes import Segment
 from kbootstrap.grouping import grouped
 

@@ -7,17 +7,17 @@ from functools import partial
 from itertools import accumulate
 from typing import NamedTuple
 
+from kbootstrap.agent.backup.config import ROUND_SECONDS
+from kbootstrap.agent.storage.moments import SKEW, History
 from kbootstrap.backups.archives.manifest import Listing
 from kbootstrap.backups.archives.moments import Moment, describe_time
 from kbootstrap.facts.installed.backups import BackupCopy
-from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment
-from kbootstrap.facts.installed.moments import query_moments, unbroken_chains
+from kbootstrap.facts.installed.changes import Segment, unbroken_chains
 
 _ROUNDING = timedelta(seconds=1)
 """A snapshot's time is rounded down by up to this much."""
 _ROUND = timedelta(seconds=ROUND_SECONDS)
-_SKEW = timedelta(seconds=2)
-"""The tolerated difference between the hosts' clocks."""
+_SKEW = timedelta(milliseconds=SKEW)
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,11 +48,10 @@ class ChainIndex:
         self._parents: dict[str, Segment] = {}
         self._bases: dict[str, list[BackupCopy]] = {}
         copies = {copy.id: copy for copy in snapshots}
-        for word, name, other in query_moments("links", snapshots, self._segments, lenient=int(lenient)):
-            if word == "parent":
-                self._parents[name] = self._segments[other]
-            else:
-                self._bases.setdefault(name, []).insert(0, copies[other])
+        for link in History(map(BackupCopy.snapshot, snapshots), self._segments, lenient=lenient).links:
+            self._bases[str(link.segment)] = [copies[snapshot.id] for snapshot in reversed(link.snapshots)]
+            if link.parent:
+                self._parents[str(link.segment)] = self._segments[str(link.parent.segment)]
 
     def chain_to(self, moment: Moment) -> Route | None:
         """Return the best chain that reaches a moment; None if there is none."""
@@ -96,7 +95,7 @@ class ChainIndex:
 
 def describe_gaps(segments: Collection[Segment], since: datetime) -> Iterator[str]:
     """Describe the periods that no chain has, from a time on."""
-    chains = unbroken_chains((segment.name for segment in segments), lenient=1)
+    chains = unbroken_chains(History((), [segment.name for segment in segments], lenient=True))
     for one, following in zip(accumulate(chains, partial(max, key=_until)), chains[1:], strict=False):
         if max(one.until, since - timedelta(minutes=1)) < following.since:
             is_same = one.cluster_id == following.cluster_id and one.last < following.after

@@ -6,9 +6,8 @@ from typing import Annotated, Literal, TypeVar
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, ValidationError
 
+from kbootstrap.agent.backup.config import KIND
 from kbootstrap.backups.archives.errors import BackupDamaged, WrongVersion
-
-KIND = "kbootstrap-backup/v1"
 
 Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Size = Annotated[int, Field(ge=0)]

@@ -2,9 +2,10 @@
 
 from datetime import datetime, timedelta
 
+from kbootstrap.agent.storage.moments import History
+from kbootstrap.agent.storage.names import CHANGES
+from kbootstrap.agent.storage.retention import expire
 from kbootstrap.backups.archives.targets import TargetDirectory
-from kbootstrap.facts.installed.changes import CHANGES, DAMAGED, parse_segment
-from kbootstrap.facts.installed.moments import query_moments
 from kbootstrap.model.sections.backup import Keep
 
 
@@ -16,18 +17,13 @@ def prune_target(target: TargetDirectory, owner: str, keep: Keep, now: datetime,
     """
     location = target.location()
     paths = {path.rpartition("/")[2]: f"{CHANGES}/{path}" for path in target.files(CHANGES)}
-    segments = {name: one for name in paths if (one := parse_segment(name.removesuffix(DAMAGED)))}
     protected = now - timedelta(days=keep.protected_days)
     limit = min(protected, now - timedelta(hours=keep.changes_hours))
-    copies = [copy for copy in location.copies() if copy.created < protected]
-    decisions = query_moments(
-        "retention", copies, segments, "segment", owner=owner or "-", limit=int(limit.timestamp()), **keep.periods
-    )
-    dropped, expired = ({name for word, name, *_ in decisions if word == wanted} for wanted in ("drop", "expired"))
+    snapshots = (copy.snapshot() for copy in location.copies() if copy.created < protected)
+    expired = expire(History(snapshots, paths, owner), keep.periods, limit.timestamp())
     if not dry_run:
+        dropped = set(expired.backups)
         target.delete(f"{name}.json" for name in dropped)  # first, so that a partly deleted backup is not listed
-        target.delete(
-            [*(name for name in location.sizes if name.partition(".")[0] in dropped), *(paths[one] for one in expired)]
-        )
-    changes = [f"changes until {segments[max(expired)].until:%Y-%m-%dT%H:%M:%SZ}"] if expired else []
-    return [*sorted(dropped, reverse=True), *changes]
+        files = (name for name in location.sizes if name.partition(".")[0] in dropped)
+        target.delete([*files, *(paths[name] for name in expired.segments if name in paths)])
+    return expired.describe()

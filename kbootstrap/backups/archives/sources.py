@@ -11,13 +11,13 @@ from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import Protocol
 
+from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.backups.archives.archive import read_listing
 from kbootstrap.backups.archives.errors import BackupMissing
 from kbootstrap.backups.archives.manifest import Listing
 from kbootstrap.components.control_plane.backup import DIRECTORY, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.installed.changes import CHANGES
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection

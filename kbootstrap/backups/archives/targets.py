@@ -10,13 +10,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.backups.archives.host_keys import known_hosts
 from kbootstrap.backups.archives.sources import RECORDS
 from kbootstrap.components.control_plane.backup import rclone_config, remote_path
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.installed.backups import Location
-from kbootstrap.facts.installed.changes import CHANGES, parse_segment
+from kbootstrap.facts.installed.changes import parse_segment
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
 from kbootstrap.workflows.planning.artifacts import LocalFiles, release_of

@@ -5,9 +5,10 @@ import re
 from datetime import datetime, timedelta
 from pathlib import Path
 
+from kbootstrap.agent.backup.config import KIND
 from kbootstrap.backups.archives.archive import DATABASE, Archive, read_members, select_keys
 from kbootstrap.backups.archives.errors import BackupMissing
-from kbootstrap.backups.archives.manifest import KIND, Manifest
+from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.archives.opening import OpenBackup
 from kbootstrap.backups.archives.sources import HostDirectory
 from kbootstrap.backups.serving.etcd import READ_SECONDS

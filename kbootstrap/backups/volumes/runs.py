@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.cluster.volume_backup import RUN_SECONDS, SCRIPT
-from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE
 from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts

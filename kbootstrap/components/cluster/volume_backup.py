@@ -6,11 +6,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC, RESTIC
 from kbootstrap.components.cluster.kubectl import CACHE
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import (
-    BUSY_EXIT_CODE,
     SEARCH_PATH,
     install_binaries,
     remote_path,

@@ -1,14 +1,18 @@
-"""Backups of etcd and the cluster's keys: a script, a timer and a recorder of changes on every etcd host."""
+"""Backups of etcd and the cluster's keys: a command, a timer and a recorder of changes on every etcd host."""
 
 import hashlib
 import shlex
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path, PurePath, PurePosixPath
 from types import MappingProxyType
 
+from kbootstrap.agent.backup import config as job
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.storage.rclone import TargetConfig
 from kbootstrap.components import binaries
+from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd_tools
@@ -18,16 +22,13 @@ from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
 from kbootstrap.errors import ArtifactError, UnusableFiles
-from kbootstrap.facts.installed.changes import CHANGES, ROUND_SECONDS
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.membership import IDENTITY
-from kbootstrap.facts.installed.moments import moments_program
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.layouts.kubeadm import FUNCTIONS
 from kbootstrap.model.sections.addons import settings_of
-from kbootstrap.model.sections.backup import Backup, Keep, Target
+from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
@@ -39,13 +40,14 @@ from kbootstrap.steps.sealed import SealedArchive
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit, Unit
 
-SERVICE = "etcd-backup.service"
+SERVICE = job.SERVICE
 TIMER = "etcd-backup.timer"
 FAILURE_SERVICE = "etcd-backup-failed.service"
 RECORDER = "etcd-backup-changes.service"
 SCRIPT = LIBEXEC / "etcd-backup"
-RETENTION = LIBEXEC / "etcd-backup-retention.awk"
+FORMER_RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_DIR / "backup"
+JOB = Job("backup", CONFIG / "etcd-backup.json")
 RECIPIENTS = CONFIG / "recipients"
 KEY_DIGESTS = CONFIG / "keys.sha256"
 SEALED_KEYS = CONFIG / "keys.tar.age"
@@ -53,20 +55,16 @@ SEALED_KEYS = CONFIG / "keys.tar.age"
 SEALED_DIGEST = CONFIG / "keys.tar.sha256"
 RCLONE = CONFIG / "rclone.conf"
 DIRECTORY = STATE_DIR / "backups"
-TARGET_CACHE = DIRECTORY / ".targets"
+TARGET_CACHE = DIRECTORY / job.CACHE
 KNOWN_HOSTS = DIRECTORY / ".known_hosts"
 """A file for each SFTP target: its host keys, from the inventory or from the first contact."""
-RECORDER_STATE = DIRECTORY / CHANGES / ".state"
-LAST_RESULT = DIRECTORY / "last.json"
+RECORDER_STATE = DIRECTORY / job.STATE
+LAST_RESULT = DIRECTORY / job.LAST
 SEARCH_PATH = f"{binaries.AGE.current}:{binaries.RCLONE.current}"
 """What the backup scripts put first in PATH. restic also looks for rclone there."""
-BUSY_EXIT_CODE = 75
-"""The script's exit code while another backup is running (EX_TEMPFAIL)."""
 
 STAGGER_SECONDS = 30
 """Delay between the scheduled backups of successive hosts, so that not all members' disks are busy at once."""
-WAIT_SECONDS = 900
-"""How long a backup waits for another one."""
 RUN_SECONDS = 3 * 3600
 """Timeout of one backup: upload 8 GiB (etcd's maximum) to a target at 2 MB/s, and read it back."""
 
@@ -85,65 +83,10 @@ _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
 _CHECKS_HOST_KEYS = Version(1, 54, 0)
 """Earlier versions of rclone ignore `known_hosts_file`."""
 
-_READ_METRICS = f"eval \"$(sed -n 's/^readonly METRICS=/METRICS=/p' {SCRIPT})\""
-"""Shell code that sets METRICS to the directory that the installed script writes to."""
-
-
-@dataclass(frozen=True, slots=True)
-class BackupScript:
-    """Input of the backup script for one host. Strings are shell-quoted."""
-
-    cluster: str
-    host: str
-    kubernetes: str
-    keep: tuple[str, ...]
-    keys: tuple[str, ...]
-    metrics: str
-    upload: str
-    bandwidth: str
-    members: Mapping[str, str]
-    targets: Mapping[str, str]
-    servers: Mapping[str, str]
-    """The servers of SFTP targets, as `PORT HOST`."""
-    changes_hours: int
-    changes_bytes: int = Keep().changes_gib * 2**30
-    append_only: tuple[str, ...] = ()
-    images: str = ""
-    """The image registry's directory, if its images are backed up too."""
-    foreign: str = ""
-    """The shell functions of the layout, if another tool manages the cluster."""
-    search_path: str = SEARCH_PATH
-    directory: PurePosixPath = DIRECTORY
-    seen: PurePosixPath = TARGET_CACHE
-    known: PurePosixPath = KNOWN_HOSTS
-    lock: PurePosixPath = DIRECTORY / ".lock"
-    reserve: PurePosixPath = DIRECTORY / ".reserve"
-    running: PurePosixPath = DIRECTORY / ".running"
-    last: PurePosixPath = LAST_RESULT
-    etcdctl: PurePosixPath = LOCAL_BIN / "etcdctl"
-    etcdutl: PurePosixPath = LOCAL_BIN / "etcdutl"
-    recipients: PurePosixPath = RECIPIENTS
-    inventory: PurePosixPath = INVENTORY
-    identity: PurePosixPath = IDENTITY
-    rclone: PurePosixPath = RCLONE
-    retention: PurePosixPath = RETENTION
-    key_digests: PurePosixPath = KEY_DIGESTS
-    sealed_digest: PurePosixPath = SEALED_DIGEST
-    encryption: PurePosixPath = paths.ENCRYPTION_CONFIG
-    running_encryption: PurePosixPath = paths.RUNNING_ENCRYPTION_CONFIG
-    spare: int = 128 * 2**20
-    answer_seconds: int = 5
-    hash_seconds: int = 120
-    copy_seconds: int = 3600
-    stale: int = 24 * 60
-    service: str = SERVICE
-    changes: str = CHANGES
-    round_seconds: int = ROUND_SECONDS
-    record_spare: int = 512 * 2**20
-    replay_bytes: int = 256 * 2**20
-    replay_ratio: int = 6
-    standby_seconds: int = ROUND_SECONDS + 10
-    wait_seconds: int = WAIT_SECONDS
+_READ_ONLY = (("boot",), ("etc",), ("usr",))
+"""The top directories that `ProtectSystem=full` protects."""
+_REMOTE_TYPES = ("s3", "sftp")
+"""Other backends of rclone may write to a directory of the host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +109,13 @@ def backup(ctx: HostContext) -> list[Step]:
         return []
     if not wanted.on:
         return uninstall()
-    return [*install_binaries(ctx), *_files(ctx, wanted), *_schedule(ctx, wanted), *_recorder(ctx, wanted)]
+    return [
+        *install_binaries(ctx),
+        *_files(ctx, wanted),
+        *_schedule(ctx, wanted),
+        *_recorder(ctx, wanted),
+        Absent(FORMER_RETENTION),
+    ]
 
 
 def install_binaries(ctx: HostContext) -> list[Step]:
@@ -186,7 +135,8 @@ def uninstall() -> list[Step]:
     return [
         *_remove_recorder(),
         *_retire(TIMER, SERVICE, FAILURE_SERVICE),
-        *map(Absent, (RCLONE, RECIPIENTS, FORMER_INVENTORY, KEY_DIGESTS, SEALED_KEYS, SEALED_DIGEST, RETENTION)),
+        *map(Absent, (RCLONE, RECIPIENTS, FORMER_INVENTORY, KEY_DIGESTS, SEALED_KEYS, SEALED_DIGEST)),
+        *map(Absent, (JOB.config, FORMER_RETENTION)),
         _remove_script(),
     ]
 
@@ -210,8 +160,8 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
         _key_digests(ctx),
         *_sealed_keys(ctx, wanted),
         *(target_files(ctx, wanted, RCLONE, KNOWN_HOSTS) if wanted.targets else [Absent(RCLONE)]),
-        File(RETENTION, moments_program()),
-        File(SCRIPT, render("backup/etcd-backup.sh.j2", script_variables(ctx, wanted)), 0o755),
+        *JOB.install(config_of(ctx, wanted)),
+        backup_command(JOB, SCRIPT, wanted),
         Absent(FORMER_INVENTORY),
     ]
 
@@ -232,31 +182,64 @@ def _sealed_keys(ctx: HostContext, wanted: Backup) -> list[Step]:
     return [SealedArchive(SEALED_KEYS, SEALED_DIGEST, members, wanted.recipients)]
 
 
-def script_variables(ctx: HostContext, wanted: Backup) -> BackupScript:
-    """Return the template variables of the host's etcd backup script."""
+def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
+    """Return the configuration of the host's `etcd-backup`."""
     cluster, keep = ctx.cluster, wanted.keep
-    reloads = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args
-    script = BackupScript(
+    reloads, is_own = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args, layout_of(cluster).converges
+    return job.Config(
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
-        keep=tuple(f"{period}={count}" for period, count in keep.periods.items()),
-        changes_bytes=keep.changes_gib * 2**30,
-        append_only=tuple(name for name, target in wanted.targets.items() if target.append_only),
-        changes_hours=keep.changes_hours,
-        keys=tuple(str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(one.path for one in MARKERS))),
-        metrics=shlex.quote(str(wanted.metrics)),
-        upload=wanted.upload,
-        bandwidth=wanted.bandwidth,
         members={member.name: client_url(member) for member in cluster.etcd_members},
-        targets={name: shlex.quote(remote_path(name, target, cluster.name)) for name, target in wanted.targets.items()},
-        servers=sftp_servers(wanted),
+        targets=target_configs(wanted, cluster.name, RCLONE, KNOWN_HOSTS, job.COPY_SECONDS),
+        upload=wanted.upload,
+        keep=keep.periods,
+        changes_hours=keep.changes_hours,
+        changes_bytes=keep.changes_gib * 2**30,
+        directory=str(DIRECTORY),
+        metrics=str(wanted.metrics),
+        search_path=SEARCH_PATH,
+        etcdctl=str(LOCAL_BIN / "etcdctl" if is_own else etcd_tools.ETCDCTL),
+        etcdutl=str(LOCAL_BIN / "etcdutl" if is_own else etcd_tools.ETCDUTL),
+        recipients=str(RECIPIENTS),
+        inventory=str(INVENTORY),
+        identity=str(IDENTITY),
+        keys=[str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(one.path for one in MARKERS))],
+        key_digests=str(KEY_DIGESTS),
+        sealed_digest=str(SEALED_DIGEST),
+        encryption=str(paths.ENCRYPTION_CONFIG),
+        running_encryption=str(paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG),
         images=str(REGISTRY_STORAGE) if ctx.host.is_control_plane and cluster.settings.registry.backed_up else "",
-        running_encryption=paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG,
+        layout="" if is_own else str(etcd_tools.LAYOUT),
     )
-    if layout_of(cluster).converges:
-        return script
-    return replace(script, foreign=FUNCTIONS, etcdctl=etcd_tools.ETCDCTL, etcdutl=etcd_tools.ETCDUTL)
+
+
+def target_configs(
+    wanted: Backup, directory: str, rclone: PurePath, known_hosts: PurePath, timeout: int
+) -> dict[str, TargetConfig]:
+    """Describe the targets for a job that uses `directory` at each of them."""
+    return {
+        name: TargetConfig(
+            path=remote_path(name, target, directory),
+            rclone=str(rclone),
+            append_only=target.append_only,
+            bandwidth=wanted.bandwidth,
+            timeout=timeout,
+            server=(target.options.get("host", ""), target.options.get("port", "22")) if target.has_host_key else (),
+            known_hosts=str(known_hosts / name),
+        )
+        for name, target in wanted.targets.items()
+    }
+
+
+def backup_command(of: Job, path: PurePosixPath, wanted: Backup) -> File:
+    """Write a backup job's command. Like the scripts of earlier releases, it has a line for `remove_metrics`."""
+    return of.script(path, preamble=f"readonly METRICS={shlex.quote(str(wanted.metrics))}\n")
+
+
+def remove_metrics(command: PurePosixPath, name: str) -> str:
+    """Return shell code that removes a file from the metrics' directory of an installed command."""
+    return f"""eval "$(sed -n 's/^readonly METRICS=/METRICS=/p' {command})"\nrm -f "${{METRICS:-}}/{name}\""""
 
 
 def sftp_servers(wanted: Backup) -> dict[str, str]:
@@ -295,12 +278,16 @@ def _remote(target: Target, files: Mapping[Path, bytes]) -> dict[str, str]:
 
 def _sandbox(ctx: HostContext, wanted: Backup) -> dict[str, str]:
     """systemd settings for the backup script: it reads keys as root and reaches any target, but writes little."""
-    local_targets = (target.path for target in wanted.targets.values() if target.type == "local")
-    optional = sorted({str(wanted.metrics), *local_targets})
+    local = (PurePosixPath(target.path) for target in wanted.targets.values() if target.type == "local")
+    optional = sorted({str(wanted.metrics), *(str(path) for path in local if path.parts[1:2] in _READ_ONLY)})
     writes = " ".join((str(DIRECTORY), *(unit_word(f"-{path}", dollar="$") for path in optional)))
     # Another tool's etcdctl and keys are found through /proc.
     capabilities = "CAP_DAC_OVERRIDE" if layout_of(ctx.cluster).converges else "CAP_DAC_OVERRIDE CAP_SYS_PTRACE"
-    return {**STRICT_SANDBOX, "CapabilityBoundingSet": capabilities, "ReadWritePaths": writes, "UMask": "0077"}
+    options = {**STRICT_SANDBOX, "CapabilityBoundingSet": capabilities, "ReadWritePaths": writes, "UMask": "0077"}
+    if any(target.type not in _REMOTE_TYPES for target in wanted.targets.values()):
+        # ReadWritePaths would not cover a directory that is created, or recreated, after the unit has started.
+        options |= {"ProtectSystem": "full", "ProtectHome": "no", "PrivateTmp": "no"}
+    return options
 
 
 def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
@@ -333,7 +320,7 @@ def _recorder(ctx: HostContext, wanted: Backup) -> list[Step]:
         stop_seconds=10,
         options=_sandbox(ctx, wanted),
     )
-    steps = service.steps(RECORDER, SCRIPT, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
+    steps = service.steps(RECORDER, JOB.config, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
     if settings_of(ctx.cluster.settings.addons, "monitoring") is None:
         return steps
     metrics = shlex.quote(str(wanted.metrics))  # the sandbox makes it writable only if it exists at the start
@@ -347,7 +334,7 @@ def _retire(*units: str) -> list[Step]:
 def _remove_recorder() -> list[Step]:
     """Remove the recorder, and its state and metrics, which would report a lag forever. Recorded changes stay."""
     state = RECORDER_STATE
-    script = f'{_READ_METRICS}\nrm -rf "$METRICS/etcd-backup-changes.prom" {state.with_name(".queues")} {state}'
+    script = f"{remove_metrics(SCRIPT, job.RECORDER_METRICS)}\nrm -rf {DIRECTORY / job.QUEUES} {state}"
     return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=f"[ ! -e {state} ]")]
 
 
@@ -355,6 +342,6 @@ def _remove_script() -> Step:
     """Remove the backup script and its metrics, which would report overdue backups forever. The backups stay."""
     return Command(
         "remove the backup script",
-        f'{_READ_METRICS}\nrm -f "$METRICS/etcd-backup.prom" {SCRIPT}',
+        f"{remove_metrics(SCRIPT, job.RUN_METRICS)}\nrm -f {SCRIPT}",
         unless=f"[ ! -e {SCRIPT} ]",
     )

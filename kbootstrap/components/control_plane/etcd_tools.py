@@ -11,6 +11,7 @@ from kbootstrap.steps.step import Step
 
 ETCDCTL = LIBEXEC / "etcdctl"
 ETCDUTL = LIBEXEC / "etcdutl"
+LAYOUT = LIBEXEC / "kubeadm.sh"
 FALLBACK = Binaries("etcdutl", ("etcdutl",))
 """For etcd images that lack etcdutl, as those of registry.k8s.io long did."""
 
@@ -21,6 +22,7 @@ def etcd_tools(ctx: HostContext) -> list[Step]:
     return [
         *map(Directory, (CONFIG_DIR, STATE_DIR, OPT, LIBEXEC)),
         *FALLBACK.install(ctx),
+        File(LAYOUT, FUNCTIONS.encode()),
         File(ETCDCTL, etcdctl.encode(), 0o755),
         File(ETCDUTL, render_file("etcd/etcdutl.sh.j2", functions=FUNCTIONS, fallback=FALLBACK.path()), 0o755),
     ]

@@ -36,7 +36,7 @@ _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
 _CONTROL_PLANE = ("nginx",)
 """For the authorization webhook and the registry."""
-_BACKUP = ("jq",)
+_BACKUP = ("jq", python.PACKAGE)
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}

@@ -1,6 +1,5 @@
 """Backups on an etcd host, and its record of the backups at the targets (see components/control_plane/backup.py)."""
 
-import json
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -8,15 +7,14 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from pathlib import PurePosixPath
-from typing import Any
 
+from kbootstrap.agent.files import parse_object
+from kbootstrap.agent.storage.moments import Snapshot
+from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.grouping import grouped
 
-LOCAL = "local"
-"""The location name of the host itself; all other locations are targets."""
-
-_INDEX = re.compile(r"(?P<id>[a-z0-9-]+-\d{8}T\d{6}Z-[a-z0-9-]+)\.json")
+_INDEX = re.compile(rf"(?P<id>{BACKUP_ID.pattern})\.json")
 _TIME_FORMAT = "%a %Y-%m-%d %H:%M:%S UTC"
 """The time format of systemd-analyze."""
 _UPCOMING_RUNS = 10
@@ -70,11 +68,18 @@ class BackupCopy:
             return self.problem
         return f"rehearsal failed: {self.rehearsed.error}"
 
-
-def owns(own_uid: str, backup_uid: str) -> bool:
-    """Whether a backup is a cluster's own. Only a cluster that is older than IDs has backups without one."""
-    is_derived = own_uid[14:15] in ("", "5")  # the UUID's version
-    return backup_uid == own_uid if backup_uid else is_derived
+    def snapshot(self) -> Snapshot:
+        """Describe it for the rules of restorable moments and retention."""
+        return Snapshot(
+            revision=self.revision,
+            id=self.id,
+            host=self.host,
+            made=int(self.created.timestamp()),
+            state="damaged" if not self.usable else "doubtful" if self.doubt else "valid",
+            is_rehearsed=bool(self.rehearsed and self.rehearsed.ok),
+            is_base=self.base,
+            origin=Origin(self.cluster_id, self.cluster_uid[:8], self.basis),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +180,7 @@ class Location:
         return max(checks, key=lambda check: check.at, default=None)
 
     def _copy(self, backup: str, checks: Mapping[tuple[str, ...], Sequence[str]]) -> BackupCopy | None:
-        data = _parse_object(self.records[f"{backup}.json"])
+        data = parse_object(self.records[f"{backup}.json"])
         size = self.sizes.get(f"{backup}.tar.age", 0)
         try:
             return BackupCopy(
@@ -200,22 +205,14 @@ class Location:
             return None  # not written by the backup script, so it cannot be trusted
 
 
-def _parse_object(text: str) -> dict[str, Any]:
-    try:
-        value = json.loads(text)
-    except ValueError:
-        return {}
-    return value if isinstance(value, dict) else {}
-
-
 def _parse_record(text: str) -> BackupCheck | None:
-    data = _parse_object(text)
+    data = parse_object(text)
     error, compared = str(data.get("error") or ""), data.get("hash_compared") is not False
     return BackupCheck(data.get("ok") is True, str(data.get("at", "")), error, compared) if data else None
 
 
 def _parse_last_run(text: str) -> LastRun | None:
-    data = _parse_object(text)
+    data = parse_object(text)
     if not data:
         return None
     failed = {name: str(target["error"]) for name, target in (data.get("targets") or {}).items() if target.get("error")}

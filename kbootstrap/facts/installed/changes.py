@@ -1,28 +1,19 @@
 """Continuous backups: the segments of etcd's changes that hosts record, and the state of a host's recorder."""
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.storage.moments import History
+from kbootstrap.agent.storage.names import SegmentName, parse_segments, segment_path
 from kbootstrap.facts.fact import CommandFact
 
-CHANGES = "changes"
-"""The directory of the segments, beside the snapshots on a host or at a target."""
-DAMAGED = ".damaged"
-"""The suffix of the file that marks a corrupt segment."""
-ROUND_SECONDS = 15
-"""The time that one segment covers."""
 MAX_LAG_SECONDS = 60
 """The most that continuous backups may lose."""
 MAX_WAITING_SECONDS = 900
 """How long a recorder may wait for a snapshot: the hosts' turns, and minutes for the largest database."""
 
-_SEGMENT = re.compile(
-    r"(\d{13})-(\d{13})-(\d+)-(\d+)-([0-9a-f]{16})-([0-9a-f]+)-([a-z0-9.-]+)(?:_[0-9a-f]*_[0-9a-f]+)?\.gz\.age",
-    re.ASCII,
-)
 _EPOCH = datetime.fromtimestamp(0, UTC)
 
 
@@ -44,17 +35,23 @@ class Segment:
 
     @property
     def path(self) -> str:
-        """The path in a target's directory of changes. Those of earlier releases have no subdirectory."""
-        return f"{self.name[14:21]}/{self.name}" if "_" in self.name else self.name
+        """The path in a target's directory of changes."""
+        return segment_path(self.name)
 
 
 def parse_segment(name: str) -> Segment | None:
     """Return the segment that a file name describes; None for any other file."""
-    match = _SEGMENT.fullmatch(name)
-    if match is None:
-        return None
-    since, until, after, last = map(int, match.groups()[:4])
-    return Segment(name, from_milliseconds(since), from_milliseconds(until), after, last, *match.groups()[4:])
+    return next(map(_segment, parse_segments([name])), None)
+
+
+def unbroken_chains(history: History) -> list[Segment]:
+    """Return each chain of a history as one segment, oldest first."""
+    return [*map(_segment, sorted(history.chains()))]
+
+
+def _segment(name: SegmentName) -> Segment:
+    since, until = from_milliseconds(name.since), from_milliseconds(name.until)
+    return Segment(str(name), since, until, name.after, name.last, name.digest, name.origin.etcd_id, name.host)
 
 
 def from_milliseconds(milliseconds: int) -> datetime:
@@ -91,6 +88,8 @@ class RecordedChanges:
     chains: Mapping[str, list[Segment]] = field(default_factory=dict)
     owner: str | None = None
     """The cluster ID in the host's backups; None if its script is too old to tell."""
+    is_starting: bool = False
+    """Whether a location has yet to receive its first change, and may still do so in time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,13 +107,15 @@ class HostChanges(CommandFact[RecordedChanges]):
         saved: dict[str, int] = {}
         errors: dict[str, str] = {}
         chains: dict[str, list[Segment]] = {}
-        gap, owner = "", None
+        gap, owner, is_awaited = "", None, False
         for line in output.decode(errors="replace").splitlines():
             match line.split(" "):
                 case ["chain", location, name] if chain := parse_segment(name):
                     chains.setdefault(location, []).append(chain)
                 case ["owner", *words]:
                     owner = "".join(words)
+                case ["awaited", _]:
+                    is_awaited = True
                 case ["saved", location, time, *error] if time.isdecimal():
                     saved[location] = int(time)
                     errors |= {location: " ".join(error)} if any(error) else {}
@@ -125,6 +126,5 @@ class HostChanges(CommandFact[RecordedChanges]):
             return RecordedChanges(None, chains, owner)
         ages = {word: times["now"] - time for word, time in times.items()}
         lag = {location: times["now"] - time for location, time in saved.items()}
-        return RecordedChanges(
-            Recorder(ages["started"], lag, errors, ages.get("waiting"), ages.get("gap"), gap), chains, owner
-        )
+        recorder = Recorder(ages["started"], lag, errors, ages.get("waiting"), ages.get("gap"), gap)
+        return RecordedChanges(recorder, chains, owner, is_awaited and not recorder.lagging)

@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.control_plane.backup import RECORDER
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.components.monitoring.watchdog import AGENT_UNITS
 from kbootstrap.engine.playbook import Phase
@@ -35,8 +36,8 @@ _RESUME_KEEPALIVED = Command(
 """Without this, only a reboot would start it, and the updates may not need one."""
 _RESTART_AGENT = Command(
     "restart the agent",
-    "\n".join(f"! {runs_replaced_code([unit])} || systemctl restart {unit}" for unit in AGENT_UNITS),
-    unless=f"! {runs_replaced_code(AGENT_UNITS)}",
+    "\n".join(f"! {runs_replaced_code([unit])} || systemctl restart {unit}" for unit in (*AGENT_UNITS, RECORDER)),
+    unless=f"! {runs_replaced_code((*AGENT_UNITS, RECORDER))}",
     shown=False,
 )
 _RESTART_AGENT_IF_NEEDED = replace(_RESTART_AGENT, title="restart the agent if the updates require it", unless="false")

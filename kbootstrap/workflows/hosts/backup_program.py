@@ -4,15 +4,9 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
-from kbootstrap.components.control_plane.backup import (
-    BUSY_EXIT_CODE,
-    DIRECTORY,
-    LAST_RESULT,
-    LIMITS,
-    SCRIPT,
-    TARGET_CACHE,
-    TIMER,
-)
+from kbootstrap.agent.backup.config import PREFIX
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.components.control_plane.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
 from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.installed.backups import HostBackups
@@ -32,7 +26,6 @@ _THROTTLED = (*_SCOPE, "sh", "-c", 'exec "$0" "$@"')
 """Applies the unit's resource limits. Uses a shell because systemd-run has no distinct exit code for a missing
 executable."""
 _NOT_FOUND = 127
-_ERROR_PREFIX = "etcd-backup: "
 
 
 def take_backup(connection: Connection, emit: Sink) -> str:
@@ -82,7 +75,7 @@ def _run_script(
     command = " ".join(quote(word) for word in (*(_THROTTLED if throttled else ()), SCRIPT, *arguments))
     result = connection.run(command, timeout=timeout, on_line=on_line)
     if result.exit_code == BUSY_EXIT_CODE:
-        raise Locked(result.errors.removeprefix(_ERROR_PREFIX), host=result.host, hint="wait until it has finished")
+        raise Locked(result.errors.removeprefix(PREFIX), host=result.host, hint="wait until it has finished")
     if result.exit_code == _NOT_FOUND:
         hint = Advice("{}; if another tool manages the cluster: {}", "up", "backup run")
         raise CommandFailed("the backup script is not installed on the host yet", host=result.host, hint=hint)
@@ -91,7 +84,7 @@ def _run_script(
 
 def last_error(result: Result) -> str:
     """The backup script's own last error message, or else the last line of stderr."""
-    own = [line.removeprefix(_ERROR_PREFIX) for line in result.errors.splitlines() if line.startswith(_ERROR_PREFIX)]
+    own = [line.removeprefix(PREFIX) for line in result.errors.splitlines() if line.startswith(PREFIX)]
     return own[-1] if own else result.errors.rpartition("\n")[2]
 
 

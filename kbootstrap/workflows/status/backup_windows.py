@@ -4,9 +4,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from kbootstrap.agent.backup.config import ROUND_SECONDS
+from kbootstrap.agent.storage.moments import History
 from kbootstrap.facts.installed.backups import BackupCopy
-from kbootstrap.facts.installed.changes import ROUND_SECONDS, Segment, from_milliseconds
-from kbootstrap.facts.installed.moments import query_moments
+from kbootstrap.facts.installed.changes import Segment, from_milliseconds
 
 _SAME = timedelta(seconds=3 * ROUND_SECONDS)
 """Locations whose periods end within this time of each other are listed together."""
@@ -40,9 +41,9 @@ def restorable_windows(
 
 def _windows(location: str, chains: Iterable[Segment], snapshots: Collection[BackupCopy]) -> Iterator[Window]:
     """Yield the part of each chain of changes from its oldest valid snapshot on."""
-    for words in query_moments("windows", snapshots, (chain.name for chain in chains), "chain"):
-        since, until, first, last = map(int, words)
-        yield Window(from_milliseconds(since), from_milliseconds(until), first, last, (location,))
+    history = History(map(BackupCopy.snapshot, snapshots), [chain.name for chain in chains], joined=True)
+    for base, end in history.windows():
+        yield Window(from_milliseconds(base.ready), from_milliseconds(end.until), base.revision, end.last, (location,))
 
 
 def _merge(windows: Iterable[Window]) -> list[Window]:

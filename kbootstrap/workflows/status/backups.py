@@ -5,7 +5,8 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from types import MappingProxyType
 
-from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun, owns
+from kbootstrap.agent.storage.names import LOCAL, owns
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.installed.volume_backups import VolumeRun

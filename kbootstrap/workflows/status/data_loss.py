@@ -7,8 +7,9 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.installed.backups import LOCAL, BackupCopy, BackupListing
+from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster

@@ -5,11 +5,11 @@ from datetime import timedelta
 from operator import itemgetter
 
 from kbootstrap.agent.endpoint.health import RECOVERING
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.control_plane import backup, kube_apiserver
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.errors import Advice, PreflightFailed, Problem
-from kbootstrap.facts.installed.backups import LOCAL
 from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED

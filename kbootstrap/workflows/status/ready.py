@@ -11,6 +11,7 @@ from functools import partial
 from kbootstrap.errors import Advice, KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.facts.installed.renewal import RecordedCredentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
@@ -118,6 +119,8 @@ def _require_healthy(
         is_running = [_back_up(connections[name], emit) for name in due]
         wait = (remaining, SETTLE_SECONDS) if any(is_running) else (except_backups, RETRY_SECONDS)
         status = _poll_status(cluster, connections, *wait)
+    if cluster.settings.backup.continuous and not remaining(status) and _await_first_changes(cluster, connections):
+        status = _poll_status(cluster, connections, except_backups, RETRY_SECONDS)
     for one in diagnose(status, cluster.settings):
         if one.code in _WARNINGS:
             emit(Note(f"{one.text} ({one.hint})", level="warning"))
@@ -127,6 +130,22 @@ def _require_healthy(
     if found:
         raise Unhealthy(message, found)
     return status
+
+
+def _await_first_changes(cluster: Cluster, connections: Mapping[str, Connection]) -> bool:
+    """Wait until new recorders have saved a change at each location, or lag. Return whether any had yet to."""
+    fact, members = (
+        backup_program.CHANGES,
+        {name: one for name, one in connections.items() if cluster.host(name).is_etcd},
+    )
+
+    def starting() -> list[str]:
+        seen = gather_facts_over(cluster, members, lambda _host: (fact,)).seen
+        return [name for name, facts in seen.items() if facts[fact].is_starting]
+
+    if hosts := starting():
+        poll_until_empty(starting, 2 * MAX_LAG_SECONDS, 2 * PAUSE_SECONDS)
+    return bool(hosts)
 
 
 def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Problem]:

@@ -1,10 +1,11 @@
-"""The programs that maintain etcd, which are written in bash. Backups are real archives, without targets or changes."""
+"""The programs that maintain etcd. Backups are real archives, without targets or changes."""
 
 import json
 import re
 
 import pyrage
 
+from kbootstrap.components.control_plane.backup import JOB, LAST_RESULT
 from kbootstrap.layouts.kubeadm import FUNCTIONS
 from tests.simulated.shell.disk import Entry, to_bytes, to_text
 from tests.simulated.shell.files import archive
@@ -18,14 +19,12 @@ from tests.simulated.world.host import INSTALLED
 
 @program("etcd-backup", table=INSTALLED)
 def etcd_backup(shell, verb, *arguments):
-    settings = dict(
-        re.findall(r"^readonly (\w+)=\(?(.*?)\)?(?: #.*)?$", shell.read(shell.variables["0"]), re.MULTILINE)
-    )
+    settings = json.loads(shell.read(str(JOB.config)))["config"]
     if verb == "run":
         return _back_up(shell, settings)
     if verb == "note":
-        if shell.disk.find(f"{settings['BACKUP_DIR']}/{arguments[0]}.json"):
-            shell.write(f"{settings['BACKUP_DIR']}/{'.'.join(arguments)}.json", shell.read())
+        if shell.disk.find(f"{settings['directory']}/{arguments[0]}.json"):
+            shell.write(f"{settings['directory']}/{'.'.join(arguments)}.json", shell.read())
     elif verb not in ("refresh", "show-changes"):
         raise Unsupported(f"etcd-backup {verb}")
     return 0
@@ -51,24 +50,24 @@ def _back_up(shell, settings):
         raise OSError(f"the etcd member of {host.name} does not respond")
     host.world.now += 1
     database, made = etcd.Server(host, process).database, timestamp(host.now)
-    name = f"{settings['CLUSTER']}-{re.sub('[-:]', '', made)}-{settings['HOST']}"
-    keys = {path + rest: one for path in settings["KEYS"].split() for rest, one in disk.tree(f"/{path}").items()}
-    if "cluster_key" in shell.read(shell.variables["0"]) and disk.find("/etc/kubernetes/admin.conf"):
-        keys[settings["ENCRYPTION"][1:]] = Entry("f", host.sh(f"{FUNCTIONS}cluster_key {settings['ENCRYPTION']}"))
+    name = f"{settings['cluster']}-{re.sub('[-:]', '', made)}-{settings['host']}"
+    keys = {path + rest: one for path in settings["keys"] for rest, one in disk.tree(f"/{path}").items()}
+    if settings["layout"] and disk.find("/etc/kubernetes/admin.conf"):
+        keys[settings["encryption"][1:]] = Entry("f", host.sh(f"{FUNCTIONS}cluster_key {settings['encryption']}"))
     files = {"etcd.db": str(database), "keys.tar": archive(keys.items())}
-    files["inventory.yml"] = shell.read(settings["INVENTORY"])
-    manifest = {"kind": "kbootstrap-backup/v1", "id": name, "cluster": settings["CLUSTER"], "host": settings["HOST"]}
+    files["inventory.yml"] = shell.read(settings["inventory"])
+    manifest = {"kind": "kbootstrap-backup/v1", "id": name, "cluster": settings["cluster"], "host": settings["host"]}
     manifest |= {"cluster_id": f"{database.cluster:x}", "made": made, "revision": database.revision}
     manifest |= {"keys": len(database.data), "hash": database.hash, "db_bytes": len(str(database))}
-    manifest |= {"etcd": process.version, "kubernetes": settings["KUBERNETES"]}
-    identity = shell.read(settings["IDENTITY"]) if disk.find(settings["IDENTITY"]) else ""
+    manifest |= {"etcd": process.version, "kubernetes": settings["kubernetes"]}
+    identity = shell.read(settings["identity"]) if disk.find(settings["identity"]) else ""
     manifest["cluster_uid"] = "".join(re.findall(r'"id":"(.*?)"', identity))
     manifest["files"] = {file: _measure(text) for file, text in files.items()}
     plain = archive((file, Entry("f", text)) for file, text in {"manifest.json": json.dumps(manifest), **files}.items())
-    recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["RECIPIENTS"])))
+    recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["recipients"])))
     encrypted = to_text(pyrage.encrypt(to_bytes(plain), [*recipients]))
     listing = manifest | {"file": {"name": f"{name}.tar.age", **_measure(encrypted)}}
-    disk.put(f"{settings['BACKUP_DIR']}/{name}.tar.age", encrypted, modified=host.now)
-    disk.put(f"{settings['BACKUP_DIR']}/{name}.json", json.dumps(listing) + "\n", modified=host.now)
-    disk.put(settings["LAST"], json.dumps({"at": made, "ok": True, "id": name}))
+    disk.put(f"{settings['directory']}/{name}.tar.age", encrypted, modified=host.now)
+    disk.put(f"{settings['directory']}/{name}.json", json.dumps(listing) + "\n", modified=host.now)
+    disk.put(str(LAST_RESULT), json.dumps({"at": made, "ok": True, "id": name}))
     return f"begin snapshot\n{name}\n"

@@ -7,9 +7,10 @@ from pathlib import PurePosixPath
 
 from rich.console import Console
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.errors import Problem
-from kbootstrap.facts.installed.backups import LOCAL, BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.workflows.status.backups import Overview, summarize

@@ -38,9 +38,9 @@ def test_the_agent_imports_only_the_standard_library_and_modules_that_its_digest
 
 
 def test_a_job_restarts_only_for_its_own_code():
-    jobs = {job: set(modules_of(job)) for job in ("endpoint", "fitness", "watchdog")}
+    jobs = {job: set(modules_of(job)) for job in (name[:-8] for name in sources() if name.endswith("/main.py"))}
     assert set().union(*jobs.values()) == {name for name in sources() if not name.endswith("__init__.py")}
-    assert all(name.startswith(job) or "/" not in name for job, names in jobs.items() for name in names)
+    assert all(name.startswith((job, "storage")) or "/" not in name for job, names in jobs.items() for name in names)
 
 
 @pytest.mark.parametrize(("workers", "seconds"), [(0, 1), (27, 1), (28, 2), (297, 10), (997, 34)])

@@ -4,7 +4,6 @@ import getpass
 import re
 import subprocess
 import time
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -40,11 +39,17 @@ def test_hosts_only_add_and_this_machine_prunes(seaweed, tmp_path):
     (tmp_path / "identity.json").write_text(f'{{"id": "{OWN}"}}')
     history.segment(1, 2)
     old, base, foreign = history.snapshot(1.5), history.snapshot(5), History(history.directory, OTHER).snapshot(1)
-    copy = ["rclone", f"--config={tmp_path}/rclone.conf", "copy", history.directory, world.program.targets["vault"]]
+    copy = [
+        "rclone",
+        f"--config={tmp_path}/rclone.conf",
+        "copy",
+        history.directory,
+        world.program.targets["vault"]["path"],
+    ]
     subprocess.run(copy, check=True)
     made = world.made()
     assert seaweed.request("DELETE", f"no-deletes/prod/demo/{made}.json", account="host")[0] == 403
-    unaware = replace(world, program=replace(world.program, append_only=())).write()
+    unaware = world.configure(append_only=())
     assert "set its `append_only: true`" in unaware.run("prune", "vault")[2]
     with from_here(target, pruning=True) as (vault,):
         assert prune_target(vault, OWN, ONLY_LAST, now, dry_run=False) == []

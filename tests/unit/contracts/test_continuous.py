@@ -1,4 +1,4 @@
-"""The recorder of etcd's changes and their replay, with the real etcd, etcdctl, age, jq and rclone."""
+"""The recorder of etcd's changes and their replay, with the real etcd, etcdctl, age and rclone."""
 
 import base64
 import getpass
@@ -10,13 +10,12 @@ import signal
 import subprocess
 import time
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from ipaddress import IPv4Address
 from pathlib import Path
 
-import jinja2
 import pyrage
 import pytest
 
@@ -29,15 +28,13 @@ from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
-from kbootstrap.facts.installed.moments import moments_program
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from tests.e2e.conftest import wait_until
-from tests.e2e.releases import released_file
-from tests.unit.components.control_plane.backup_world import World, make_world
+from tests.unit.components.control_plane.backup_world import World, make_world, target
 from tests.unit.contracts.cached import program
 
 pytestmark = pytest.mark.long
@@ -84,11 +81,11 @@ class Recording:
             return
         with suppress(ProcessLookupError):
             os.killpg(self.recorder.pid, signal.SIGKILL)
-        assert "unbound variable" not in self.recorder.communicate()[1]
+        assert "Traceback" not in self.recorder.communicate()[1]
 
     def restart(self, **settings):
         self.stop()
-        self.world = replace(self.world, program=replace(self.world.program, **settings)).write()
+        self.world = self.world.configure(**settings)
         self.start()
 
     def etcdctl(self, *arguments, stdin=None):
@@ -160,16 +157,15 @@ def recording_host(tmp_path, port, **settings):
     (tmp_path / "key").write_text(f"{key}\n")
     (tmp_path / "recipients").write_text(f"{key.to_public()}\n")
     (tmp_path / "rclone.conf").write_text("[offsite]\ntype = local\n")
-    script = replace(
-        world.program,
+    script = world.program._replace(
         keys=tuple(str(path)[1:] for path in keys),
         members={"cp1": f"127.0.0.1:{port}"},
-        targets={"offsite": f"offsite:{tmp_path}/target/demo"},
+        targets={"offsite": target(tmp_path, f"offsite:{tmp_path}/target/demo")},
         round_seconds=1,
         record_spare=1,
     )
     environment = {**world.environment, "ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}"}
-    return World(tmp_path, replace(script, **settings), environment).write()
+    return World(tmp_path, script._replace(**settings), environment).write()
 
 
 @pytest.fixture
@@ -276,14 +272,19 @@ def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
         file.unlink(missing_ok=True)
 
 
-def test_a_second_host_uploads_only_after_the_first_is_lost(recording, tmp_path, make_server):
-    """It reaches the target by SFTP."""
+@pytest.mark.parametrize("with_script", ["", "cp1", "cp2"])
+def test_a_second_host_uploads_only_after_the_first_is_lost(recording, tmp_path, make_server, with_script):
+    """It reaches the target by SFTP. During an `up`, one of them may still run the script of the last release."""
     server, members = make_server(Subsystem="sftp internal-sftp"), recording.world.program.members
     settings = {"members": {**members, "cp2": members["cp1"]}, "targets": recording.world.program.targets}
     world = recording_host(tmp_path / "second", recording.port, host="cp2", standby_seconds=12, **settings)
     login = f"host = 127.0.0.1\nport = {server.port}\nuser = {getpass.getuser()}\nkey_file = {server.user_key}\n"
     (world.root / "rclone.conf").write_text(f"[offsite]\ntype = sftp\ndisable_hashcheck = true\n{login}")
     second, base = Recording(world, recording.port, 0), recording.snapshots()[0]["id"]
+    if with_script:
+        recording.stop()
+        (world if with_script == "cp2" else recording.world).write_release("cd076333")
+        recording.start()
     second.start()
     try:
         wait(lambda: recording.put("/tick") and len(list(world.directory.glob("changes/*.age"))) > 5, what="segments")
@@ -316,35 +317,59 @@ def test_many_changes_and_new_recipients_bring_a_snapshot_and_the_size_is_limite
     with recording.open() as backup:
         assert backup.revision > backup.archive.manifest.revision >= revision
 
-    # A full disk, on which only deleting changes makes room for a snapshot.
-    used = '$(cat "$WORLD"/backups/changes/*.age 2>/dev/null | wc -c)'
-    size = json.loads(recording.etcdctl("endpoint", "status"))[0]["Status"]["dbSize"]
-    (recording.world.root / "bin/df").write_text(f"#!/bin/sh\necho $(({2 * size + 140_000} - {used}))\n")
-    (recording.world.root / "bin/df").chmod(0o755)
-    wait(lambda: recording.world.run("run")[0] == 0, what="there is room for a snapshot")
+
+def test_a_target_without_room_for_a_snapshot_gets_the_same_one_later(recording):
+    world, rclone = recording.world, recording.world.root / "bin/rclone"
+    rclone.write_text(f'#!/bin/sh\necho "$*" >>"$WORLD/calls"; ulimit -f 32; exec {shutil.which("rclone")} "$@"\n')
+    rclone.chmod(0o755)
+    recording.restart(retry_seconds=0)
+    assert "file too large" in world.run("run")[2]
+    backups, last = world.backups(), world.directory / "last.json"
+
+    def uploads():
+        if (result := world.last())["seconds"]:  # skip the pause, which is ten times as long
+            last.write_text(json.dumps(result | {"seconds": 0}))
+        return (world.root / "calls").read_text().count("copyto")
+
+    wait(lambda: recording.put("/tick") and uploads() >= 4, what="three more uploads")
+    assert recording.state().waiting is not None
+    rclone.unlink()
+    wait(lambda: uploads() and world.last()["ok"], what="the upload succeeds")
+    recording.settle()
+    assert world.backups() == world.backups(recording.target) == backups
 
 
-def test_the_chains_of_30a5bd41_restore_and_are_continued(recording, tmp_path):
+@pytest.mark.parametrize(("fault", "error"), [("exec sleep 60", "it timed out"), ("echo away >&2; exit 1", "away")])
+def test_nothing_is_lost_while_a_target_hangs_or_is_away(recording, fault, error):
+    world, rclone = recording.world, recording.world.root / "bin/rclone"
+    rclone.write_text(f"#!/bin/sh\n{fault}\n")
+    rclone.chmod(0o755)
+    recording.restart(targets={"offsite": world.program.targets["offsite"] | {"timeout": 4}})
+    backups, revision = world.backups(), recording.put("/meanwhile")
+    wait(lambda: error in recording.state().errors.get("offsite", ""), what="the cause is reported")
+    rclone.unlink()
+    recording.settle()
+    assert world.backups() == backups
+    with recording.replayed(revision) as (_, client):
+        require_same_keys(client, recording.client, revision)
+
+
+@pytest.mark.parametrize("release", ["30a5bd41", "cd076333"])
+def test_the_chains_of_a_release_restore_and_are_continued(recording, tmp_path, release):
     recording.stop()
     for directory in (recording.target, recording.world.directory):
         shutil.rmtree(directory)
-    # Without its low priority, which would starve the recorder in the same session.
-    loader = jinja2.FunctionLoader(
-        lambda name: released_file("30a5bd41", f"templates/{name}").replace("echo 10", "echo 0")
-    )
-    released = jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
-    for name, file in (("etcd-backup.sh.j2", "etcd-backup"), ("retention.awk.j2", "retention.awk")):
-        (tmp_path / file).write_text(released.get_template(f"backup/{name}").render(asdict(recording.world.program)))
+    recording.world.write_release(release)
     (tmp_path / "bin/systemctl").write_text(SYSTEMCTL.replace(" unattended", ""))
     recording.start()
     recording.settle()
     old = recording.put("/old")
     recording.settle()
-    (tmp_path / "retention.awk").write_bytes(moments_program())
-    recording.restart(keep=("last=1",))
+    recording.restart(keep={"last": 1})
     between = recording.put("/between")
     wait(lambda: "basis" in recording.snapshots()[-1], what="a snapshot in the new format")
     recording.settle()
+    assert (recording.state().gap, len(recording.snapshots())) == ("", 1 if release == "cd076333" else 2)
     for revision in (old, between):
         with recording.replayed(revision) as (_, client):
             require_same_keys(client, recording.client, revision)

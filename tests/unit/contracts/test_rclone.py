@@ -14,13 +14,13 @@ import pytest
 
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
 from kbootstrap.backups.listing import list_from_here
-from kbootstrap.components.control_plane.backup import rclone_config, script_variables
+from kbootstrap.components.control_plane.backup import rclone_config, target_configs
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.workflows.status.backups import summarize
-from tests.golden.contexts import cluster, ctx, host
+from tests.golden.contexts import cluster
 from tests.unit.components.control_plane.backup_world import World, make_world
 from tests.unit.components.control_plane.test_backup_segments import OTHER, History
 from tests.unit.contracts.cached import program
@@ -63,13 +63,10 @@ def backed_up(directory: Path, target: dict[str, object]) -> World:
     with suppress(pytest.skip.Exception):  # the hosts' version, if it is cached
         (directory / "bin/rclone").symlink_to(program("rclone"))
     section = Backup.model_validate({"recipients": [RECIPIENT], "targets": {"vault": target}})
-    wanted = script_variables(
-        ctx(cluster((host("cp1", 11, frozenset({"control-plane", "etcd"})),), {}), "cp1"), section
-    )
-    own = replace(world.program, targets=wanted.targets, servers=wanted.servers, append_only=wanted.append_only)
-    known = {name: own.known / name for name in own.servers}
+    targets = target_configs(section, "demo", directory / "rclone.conf", directory / "known", 60)
+    known = {name: directory / "known" / name for name in targets if targets[name]["server"]}
     (directory / "rclone.conf").write_bytes(rclone_config(section, defaultdict(SECRET.encode), known))
-    return replace(world, program=own).write()
+    return world.configure(targets=targets)
 
 
 @pytest.mark.parametrize(("bucket", "code"), [("backups", 0), ("deleted", 1)])
@@ -132,7 +129,7 @@ def test_images_are_backed_up_and_restored(tmp_path: Path) -> None:
         (storage / name).parent.mkdir(parents=True)
         (storage / name).write_text("before")
     world = backed_up(tmp_path, {"type": "local", "path": str(tmp_path / "disk")})
-    world = replace(world, program=replace(world.program, images=str(storage))).write()
+    world = world.configure(images=str(storage))
     world.made()
     assert [path.relative_to(there) for path in there.rglob("*") if path.is_file()] == [Path("docker/blobs/aa/data")]
 

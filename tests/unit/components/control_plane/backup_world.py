@@ -3,16 +3,18 @@
 import json
 import os
 import re
+import shlex
 import subprocess
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from pathlib import Path, PurePosixPath
+from dataclasses import dataclass, field, replace
+from pathlib import Path
 from typing import Any
 
-from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE, BackupScript
-from kbootstrap.facts.installed.moments import moments_program
+from kbootstrap.agent.backup.config import Config
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
-from kbootstrap.render.renderer import render
+from tests.e2e.releases import released_template
+from tests.unit.agent.servers import install
 
 ETCDCTL = """#!/bin/bash
 # Members are directories; their hashes and faults are files in them.
@@ -45,13 +47,7 @@ while (($# > 1)); do [[ $1 != --output ]] || out=$2; shift; done
 """
 RCLONE = """#!/bin/bash
 # A remote is a directory of its name; `fault-NAME` says what goes wrong there.
-while [[ $1 == --* ]]; do
-  case $1 in
-    --config | --*timeout | --*retries) shift ;;
-    --bwlimit) shift && echo "$1" >>"$WORLD/limits" ;;
-  esac
-  shift
-done
+echo "$RCLONE_BWLIMIT" >>"$WORLD/limits"
 command=$1; shift
 args=()
 while (($#)); do
@@ -85,7 +81,7 @@ case $command in
   lsf)
     [[ -d $1 ]] || exit 3
     for file in "$1"/${__include#/}; do echo "$(stat -c %s "$file") ${file##*/}"; done ;;
-  delete) while read -r file; do rm -f "$1/$file"; done <"$__files_from" ;;
+  delete) while read -r file; do rm -f "$1/$file"; done ;;
 esac
 """
 
@@ -95,7 +91,7 @@ class World:
     """An etcd host and its environment."""
 
     root: Path
-    program: BackupScript
+    program: Config
     environment: Mapping[str, str] = field(default_factory=dict)
 
     @property
@@ -106,16 +102,34 @@ class World:
         return self.root / f"remote-{name}/bucket/demo"
 
     def write(self) -> "World":
-        """The rendered backup script."""
+        """Install the job."""
         path = self.root / "etcd-backup"
-        path.write_bytes(render("backup/etcd-backup.sh.j2", self.program))
+        path.write_text(f'#!/bin/sh\nexec {shlex.join(install(self.root, "backup", self.program))} "$@"\n')
         path.chmod(0o755)
         return self
+
+    def write_release(self, commit: str) -> "World":
+        """Install the shell program of a release instead, with the same settings."""
+        files = {"seen": ".targets", "last": "last.json"} | {
+            name: f".{name}" for name in ("lock", "reserve", "running")
+        }
+        variables = self.program._asdict() | {name: self.directory / file for name, file in files.items()}
+        variables |= {"keep": [f"{name}={count}" for name, count in self.program.keep.items()], "servers": {}}
+        variables |= {"targets": {name: one["path"] for name, one in self.program.targets.items()}, "bandwidth": "40M"}
+        variables |= {"rclone": self.root / "rclone.conf", "retention": self.root / "retention.awk"}
+        variables |= {"answer_seconds": 5, "copy_seconds": 60, "stale": 1440, "changes": "changes"}
+        for template, file in (("etcd-backup.sh", "etcd-backup"), ("retention.awk", "retention.awk")):
+            text = released_template(commit, f"backup/{template}.j2", variables)
+            (self.root / file).write_text(text.replace("/proc/$$/autogroup", "/dev/null"))  # it would starve the test
+        return self
+
+    def configure(self, **changes) -> "World":
+        return replace(self, program=self.program._replace(**changes)).write()
 
     def start(self, *arguments: str, stdin: str = "", **more: str) -> subprocess.Popen[str]:
         process = subprocess.Popen(
             [self.root / "etcd-backup", *arguments],
-            env={**os.environ, **self.environment, **more, "WORLD": str(self.root)},
+            env={**os.environ, **self.environment, **more, "WORLD": str(self.root), "INVOCATION_ID": "test"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -131,7 +145,7 @@ class World:
     def run(self, *arguments: str, stdin: str = "", **more: str) -> tuple[int, str, str]:
         process = self.start(*arguments, stdin=stdin, **more)
         out, errors = process.communicate(timeout=60)
-        assert "unbound variable" not in errors
+        assert "Traceback" not in errors
         if (
             arguments == ("run",)
             and process.returncode != BUSY_EXIT_CODE
@@ -170,6 +184,11 @@ class World:
         return path
 
 
+def target(root, path, timeout=60):
+    settings = {"append_only": False, "bandwidth": "40M", "server": (), "known_hosts": ""}
+    return {"path": path, "rclone": f"{root}/rclone.conf", "timeout": timeout, **settings}
+
+
 def make_world(tmp_path: Path) -> World:
     """Create a host in a cluster with three members and two backup targets."""
     bin_ = tmp_path / "bin"
@@ -177,7 +196,7 @@ def make_world(tmp_path: Path) -> World:
     for name, text in {"etcdctl": ETCDCTL, "etcdutl": ETCDUTL, "age": AGE, "rclone": RCLONE}.items():
         (bin_ / name).write_text(text)
         (bin_ / name).chmod(0o755)
-    for name in ("logger", "renice", "ionice", "tee"):  # a low priority would starve the tests
+    for name in ("logger", "renice", "ionice"):  # a low priority would starve the tests
         (bin_ / name).symlink_to("/bin/true")
     for member in ("cp1", "cp2", "cp3"):
         (tmp_path / member).mkdir()
@@ -187,38 +206,23 @@ def make_world(tmp_path: Path) -> World:
     for name in ("inventory.yml", "recipients", "rclone.conf"):
         (tmp_path / name).write_text(f"{name}\n")
     (tmp_path / "metrics").mkdir()
-    (tmp_path / "retention.awk").write_bytes(moments_program())
-    at = PurePosixPath(tmp_path)
-    program = BackupScript(
+    files = {"metrics": "metrics", "directory": "backups", "etcdctl": "bin/etcdctl", "etcdutl": "bin/etcdutl"}
+    files |= {"recipients": "recipients", "inventory": "inventory.yml", "identity": "identity.json"}
+    files |= {"key_digests": "keys.sha256", "sealed_digest": "keys.tar.sha256"}
+    files |= {"encryption": "encryption.yaml", "running_encryption": "running.yaml"}
+    program = Config(
         cluster="demo",
         host="cp1",
         kubernetes=EXAMPLE_VERSION,
-        keep=("last=2", "hourly=0", "daily=0", "weekly=0", "monthly=0"),
-        keys=(str(at / "inventory.yml")[1:], "not/there"),
-        metrics=str(at / "metrics"),
+        keep={"last": 2},
+        keys=(str(tmp_path / "inventory.yml")[1:], "not/there"),
         upload="all",
-        bandwidth="40M",
         members={name: name for name in ("cp1", "cp2", "cp3")},
-        servers={},
         changes_hours=48,
-        targets={"offsite": "offsite:bucket/demo", "vault": "vault:bucket/demo"},
-        directory=at / "backups",
-        seen=at / "backups/.targets",
-        known=at / "backups/.known_hosts",
-        lock=at / "backups/.lock",
-        reserve=at / "backups/.reserve",
-        running=at / "backups/.running",
-        last=at / "backups/last.json",
-        etcdctl=at / "bin/etcdctl",
-        etcdutl=at / "bin/etcdutl",
-        recipients=at / "recipients",
-        inventory=at / "inventory.yml",
-        identity=at / "identity.json",
-        rclone=at / "rclone.conf",
-        retention=at / "retention.awk",
-        key_digests=at / "keys.sha256",
-        encryption=at / "encryption.yaml",
-        running_encryption=at / "running.yaml",
+        changes_bytes=2**30,
+        search_path="",
+        targets={name: target(tmp_path, f"{name}:bucket/demo") for name in ("offsite", "vault")},
+        **{key: str(tmp_path / name) for key, name in files.items()},
         spare=1,
         wait_seconds=20,
     )

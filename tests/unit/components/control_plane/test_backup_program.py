@@ -7,14 +7,13 @@ import shutil
 import signal
 import subprocess
 import time
-from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from kbootstrap.components.control_plane.backup import BUSY_EXIT_CODE
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from tests.unit.components.control_plane.backup_world import World, make_world
 
 pytestmark = pytest.mark.long
@@ -114,7 +113,7 @@ def test_a_failed_run_changes_no_backup(world: World, fault: str, recorded: str)
 
 
 def test_a_full_disk_is_reported_before_writing(world: World) -> None:
-    replace(world, program=replace(world.program, spare=1 << 60)).write()
+    world.configure(spare=1 << 60)
     code, _, errors = world.run("run")
     assert code == 1
     assert "MiB free, and a backup needs" in errors
@@ -175,7 +174,7 @@ def test_a_run_waits_for_another(world: World) -> None:
 
 
 def test_the_wait_has_a_deadline(world: World) -> None:
-    replace(world, program=replace(world.program, wait_seconds=1)).write()
+    world.configure(wait_seconds=1)
     slow = world.fault("slow")
     first = world.start("run")
     _until((world.directory / ".running").exists)
@@ -238,14 +237,14 @@ def test_a_clock_that_was_set_back(world: World) -> None:
     code, _, errors = world.run("run")
     assert code == 1
     assert f"the clock was set back: {future} is newer" in errors
-    replace(world, program=replace(world.program, spare=1 << 60)).write()
+    world.configure(spare=1 << 60)
     for command in (["run"], ["prune", "all"]):
         assert "the clock was set back" in world.run(*command)[2]
     assert len(world.backups()) == 3
 
 
 def test_only_the_leader_uploads_if_so_configured(world: World) -> None:
-    replace(world, program=replace(world.program, upload="one")).write()
+    world.configure(upload="one")
     (world.root / "cp1/leader").write_text("1")
     world.made()
     assert not world.remote("offsite").exists()
@@ -296,7 +295,7 @@ def test_fetch_restores_a_lost_local_backup(world: World) -> None:
 
 def test_prune_has_a_dry_run(world: World) -> None:
     made = [world.made(), world.made()]
-    replace(world, program=replace(world.program, keep=("last=1",))).write()
+    world.configure(keep={"last": 1})
     code, out, _ = world.run("prune", "all", "plan")
     assert code == 0
     assert sorted(out.splitlines()) == [f"{place} {made[0]}" for place in ("local", "offsite", "vault")]
@@ -374,7 +373,7 @@ def _with_keys(world: World) -> None:
 def test_a_backup_with_unusable_keys_is_kept_and_fails(world: World, file: str, content: str, problem: str) -> None:
     _with_keys(world)
     good = world.made()
-    replace(world, program=replace(world.program, keep=("last=1",))).write()
+    world.configure(keep={"last": 1})
     world.fault(file, content)
     code, _, errors = world.run("run")
     assert code == 1

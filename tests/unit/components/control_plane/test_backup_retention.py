@@ -1,4 +1,4 @@
-"""Backup retention: the awk script is compared with a small model, and its invariants are checked."""
+"""Backup retention: it is compared with a small model, and its invariants are checked."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kbootstrap.agent.storage.moments import History
+from kbootstrap.agent.storage.retention import expire
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy
-from kbootstrap.facts.installed.moments import query_moments
 
 PERIODS = ("last", "hourly", "daily", "weekly", "monthly")
 START = datetime(2024, 2, 20, tzinfo=UTC)  # a leap day and a turn of years follow
@@ -22,25 +23,16 @@ class Copy:
     revision: int
     good: bool = True
     rehearsed: bool = False
+    host: str = "cp1"
 
     def stored(self) -> BackupCopy:
         check = BackupCheck(True, "") if self.rehearsed else None
-        return BackupCopy(self.name, "cp1", self.made, self.revision, 1, 1, 1, self.good, rehearsed=check)
-
-
-def decide(copies: Sequence[Copy], keep: Mapping[str, int]) -> dict[str, set[str]]:
-    """The reasons for keeping each backup; an empty set for one that is deleted."""
-    newest_first = sorted(copies, key=lambda copy: copy.made, reverse=True)
-    found = {}
-    for word, name, *reasons in query_moments("retention", map(Copy.stored, copies), (), **keep):
-        assert word == ("keep" if reasons else "drop")
-        found[name] = set(",".join(reasons).split(",")) - {""}
-    assert list(found) == [copy.name for copy in newest_first]
-    return found
+        return BackupCopy(self.name, self.host, self.made, self.revision, 1, 1, 1, self.good, rehearsed=check)
 
 
 def kept(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
-    return {name for name, reasons in decide(copies, keep).items() if reasons}
+    expired = expire(History([copy.stored().snapshot() for copy in copies], ()), keep, 0)
+    return {copy.name for copy in copies}.difference(expired.backups)
 
 
 def model(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
@@ -123,16 +115,19 @@ def test_a_newer_backup_never_revives_an_older_one(copies: list[Copy], keep: dic
 
 def test_three_generations() -> None:
     days = [Copy(f"d{number}", START + timedelta(days=number, hours=2), number) for number in range(400)]
-    found = decide(days, {"last": 2, "daily": 7, "weekly": 4, "monthly": 6})
-    reasons = {name: why for name, why in found.items() if why}
-    assert [name for name, why in reasons.items() if "daily" in why] == [f"d{number}" for number in range(399, 392, -1)]
-    assert sum("weekly" in why for why in reasons.values()) == 4
-    assert sum("monthly" in why for why in reasons.values()) == 6
-    assert all((START + timedelta(days=int(name[1:]))).weekday() == 6 for name in _only(reasons, "weekly"))
+    sundays, ends_of_months = (390, 383), (374, 346, 315, 284, 254)
+    stay = {f"d{number}" for number in (*range(393, 400), *sundays, *ends_of_months)}
+    assert kept(days, {"last": 2, "daily": 7, "weekly": 4, "monthly": 6}) == stay
 
 
-def _only(reasons: Mapping[str, set[str]], period: str) -> list[str]:
-    return [name for name, why in reasons.items() if why == {period}]
+@pytest.mark.parametrize("minutes", [2, 360])
+def test_last_counts_moments_at_a_target_that_hosts_share(minutes: int) -> None:
+    copies = [
+        Copy(f"{run}-{host}", START + timedelta(minutes=run * minutes, seconds=30 * host), run, host=f"cp{host}")
+        for run in range(5)
+        for host in range(3)
+    ]
+    assert kept(copies, {"last": 3}) == {copy.name for copy in copies[6:]}
 
 
 @pytest.mark.parametrize("keep", [{"last": 1}, {"last": 1, "daily": 3}])

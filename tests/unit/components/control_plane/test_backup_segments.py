@@ -2,16 +2,17 @@
 
 import json
 import random
-from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
+from kbootstrap.agent.backup.prune import surplus_segments
+from kbootstrap.agent.storage import moments
+from kbootstrap.agent.storage.names import DAMAGED
 from kbootstrap.backups.archives.chains import ChainIndex
 from kbootstrap.backups.archives.sources import DirectoryPath
 from kbootstrap.facts.installed.backups import Location
-from kbootstrap.facts.installed.changes import DAMAGED, HostChanges, parse_segment
-from kbootstrap.facts.installed.moments import query_moments
+from kbootstrap.facts.installed.changes import HostChanges, parse_segment
 from kbootstrap.workflows.status.backup_windows import restorable_windows
 from tests.unit.components.control_plane.backup_world import make_world
 
@@ -83,7 +84,7 @@ class History:
 def host_of(tmp_path, uid):
     world = make_world(tmp_path)
     (tmp_path / "identity.json").write_text(json.dumps({"id": uid}))
-    return replace(world, program=replace(world.program, keep=("last=1",))).write()
+    return world.configure(keep={"last": 1})
 
 
 def offered(world, history):
@@ -111,7 +112,7 @@ def test_pruning_breaks_no_offered_moment(tmp_path, seed):
     history.live(random.Random(seed))
     before, count = offered(world, history), len(history.copies())
     for hours in (70, 48, 20):  # as if time passed
-        replace(world, program=replace(world.program, changes_hours=hours)).write()
+        world.configure(changes_hours=hours)
         assert world.run("prune", "local")[0] == 0
         after, limit = offered(world, history), datetime.now(UTC) - timedelta(hours=hours)
         for window in (one for one in before if one.until >= limit):
@@ -184,6 +185,10 @@ def test_a_history_that_was_rolled_back_does_not_mix_with_the_former(tmp_path):
     history.snapshot(3)
     history.offset = -40
     name = history.segment(6, 10, "cp2")
-    assert not any(
-        name in link for link in query_moments("links", history.copies(), [one.name for one in history.segments()])
-    )
+    links = moments.History([copy.snapshot() for copy in history.copies()], history.files()).links
+    assert [(link.parent, link.snapshots) for link in links if str(link.segment) == name] == [(None, [])]
+
+
+@pytest.mark.parametrize(("limit", "lacking", "deleted"), [(100, 0, 0), (99, 0, 2), (100, 30, 4), (100, 101, 0)])
+def test_changes_yield_their_space_if_that_helps(limit, lacking, deleted):
+    assert surplus_segments(dict.fromkeys("9876543210", 10), limit, lacking) == [*"0123"[:deleted]]

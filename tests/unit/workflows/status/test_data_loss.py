@@ -5,8 +5,9 @@ from datetime import timedelta
 
 import pytest
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.components.control_plane.etcd import peer_url
-from kbootstrap.facts.installed.backups import LOCAL, BackupCopy, BackupListing
+from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.layouts.kubeadm import DaemonProcess

@@ -1,0 +1,76 @@
+"""When the recorded changes need a snapshot to be replayed on, and how the recorder gets one."""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from contextlib import suppress
+
+from kbootstrap.agent.backup.config import COPY_SECONDS, LAST, LOCK, SERVICE, Config, report
+from kbootstrap.agent.backup.prune import NOT_PRUNED
+from kbootstrap.agent.backup.source import Source
+from kbootstrap.agent.backup.state import State
+from kbootstrap.agent.batch import lock
+from kbootstrap.agent.files import Json, content, parse_object, unix_time
+from kbootstrap.agent.programs import call
+
+_CHAIN_SECONDS = 25 * 3600
+"""The most changes to replay: a day, and an hour for a daily schedule to come first."""
+
+
+def base_reason(state: State, stamp: str) -> str:
+    """Say why the host's own chain needs a snapshot; empty if it does not."""
+    if not stamp:
+        return ""
+    if state.get("based.local") != stamp:
+        return "the chain, the keys or the version changed"
+    if time.time() - (state.directory / "based.local").stat().st_mtime > _CHAIN_SECONDS:
+        return "the last one is older than a day"
+    return "there are many changes to replay" if state.number("volume") > state.number("due") else ""
+
+
+def targets_without_base(config: Config, stamp: str) -> list[str]:
+    """Return the targets that accept changes, and have no snapshot for them."""
+    state = State(config)
+    return [
+        name
+        for name in config.targets
+        if stamp and not state.has(f"error.{name}") and state.get(f"based.{name}") != stamp
+    ]
+
+
+def may_retry(last: Json, now: float, pause: int) -> bool:
+    """After a failure, spend at most a tenth of the time on further attempts, and less while they would pile up."""
+    with suppress(KeyError, TypeError, ValueError):
+        if not last["ok"]:
+            pause = max(10 * last["seconds"], 3600 if NOT_PRUNED in last["error"] else pause)
+            return abs(now - unix_time(last["at"])) > pause
+    return True
+
+
+def request_snapshot(source: Source) -> None:
+    """Start a backup if the changes need one. If only its upload has failed, upload the same one again."""
+    config, state = source.config, State(source.config)
+    stamp = state.stamp(*source.tags())
+    reason, targets = base_reason(state, stamp), targets_without_base(config, stamp)
+    if not (reason or targets):
+        state.clear("waiting")
+        return
+    if not state.has("waiting"):
+        report(f"requesting a snapshot: {reason or f'the target {targets[0]} lacks one'}")
+        state.set("waiting", int(time.time()))
+    if source.unsettled_keys():
+        state.clear("attempted")
+        return
+    if (descriptor := lock(config.path(LOCK))) is None:
+        return  # the running backup may be the one
+    os.close(descriptor)
+    last = parse_object(content(config.path(LAST)))
+    if state.get("attempted") == stamp and not may_retry(last, time.time(), config.retry_seconds):
+        return
+    if not reason and all(state.get(f"unsent.{name}") == f"{stamp} {last.get('id')}" for name in targets):
+        # In a process of its own, which lowers its priority.
+        call((sys.executable, "-I", "-S", *sys.argv[:3], "resend"), 2 * COPY_SECONDS * len(config.targets))
+    else:
+        call(("systemctl", "start", "--no-block", SERVICE), 60)

@@ -1,0 +1,103 @@
+"""The configuration of `etcd-backup`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from kbootstrap.agent.batch import warn
+from kbootstrap.agent.etcd import Member
+from kbootstrap.agent.storage.names import CHANGES
+from kbootstrap.agent.storage.rclone import TargetConfig
+
+PREFIX = "etcd-backup: "
+SERVICE = "etcd-backup.service"
+KIND = "kbootstrap-backup/v1"
+ROUND_SECONDS = 15
+"""The time that one segment covers."""
+COPY_SECONDS = 3600
+"""The timeout for reading or transferring one file."""
+
+# In the directory of the backups:
+LAST = "last.json"
+LOCK = ".lock"
+CACHE = ".targets"
+"""For each target, its JSON files, the sizes of its files and its chains."""
+STATE = f"{CHANGES}/.state"
+QUEUES = f"{CHANGES}/.queues"
+"""For each target, hard links to the segments that it lacks."""
+
+RUN_METRICS = "etcd-backup.prom"
+RECORDER_METRICS = "etcd-backup-changes.prom"
+METRIC_PREFIX = "kbootstrap_backup_"
+
+
+class Config(NamedTuple):
+    """The settings of one etcd host. Sizes are in bytes."""
+
+    cluster: str
+    host: str
+    kubernetes: str
+    members: Mapping[str, str]
+    """The client URLs, by host."""
+    targets: Mapping[str, TargetConfig]
+    upload: str
+    """`all`, or `one` if only the leader uploads."""
+    keep: Mapping[str, int]
+    changes_hours: int
+    changes_bytes: int
+    directory: str
+    metrics: str
+    search_path: str
+    etcdctl: str
+    etcdutl: str
+    recipients: str
+    inventory: str
+    identity: str
+    keys: Sequence[str]
+    """The files to back up, relative to the root directory. Missing ones are skipped."""
+    key_digests: str
+    """The digests of the certificates and keys that `up` found valid."""
+    sealed_digest: str
+    """The digest of the encrypted keys on a dedicated etcd host."""
+    encryption: str
+    running_encryption: str
+    images: str = ""
+    """The image registry's directory, if it is backed up too."""
+    layout: str = ""
+    """The file of the shell functions that find the daemons, if another tool manages the cluster."""
+    spare: int = 128 * 2**20
+    """The space that a snapshot leaves free."""
+    record_spare: int = 512 * 2**20
+    """The free space below which no changes are recorded."""
+    replay_bytes: int = 256 * 2**20
+    replay_ratio: int = 6
+    """A snapshot follows `replay_bytes` of uncompressed changes, or this multiple of the database if that is more."""
+    status_seconds: int = 5
+    hash_seconds: int = 120
+    round_seconds: float = ROUND_SECONDS
+    standby_seconds: int = ROUND_SECONDS + 10
+    """How long the upload of a segment is left to another host."""
+    wait_seconds: int = 900
+    """How long a backup waits for another one."""
+    retry_seconds: int = 120
+    """The recorder's shortest pause after a failed backup."""
+
+    def path(self, *names: str) -> Path:
+        """Return a path in the directory of the backups."""
+        return Path(self.directory, *names)
+
+    def member(self, host: str = "") -> Member:
+        """Return a host's etcd member; by default, the local one."""
+        return Member(host or self.host, (self.etcdctl,), self.status_seconds, self.members.get(host, ""))
+
+    @property
+    def id_host(self) -> str:
+        """The host as IDs name it: a dot ends the ID in the name of a file."""
+        return self.host.replace(".", "-")
+
+
+def report(message: object) -> None:
+    """Write a message to standard error."""
+    warn(f"{PREFIX}{message}")

@@ -1,0 +1,124 @@
+"""Access to a backup target, through rclone."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+from typing import TypedDict
+
+from kbootstrap.agent.files import content, parse_object, store
+from kbootstrap.agent.programs import ProgramError, call, stream
+
+_NO_DIRECTORY = 3
+"""rclone's exit code."""
+_REFUSALS = ("Forbidden", "AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "unable to authenticate")
+
+
+class TargetConfig(TypedDict):
+    """A target as one job sees it."""
+
+    path: str
+    """The job's directory, as `REMOTE:PATH`."""
+    rclone: str
+    """rclone's configuration file."""
+    append_only: bool
+    bandwidth: str
+    timeout: float
+    """For one command, in seconds."""
+    server: Sequence[str]
+    """The host and port of an SFTP server whose host keys are kept in the file `known_hosts`; else empty."""
+    known_hosts: str
+
+
+class Rclone:
+    """Runs rclone for one target. `work` is a private directory. Methods raise ProgramError, with the first cause.
+
+    Directories must end with a slash: otherwise rclone asks whether they are files, and some S3 servers say so.
+    """
+
+    def __init__(self, config: TargetConfig, work: Path) -> None:
+        self._config, self._work = config, work
+        self.path, self.is_append_only, self.timeout = config["path"], config["append_only"], config["timeout"]
+        self.name = self.path.partition(":")[0]
+
+    @cached_property
+    def environment(self) -> Mapping[str, str]:
+        """rclone's settings. It gets a copy of its configuration, which it updates, for example with new tokens."""
+        self._work.mkdir(parents=True, exist_ok=True)
+        copy = self._work / f"rclone-{self.name}.conf"
+        copy.write_bytes(Path(self._config["rclone"]).read_bytes())
+        self._pin_host_keys()
+        return {
+            "RCLONE_CONFIG": str(copy),
+            "JOURNAL_STREAM": "",  # in a unit, some versions would write their errors in another format
+            "INVOCATION_ID": "",
+            "RCLONE_CONTIMEOUT": "10s",
+            "RCLONE_TIMEOUT": "60s",
+            "RCLONE_RETRIES": "2",
+            "RCLONE_LOW_LEVEL_RETRIES": "2",
+            "RCLONE_BWLIMIT": self._config["bandwidth"],
+        }
+
+    def stream(self, *arguments: object, files: Sequence[str] | None = None, **env: str) -> Iterator[bytes]:
+        """Yield the output of a command. With `files`, it applies only to those."""
+        if files is not None and not files:
+            return
+        command = ("rclone", *arguments, *(("--files-from", "-") if files else ()))
+        listed = "".join(f"{file}\n" for file in files or ()).encode()
+        try:
+            yield from stream(command, self.timeout, [listed], {**self.environment, **env})
+        except ProgramError as error:
+            raise ProgramError(error.code, error.errors, self._cause(error)) from error
+
+    def call(self, *arguments: object, files: Sequence[str] | None = None, **env: str) -> str:
+        """Return the output of a command as text."""
+        return b"".join(self.stream(*arguments, files=files, **env)).decode(errors="replace")
+
+    def write(self, *arguments: object, files: Sequence[str] | None = None) -> None:
+        """Run a command that uploads. At an append-only target, it neither renames nor overwrites."""
+        if self.is_append_only:
+            self.call(*arguments, "--ignore-existing", files=files, RCLONE_INPLACE="true")
+        else:
+            self.call(*arguments, files=files)
+
+    def lsf(self, directory: str, *options: str) -> list[str] | None:
+        """List a directory; None if it does not exist."""
+        try:
+            return self.call("lsf", *options, f"{directory.rstrip('/')}/").splitlines()
+        except ProgramError as error:
+            if error.code != _NO_DIRECTORY:
+                raise
+            return None
+
+    def lacks_bucket(self) -> bool:
+        """Whether the target's bucket is known to be missing. rclone reports that like a missing directory."""
+        bucket = self.path.partition(":")[2].lstrip("/").partition("/")[0]
+        with suppress(ProgramError):
+            features = parse_object(self.call("backend", "features", f"{self.name}:")).get("Features", {})
+            return bool(features.get("BucketBased")) and self.lsf(f"{self.name}:{bucket}") is None
+        return False
+
+    def _pin_host_keys(self) -> None:
+        """Record an SFTP server's host keys on first use. rclone then accepts no others."""
+        file, keys = Path(self._config["known_hosts"]), ""
+        if self._config["server"] and not content(file):
+            host, port = self._config["server"]
+            with suppress(ProgramError):  # rclone reports the error
+                keys = call(("ssh-keyscan", "-T", "10", "-p", port, "--", host), 120)
+            file.parent.mkdir(parents=True, exist_ok=True)
+            store(file, keys.encode())
+
+    def _cause(self, error: ProgramError) -> str:
+        """Return rclone's first error. Later ones are its consequences."""
+        first = next((line for line in error.errors.splitlines() if " ERROR " in line), str(error))
+        message = re.sub(r"^[0-9/]+ [0-9:]+ (ERROR : )?", "", first)
+        message = re.sub(r"\S+\.gz\.age\S*: ", "", message)  # the name of a segment would crowd the cause out
+        if any(word in message for word in _REFUSALS):
+            return f"the credentials are refused ({message})"
+        if "knownhosts: key " in message:
+            file = self._config["known_hosts"]
+            return f"the server's host key does not match those in {file}; if it was replaced, remove that ({message})"
+        return message
