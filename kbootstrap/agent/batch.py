@@ -74,6 +74,11 @@ def collected(problems: list[str]) -> Iterator[None]:
         problems.append(str(error))
 
 
+def own_command(*arguments: str) -> list[str]:
+    """Return the command line that starts this job again, with other arguments."""
+    return [sys.executable, "-I", "-S", *sys.argv[:3], *arguments]
+
+
 def lock(path: Path, seconds: float = 0) -> int | None:
     """Lock a file or directory until the returned descriptor is closed. Return None on timeout."""
     descriptor = os.open(path, os.O_RDONLY if path.is_dir() else os.O_WRONLY | os.O_CREAT, 0o600)

@@ -1,4 +1,4 @@
-"""Check the volume backup files of a node, also with shellcheck and systemd."""
+"""Check the volume backup files of a node, also with systemd."""
 
 from pathlib import Path, PurePosixPath
 
@@ -51,12 +51,6 @@ def test_a_volume_account_replaces_the_secrets_of_the_target() -> None:
 def test_volumes_need_a_target() -> None:
     with pytest.raises(ValidationError, match="only to targets"):
         Backup.model_validate({"recipients": SECTION["recipients"], "volumes": True})
-
-
-@needs("shellcheck")
-def test_shellcheck_accepts_the_script(tmp_path: Path) -> None:
-    (file := tmp_path / "volume-backup").write_bytes(files()[volume_backup.SCRIPT].content)
-    run("shellcheck", str(file))
 
 
 @needs("systemd-analyze")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import sys
 import time
 from contextlib import suppress
 
@@ -11,7 +10,7 @@ from kbootstrap.agent.backup.config import COPY_SECONDS, LAST, LOCK, SERVICE, Co
 from kbootstrap.agent.backup.prune import NOT_PRUNED
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
-from kbootstrap.agent.batch import lock
+from kbootstrap.agent.batch import lock, own_command
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
 from kbootstrap.agent.programs import call
 
@@ -71,6 +70,6 @@ def request_snapshot(source: Source) -> None:
         return
     if not reason and all(state.get(f"unsent.{name}") == f"{stamp} {last.get('id')}" for name in targets):
         # In a process of its own, which lowers its priority.
-        call((sys.executable, "-I", "-S", *sys.argv[:3], "resend"), 2 * COPY_SECONDS * len(config.targets))
+        call(own_command("resend"), 2 * COPY_SECONDS * len(config.targets))
     else:
         call(("systemctl", "start", "--no-block", SERVICE), 60)

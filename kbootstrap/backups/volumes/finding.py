@@ -1,4 +1,4 @@
-"""Find the backup of a volume that belongs to a moment of etcd. retention.jq.j2 keeps what this chooses."""
+"""Find the backup of a volume that belongs to a moment of etcd. agent/volumes/retention.py keeps what this chooses."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -7,13 +7,11 @@ from typing import Annotated
 
 from pydantic import AwareDatetime, Base64Bytes, BaseModel, Field, ValidationError
 
+from kbootstrap.agent.volumes.config import REPOSITORY_NAME
 from kbootstrap.backups.archives.age import decrypt
 from kbootstrap.backups.archives.errors import BackupDamaged, BackupUnusable
 from kbootstrap.grouping import grouped
 from kbootstrap.private import private_dir
-
-REPOSITORY_NAME = r"^[a-z0-9][a-z0-9.-]*\.[0-9a-f]{12}$"
-"""The name of the PersistentVolume, and the beginning of the password's SHA-256."""
 
 
 class Snapshot(BaseModel, frozen=True):

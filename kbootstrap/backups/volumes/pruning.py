@@ -3,8 +3,9 @@
 import re
 from datetime import UTC, datetime, timedelta
 
+from kbootstrap.agent.volumes.config import REPOSITORY_NAME
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
-from kbootstrap.backups.volumes.index import REPOSITORY_NAME, parse_indexes
+from kbootstrap.backups.volumes.index import parse_indexes
 from kbootstrap.backups.volumes.runs import run_on_nodes
 from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY, orphan_days
 from kbootstrap.workflows.operation.run import Run

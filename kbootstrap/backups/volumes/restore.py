@@ -7,15 +7,10 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from kbootstrap.agent.volumes.config import DAMAGED_EXIT_CODE, LOCAL_PATH
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.volumes.finding import VolumeBackup, backup_finder
-from kbootstrap.components.cluster.volume_backup import (
-    COPY_SECONDS,
-    DAMAGED_EXIT_CODE,
-    LOCAL_PATH,
-    RCLONE,
-    SCRIPT,
-)
+from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume

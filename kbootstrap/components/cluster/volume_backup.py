@@ -1,30 +1,30 @@
-"""Backups of the local-path add-on's volumes: a script and a timer on the nodes that hold them."""
+"""Backups of the local-path add-on's volumes: a job of the agent and its timer on the nodes that hold them."""
 
-import json
 import shlex
-from collections.abc import Mapping
-from dataclasses import dataclass
-from pathlib import PurePosixPath
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.volumes.config import METRICS, Config
+from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC, RESTIC
 from kbootstrap.components.cluster.kubectl import CACHE
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import (
     SEARCH_PATH,
+    backup_command,
     install_binaries,
-    remote_path,
-    sftp_servers,
+    remove_metrics,
+    target_configs,
     target_files,
 )
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF, request_script
+from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.sections.backup import Backup, Keep
-from kbootstrap.render.renderer import render, render_file
+from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -35,50 +35,15 @@ TIMER = "volume-backup.timer"
 SCRIPT = LIBEXEC / "volume-backup"
 RCLONE = CONFIG_DIR / "volume-backup.conf"
 KNOWN_HOSTS = STATE / "known_hosts"
-LOCAL_PATH = "rancher.io/local-path"
-"""The provisioner whose volumes are backed up."""
+JOB = Job("volumes", CONFIG_DIR / "volume-backup.json")
 SUBDIRECTORY = "volumes"
 """Where the restic repositories are, in the cluster's directory at a target."""
 
 COPY_SECONDS = 6 * 3600
 """Timeout for copying one volume: 800 GB at the default bandwidth."""
 RUN_SECONDS = 23 * 3600
-DAMAGED_EXIT_CODE = 65
-"""The script has restored a volume except for its damaged files (EX_DATAERR)."""
 
 _MIN_ORPHAN_DAYS = 7
-
-
-@dataclass(frozen=True, slots=True)
-class VolumeBackupScript:
-    """Input of the volume backup script for one host. Strings are shell-quoted."""
-
-    host: str
-    hosts: tuple[str, ...]
-    control_planes: tuple[str, ...]
-    recipients: tuple[str, ...]
-    keep: str
-    metrics: str
-    bandwidth: str
-    targets: Mapping[str, str]
-    servers: Mapping[str, str]
-    append_only: tuple[str, ...]
-    restricted: tuple[str, ...]
-    query: str
-    identity: PurePosixPath = IDENTITY
-    search_path: str = f"{RESTIC.current}:{SEARCH_PATH}"
-    state: PurePosixPath = STATE
-    last: PurePosixPath = LAST_RESULT
-    rclone: PurePosixPath = RCLONE
-    crictl: str = str(CRICTL.path())
-    kubectl: str = f"{KUBECTL.path()} --kubeconfig={ADMIN_CONF} --cache-dir={CACHE}"
-    copy_seconds: int = COPY_SECONDS
-    api_seconds: int = 60
-    hook_budget: int = 1800
-    lock_seconds: int = 1800
-    shares: int = 28
-    damaged: int = DAMAGED_EXIT_CODE
-    busy: int = BUSY_EXIT_CODE
 
 
 def volume_backup(ctx: HostContext) -> list[Step]:
@@ -95,39 +60,34 @@ def volume_backup(ctx: HostContext) -> list[Step]:
         *RESTIC.install(ctx),
         Directory(STATE, 0o700),
         Directory(KNOWN_HOSTS, 0o700),
-        File(SCRIPT, render("volumes/volume-backup.sh.j2", script_variables(ctx.cluster, ctx.host)), 0o755),
+        *JOB.install(config_of(ctx.cluster, ctx.host)),
+        backup_command(JOB, SCRIPT, wanted),
         *target_files(ctx, wanted.model_copy(update={"targets": targets}), RCLONE, KNOWN_HOSTS),
         *_schedule(wanted),
     ]
 
 
-def script_variables(cluster: Cluster, host: Host) -> VolumeBackupScript:
-    """Return the template variables of a host's volume backup script."""
+def config_of(cluster: Cluster, host: Host) -> Config:
+    """Return the configuration of a host's `volume-backup`."""
     wanted = cluster.settings.backup
-    lists = ["/api/v1/persistentvolumes", "/api/v1/persistentvolumeclaims"]
-    if host.is_control_plane:  # it may back up shared volumes, whose pods are on any node
-        query = request_script([*lists, "/api/v1/pods", "/api/v1/nodes"], seconds=60)
-    else:
-        pods = f"/api/v1/pods?fieldSelector=spec.nodeName%3D{host.name}"
-        query = request_script([*lists, pods], kubeconfig=KUBELET_CONF, seconds=60)
     window = wanted.keep.changes_hours + 24 if wanted.continuous else 0  # changes are pruned a day at a time
-    keep = {**wanted.keep.model_dump(), "orphan_days": orphan_days(wanted.keep), "window_hours": window}
-    return VolumeBackupScript(
+    return Config(
         host=host.name,
         hosts=tuple(node.name for node in cluster.nodes if backs_up_volumes(cluster, node)),
         control_planes=tuple(one.name for one in cluster.control_planes) if host.is_control_plane else (),
         recipients=wanted.recipients,
-        keep=shlex.quote(json.dumps(keep)),
-        metrics=shlex.quote(str(wanted.metrics)),
-        bandwidth=wanted.bandwidth,
-        targets={
-            name: shlex.quote(f"{remote_path(name, target, cluster.name)}/{SUBDIRECTORY}")
-            for name, target in wanted.targets.items()
-        },
-        servers=sftp_servers(wanted),
-        append_only=tuple(name for name, target in wanted.targets.items() if target.append_only),
+        keep={**wanted.keep.periods, "orphan_days": orphan_days(wanted.keep), "window_hours": window},
+        targets=target_configs(wanted, f"{cluster.name}/{SUBDIRECTORY}", RCLONE, KNOWN_HOSTS, COPY_SECONDS),
         restricted=tuple(name for name, target in wanted.targets.items() if target.volume_account),
-        query=query.rstrip(),
+        state=str(STATE),
+        last=str(LAST_RESULT),
+        metrics=str(wanted.metrics),
+        identity=str(IDENTITY),
+        kubeconfig=str(ADMIN_CONF if host.is_control_plane else KUBELET_CONF),
+        ca=str(CA_CERTIFICATE),
+        search_path=f"{RESTIC.current}:{SEARCH_PATH}",
+        crictl=str(CRICTL.path()),
+        kubectl=(str(KUBECTL.path()), f"--kubeconfig={ADMIN_CONF}", f"--cache-dir={CACHE}"),
     )
 
 
@@ -177,7 +137,6 @@ def _remove_script() -> Step:
     """Remove the script, the credentials and the last result. The passwords stay, to continue the same repositories."""
     return Command(
         "remove the volume backup script",
-        f"eval \"$(grep '^readonly METRICS=' {SCRIPT})\"\n"
-        f'rm -f "$METRICS/volume-backup.prom" {LAST_RESULT} {RCLONE} {SCRIPT}',
+        f"{remove_metrics(SCRIPT, METRICS)}\nrm -f {LAST_RESULT} {RCLONE} {JOB.config} {SCRIPT}",
         unless=f"[ ! -e {SCRIPT} ]",
     )

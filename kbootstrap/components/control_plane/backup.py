@@ -242,15 +242,6 @@ def remove_metrics(command: PurePosixPath, name: str) -> str:
     return f"""eval "$(sed -n 's/^readonly METRICS=/METRICS=/p' {command})"\nrm -f "${{METRICS:-}}/{name}\""""
 
 
-def sftp_servers(wanted: Backup) -> dict[str, str]:
-    """The shell-quoted `PORT HOST` of each SFTP target whose host key kbootstrap manages."""
-    return {
-        name: shlex.quote(f"{target.options.get('port', 22)} {target.options.get('host', '')}")
-        for name, target in wanted.targets.items()
-        if target.has_host_key
-    }
-
-
 def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[str, PurePath]) -> bytes:
     """Render rclone's configuration, including secrets. `files` has the contents of the secret files.
 

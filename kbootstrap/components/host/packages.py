@@ -36,13 +36,10 @@ _LVS = ("ipvsadm", "kmod")
 _EDGE = ("nginx", "libnginx-mod-stream", "logrotate")
 _CONTROL_PLANE = ("nginx",)
 """For the authorization webhook and the registry."""
-_BACKUP = ("jq", python.PACKAGE)
 _SFTP = ("openssh-client",)
 """For ssh-keyscan."""
 _ADDONS = {package for addon in known_addons().values() for package in addon.packages}
-ALL = tuple(
-    sorted(set().union(_BASE, _NODE, _IPVS, _PROXY, _VIP, _LVS, _EDGE, _CONTROL_PLANE, _BACKUP, _SFTP, _ADDONS))
-)
+ALL = tuple(sorted(set().union(_BASE, _NODE, _IPVS, _PROXY, _VIP, _LVS, _EDGE, _CONTROL_PLANE, _SFTP, _ADDONS)))
 """Every package that any host may need."""
 _SERVICES = {
     "docker-registry": "docker-registry.service",
@@ -137,8 +134,8 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
 
 
 def backup_packages(cluster: Cluster, host: Host) -> set[str]:
-    """The packages that the backup scripts of a host need."""
+    """The packages that the backup jobs of a host need."""
     backup = cluster.settings.backup
     if not (backup.on and (host.is_etcd or backs_up_volumes(cluster, host))):
         return set()
-    return {*_BACKUP, *(_SFTP if any(target.has_host_key for target in backup.targets.values()) else ())}
+    return {python.PACKAGE, *(_SFTP if any(target.has_host_key for target in backup.targets.values()) else ())}

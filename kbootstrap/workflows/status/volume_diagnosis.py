@@ -3,7 +3,8 @@
 from collections.abc import Iterator
 from datetime import timedelta
 
-from kbootstrap.components.cluster.volume_backup import LOCAL_PATH, SERVICE, TIMER, schedule_of
+from kbootstrap.agent.volumes.config import LOCAL_PATH
+from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER, schedule_of
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.grouping import grouped
 from kbootstrap.model.sections.settings import Settings

@@ -1,5 +1,6 @@
 """TLS servers with a readiness endpoint, and the agent's zipapp."""
 
+import json
 import os
 import ssl
 import sys
@@ -38,6 +39,22 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body if status == 200 else b"5000\r\n%s\r\n0\r\n\r\n" % bytes(0x5000))
         self.close_connection = self.server.closes
+
+
+class ApiHandler(BaseHTTPRequestHandler):
+    def do_GET(self):
+        items = self.server.items(self.path)
+        self.send_response_only(403 if items is None else 200)
+        self.send_header("Date", self.date_time_string(time.time() + self.server.clock_offset))
+        self.end_headers()
+        self.wfile.write(json.dumps({"message": "forbidden"} if items is None else {"items": items}).encode())
+
+
+def api_server(directory, items):
+    """Return a server whose lists are `items(path)`; None is a refusal."""
+    server = Server(directory)
+    server.RequestHandlerClass, server.items, server.clock_offset = ApiHandler, items, 0
+    return server
 
 
 class Server(ThreadingTCPServer):

@@ -1,19 +1,16 @@
 """Which backup of a volume belongs to a moment of etcd, and that retention keeps it."""
 
-import json
 import random
-import shutil
-import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
 
+from kbootstrap.agent.volumes.retention import Listing, plan_retention
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.volumes.finding import VolumeBackup, fitting_backups
 from kbootstrap.backups.volumes.index import Repository, Snapshot
 from kbootstrap.errors import InvalidInput
-from kbootstrap.render.renderer import render_file
 
 ZERO = datetime(2026, 1, 1, tzinfo=UTC)
 DAY = 86400
@@ -50,7 +47,6 @@ def test_volumes_at_takes_only_a_time(text: str) -> None:
         fitting_backups([], ZERO, BackupSelection(Path(), volumes_at=text))
 
 
-@pytest.mark.skipif(shutil.which("jq") is None, reason="jq is not installed")
 @pytest.mark.parametrize("seed", range(10))
 def test_retention_keeps_the_backup_of_every_offered_moment(seed: int) -> None:
     draw, now = random.Random(seed), datetime.now(UTC).replace(microsecond=0)
@@ -61,24 +57,10 @@ def test_retention_keeps_the_backup_of_every_offered_moment(seed: int) -> None:
         {"repository": one.repository.name, "snapshots": [one.snapshot.model_dump(mode="json")]} for one in found
     )
     keep = {"last": 1, "hourly": 0, "daily": 6, "weekly": 0, "monthly": 0, "orphan_days": 7, "window_hours": 72}
-    texts = {
-        "uid": "",
-        "existing": "pvc-a",
-        "present": "\n".join(one.repository.name for one in found),
-        "etcd": "\n".join(f"demo-{at:%Y%m%dT%H%M%SZ}-cp1.tar.age" for at in snapshots),
-    }
-    options = [word for pair in texts.items() for word in ("--arg", *pair)]
-    command = [
-        "jq",
-        "-nrR",
-        "--argjson",
-        "keep",
-        json.dumps(keep),
-        *options,
-        render_file("volumes/retention.jq.j2").decode(),
-    ]
-    plan = subprocess.check_output(command, input="\n".join(map(json.dumps, indexes)), text=True, env={"TZ": "UTC"})
-    left = [one for one in found if one.snapshot.id not in plan and f"delete {one.repository.name}" not in plan]
+    etcd_files = [f"demo-{at:%Y%m%dT%H%M%SZ}-cp1.tar.age" for at in snapshots]
+    listing = Listing(indexes, {one.repository.name for one in found}, etcd_files)
+    delete, forget, _ = plan_retention(listing, {"pvc-a"}, "", keep, now.timestamp())
+    left = [one for one in found if one.snapshot.id not in str(forget) and one.repository.name not in delete]
     assert len(left) < len(found) * 0.6
     assert all(one in left for one in [*{one.time.date(): one for one in found}.values()][-6:])
     for at in (*snapshots, *(now - timedelta(hours=hours) for hours in range(72))):

@@ -106,7 +106,8 @@ def test_each_volume_has_one_host(world: World) -> None:
 
 
 def test_a_refusal_of_the_api_is_not_an_empty_list(world: World) -> None:
-    run = world.back_up(query="""echo '{"kind": "Status", "message": "forbidden"}'""")
+    world.objects["Pod"] = None
+    run = world.back_up()
     assert run.error == "the volumes cannot be listed: forbidden"
 
 
@@ -157,8 +158,8 @@ def test_a_run_waits_for_another_with_a_deadline(world: World) -> None:
     (world.root / "state").mkdir()
     with (world.root / "state/lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        busy = world.install(lock_seconds=0).busy
-        assert world.run(f"{volume_backup.SCRIPT} run").exit_code == busy
+        world.install(lock_seconds=0)
+        assert world.run(f"{volume_backup.SCRIPT} run").exit_code == 75
         threading.Timer(1, lock.close).start()
         assert not world.back_up().failures
 

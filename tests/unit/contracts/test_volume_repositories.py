@@ -3,7 +3,7 @@
 import json
 import os
 import shutil
-from dataclasses import asdict, replace
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 import pyrage  # type: ignore[import-untyped]
@@ -20,9 +20,8 @@ from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.kubernetes.volumes import parse_volume
-from kbootstrap.render.renderer import render_in
 from tests.debian_programs import unpacked
-from tests.e2e.releases import ROOT
+from tests.e2e.releases import released_template
 from tests.unit.contracts.seaweed import seaweed_server
 from tests.unit.contracts.volume_world import UID, World, errors, pytestmark, world
 
@@ -122,16 +121,27 @@ def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -
     assert sorted(ok for _, _, ok, _ in verify_volumes(world.cluster, ignore, everything=True)) == [False, True]
 
 
-def test_a_backup_of_an_earlier_release_restores_also_after_a_rename(world: World) -> None:
+@pytest.mark.parametrize("release", ["30a5bd41", "cd076333"])
+def test_a_backup_of_an_earlier_release_restores_also_after_a_rename(world: World, release: str) -> None:
     directory = world.add_volume("data")
     (directory / "table").write_text("old")
-    world.run(f"git -C {ROOT} archive 30a5bd41 templates | tar -xC {world.root}").require("the release is missing")
-    variables = asdict(world.install()) | {"keep": ["--keep-last=3"], "orphan_days": 7}
-    (world.root / "script").write_text(render_in(world.root / "templates", "volumes/volume-backup.sh.j2", **variables))
-    world.use_restic(unpacked("restic") / "usr/bin/restic")
+    config, is_first = world.install(), release == "30a5bd41"
+    lists = (
+        json.dumps({"kind": f"{kind}List", "items": items}) for kind, items in {"Pod": [], **world.objects}.items()
+    )
+    variables = config._asdict() | {
+        "query": f"echo '{' '.join(lists)}'",
+        "kubectl": "",
+        "servers": {},
+        "orphan_days": 7,
+    }
+    variables |= config.targets["disk"] | {"targets": {"disk": config.targets["disk"]["path"]}, "append_only": ()}
+    variables |= {"keep": ["--keep-last=3"] if is_first else f"'{json.dumps(config.keep)}'", "copy_seconds": 600}
+    (world.root / "script").write_text(released_template(release, "volumes/volume-backup.sh.j2", variables))
+    world.use_restic(unpacked("restic") / "usr/bin/restic" if is_first else None)
     assert world.run(f"{volume_backup.SCRIPT} run").ok
     assert errors(world.last_run()) == {"data": ""}
-    assert verify_volumes(world.cluster, ignore, everything=False) == []
+    assert len(verify_volumes(world.cluster, ignore, everything=False)) == (not is_first)
 
     world.use_restic()
     world.install()

@@ -7,7 +7,7 @@ import subprocess
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 from typing import Any
 
 import pyrage  # type: ignore[import-untyped]
@@ -26,13 +26,16 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.render.renderer import render
+from kbootstrap.pki.issue import issue_certificate
+from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.transport.connection import Result
 from kbootstrap.workflows.hosts.identity import ClusterIdentity
 from kbootstrap.workflows.operation.request import Kind, Request
 from kbootstrap.workflows.operation.run import Run
 from kbootstrap.workflows.planning.artifacts import release_of
 from tests.golden import contexts
+from tests.unit.agent.servers import CA, api_server, install
 
 pytestmark = [
     pytest.mark.long,
@@ -131,28 +134,23 @@ class World:
         request, identity = Request(Kind.BACKUP), ClusterIdentity(id=UID)
         return Run(self.cluster, self.connections, request, new_owner("test"), ignore, identity=identity)
 
-    def install(self, host: str = "w1", **changes: Any) -> volume_backup.VolumeBackupScript:
-        """Write the script of a host, and the API's responses."""
-        kinds = ["PersistentVolume", "PersistentVolumeClaim", "Pod", *(["Node"] if host.startswith("cp") else [])]
-        lists = (json.dumps({"kind": f"{kind}List", "items": self.objects.get(kind, [])}) for kind in kinds)
-        (self.root / "api").write_text("\n".join(lists))
-        here = PurePosixPath(self.root)
-        variables = replace(
-            volume_backup.script_variables(self.cluster, self.cluster.host(host)),
-            query=f"cat {here}/api",
-            state=here / "state",
-            last=here / "last.json",
-            rclone=here / "rclone.conf",
-            identity=here / "identity.json",
-            metrics=str(here),
-            crictl=f"{here}/runtime",
-            kubectl=f"{here}/runtime",
+    def items(self, path: str):
+        kinds = {f"/api/v1/{kind.lower()}s": items for kind, items in self.objects.items()}
+        return kinds.get(path.partition("?")[0], [])
+
+    def install(self, host: str = "w1", **changes: Any):
+        """Install the job of a host, and return its configuration."""
+        here, config = self.root, volume_backup.config_of(self.cluster, self.cluster.host(host))
+        files = {"state": "state", "last": "last.json", "identity": "identity.json", "metrics": "", "crictl": "runtime"}
+        config = config._replace(
+            **{key: str(here / name) for key, name in (files | {"kubeconfig": "kubeconfig", "ca": "ca.crt"}).items()},
+            targets={name: target | {"rclone": f"{here}/rclone.conf"} for name, target in config.targets.items()},
+            kubectl=[f"{here}/runtime"],
             api_seconds=0,
+            **changes,
         )
-        _write_script(
-            self.root / "script", render("volumes/volume-backup.sh.j2", replace(variables, **changes)).decode()
-        )
-        return variables
+        _write_script(here / "script", f'#!/bin/sh\nexec {" ".join(install(here, "volumes", config))} "$@"\n')
+        return config
 
     def back_up(self, host: str = "w1", **changes: Any) -> VolumeRun:
         """Run the script, and return its record."""
@@ -174,6 +172,7 @@ class World:
         done = subprocess.run(
             ["sh", "-c", command], input=stdin, capture_output=True, timeout=timeout, check=False, env=environment
         )
+        assert b"Traceback" not in done.stderr, done.stderr.decode()
         return Result(self.name, command, done.returncode, done.stdout, done.stderr, 0.0)
 
     def plan(self, at: datetime | None = None, node: str | None = None, key: str = "key") -> list[VolumeRestore]:
@@ -195,7 +194,7 @@ def _write_script(file: Path, text: str) -> None:
 
 
 @pytest.fixture
-def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     """A world with the stand-in for restic."""
     key = pyrage.x25519.Identity.generate()
     (tmp_path / "key").write_text(str(key))
@@ -217,7 +216,11 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.delenv("AWS_CA_BUNDLE", raising=False)  # the distribution's rclone fails with it
     node = World(tmp_path, cluster, f"{tmp_path}/bin:{os.environ['PATH']}")
     monkeypatch.setattr(runs, "connect_reachable", lambda *_: nullcontext(({"w1": node}, {})))
-    return node
+    certificate, key = issue_certificate(CA, CertificateSpec("w1", client=True), datetime.now(UTC), 1)
+    with api_server(tmp_path, node.items) as api:
+        names = {"server_url": f"https://{api.netloc}", "cluster_name": "demo", "user": "w1"}
+        (tmp_path / "kubeconfig").write_text(kubeconfig_text(**names, ca=b"", certificate=certificate, key=key))
+        yield node
 
 
 def errors(run: VolumeRun) -> dict[str, str]:

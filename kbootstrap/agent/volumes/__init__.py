@@ -1,0 +1,1 @@
+"""The job `volume-backup`: backups of local-path volumes with restic. See docs/how-to/backups.md."""

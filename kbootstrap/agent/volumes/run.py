@@ -1,0 +1,96 @@
+"""A run over all volumes of the host, and the record of its result."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from pathlib import Path
+
+from kbootstrap.agent.batch import ERRORS, collected
+from kbootstrap.agent.files import Json, json_line, store, timestamp
+from kbootstrap.agent.storage.metrics import write_metrics
+from kbootstrap.agent.system import read
+from kbootstrap.agent.volumes.backup import LAST_GOOD, back_up
+from kbootstrap.agent.volumes.checks import check_share
+from kbootstrap.agent.volumes.config import METRICS, Config, report
+from kbootstrap.agent.volumes.hooks import Hooks
+from kbootstrap.agent.volumes.prune import prune
+from kbootstrap.agent.volumes.selection import Volume, read_cluster, select_volumes
+from kbootstrap.agent.volumes.target import Target
+
+RUNNING = "running"
+"""This file remains if a run is killed."""
+
+
+class Run:
+    """A run under the host's lock."""
+
+    def __init__(self, config: Config) -> None:
+        self._config, self._hooks = config, Hooks(config)
+        self._results: dict[str, Json] = {}
+
+    def execute(self, targets: Sequence[Target], started: str) -> bool:
+        """Back up, read a share back, and prune. Return whether all has succeeded."""
+        try:
+            self._config.path(RUNNING).touch()
+            error = self._work(targets, started)
+        except BaseException as failure:
+            self.finish(str(failure) or repr(failure))
+            raise
+        self.finish(error)
+        return not error and not any(result["error"] for result in self._results.values())
+
+    def finish(self, error: str) -> None:
+        """Run the remaining post hooks, and record the result."""
+        config, results = self._config, [result for _, result in sorted(self._results.items())]
+        problems: list[str] = []
+        with collected(problems):
+            problems += self._hooks.run_post()
+        with collected(problems):
+            record_run(config, {"at": timestamp(), "error": error, "volumes": results})
+            config.path(RUNNING).unlink(missing_ok=True)
+        samples = {"last_run_timestamp_seconds": time.time(), "last_run_ok": not error}
+        for result in results:
+            samples['ok{{namespace="{namespace}",claim="{claim}"}}'.format_map(result)] = not result["error"]
+        with collected(problems):
+            write_metrics(Path(config.metrics, METRICS), "kbootstrap_volume_backup_", samples)
+        for problem in problems:
+            report(problem)
+
+    def _work(self, targets: Sequence[Target], started: str) -> str:
+        for problem in self._hooks.run_post():
+            report(f"left by a killed run: {problem}")
+        objects, last_error = read_cluster(self._config), ""
+        volumes = [*select_volumes(self._config, objects)]
+        for volume in volumes:
+            self._report(volume, "; ".join(back_up(self._config, volume, targets, self._hooks, started)))
+        for target in targets:
+            for volume in volumes:
+                try:
+                    check_share(target, volume.name)
+                except ERRORS as error:
+                    self._report(volume, str(error))
+            try:
+                prune(target, objects)
+            except ERRORS as error:
+                if not target.outage:  # that has been reported with each volume
+                    report(last_error := str(error))
+        return last_error
+
+    def _report(self, volume: Volume, error: str) -> None:
+        earlier = self._results.get(volume.name, {}).get("error")
+        self._results[volume.name] = {
+            **{key: getattr(volume, key) for key in ("name", "namespace", "claim", "warning")},
+            "error": "; ".join(filter(None, (earlier, error))),
+            "last_good": read(str(self._config.path("volumes", volume.name, LAST_GOOD))),
+        }
+        line = f"{volume.namespace}/{volume.claim}: {error or 'backed up'}"
+        report(f"warning: {line}; {volume.warning}" if volume.warning else line)
+
+
+def record_run(config: Config, run: Json) -> None:
+    """Store the result of a run, with the time of each volume's oldest backup at any target."""
+    lines = (line for name in config.targets for line in read(f"{config.path('indexes', name)}.since").splitlines())
+    oldest = dict(line.partition(" ")[::2] for line in sorted(lines, reverse=True))
+    volumes = [{**volume, "since": oldest.get(volume["name"], "")} for volume in run.get("volumes", ())]
+    store(Path(config.last), json_line({**run, "volumes": volumes}))
