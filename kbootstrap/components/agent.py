@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import ceil
@@ -20,10 +21,14 @@ from kbootstrap.steps.step import Change, Paths, Step, quote
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
 
-_REFUSAL = f"{NO_PYTHON}, so the host keeps its present programs; {REINSTALL}"
+
+def _python_check(refusal: str) -> str:
+    return f"{HAS_PYTHON.command} 2>/dev/null || {{ echo {quote(refusal)} >&2; exit 1; }}"
+
+
 _REQUIRE_PYTHON = Command(
     "check that Python can run the agent",
-    f"{HAS_PYTHON.command} 2>/dev/null || {{ echo {quote(_REFUSAL)} >&2; exit 1; }}",
+    _python_check(f"{NO_PYTHON}, so the host keeps its present programs; {REINSTALL}"),
     unless=HAS_PYTHON.command,
     shown=False,
 )
@@ -51,6 +56,16 @@ class Job:
         """Write the zipapp and the configuration. That has a digest of the job's code, so it is a unit's only input."""
         text = json.dumps({"code": code_digest(self.name), "config": config._asdict()}, indent=2)
         return [_REQUIRE_PYTHON, zipapp(), File(self.config, f"{text}\n".encode())]
+
+    def deliver(self, config: NamedTuple, directory: str) -> tuple[str, str]:
+        """For a host that may lack the agent: return a script that writes this job to a directory, and its command."""
+        files = {"agent.pyz": archive(self.name), self.config.name: json.dumps({"config": config._asdict()}).encode()}
+        lines = (
+            f"printf %s {b64encode(data).decode()} | base64 -d >{directory}/{name}\n" for name, data in files.items()
+        )
+        check = _python_check(f"{NO_PYTHON}; {REINSTALL}")
+        command = f"{' '.join(PYTHON)} {directory}/agent.pyz {self.name} {directory}/{self.config.name}"
+        return f"{check}\n{''.join(lines)}", command
 
     def command(self, *arguments: str) -> tuple[str, ...]:
         """Return the command line that runs the job."""

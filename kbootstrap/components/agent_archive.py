@@ -22,13 +22,15 @@ def sources() -> Mapping[str, str]:
 
 
 @cache
-def archive() -> bytes:
-    """Return the zipapp. It is not compressed, because implementations of zlib differ in their output."""
+def archive(job: str = "") -> bytes:
+    """Return the zipapp, or one for a single job. It is not compressed, because implementations of zlib differ."""
+    wanted = modules_of(job) if job else sources()
     buffer = io.BytesIO()
     with ZipFile(buffer, "w") as zipapp:
         zipapp.writestr(ZipInfo("kbootstrap/__init__.py"), "")
         for name, text in sources().items():
-            zipapp.writestr(ZipInfo(name if name == _MAIN else f"kbootstrap/agent/{name}"), text)
+            if name in wanted or name.endswith("__init__.py"):
+                zipapp.writestr(ZipInfo(name if name == _MAIN else f"kbootstrap/agent/{name}"), text)
     return buffer.getvalue()
 
 

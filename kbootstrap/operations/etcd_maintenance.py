@@ -16,8 +16,9 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, EtcdStatus, MemberStatus
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import Change, fingerprint, quote
-from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
+from kbootstrap.steps.step import Change, fingerprint
+from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
+from kbootstrap.transport.log import log_as
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
 from kbootstrap.workflows.converge.apply import script_stage
 from kbootstrap.workflows.converge.away import maintenance_error
@@ -35,7 +36,7 @@ CATCH_UP_SECONDS = 15
 RECORDER_SECONDS = 45
 """Timeout for continuous backups to record the current revision: three of their rounds."""
 
-_RUN_SCRIPT = "/run/kbootstrap/etcd-defrag"
+_RUN_DIRECTORY = "/run/kbootstrap/defrag"
 
 PLAYBOOK = Playbook(
     name="etcd",
@@ -148,10 +149,15 @@ def _read_members(hosts: Mapping[str, Connection], fact: EtcdStatus) -> dict[str
 
 
 def _require_defragmentable(cluster: Cluster, hosts: Mapping[str, Connection]) -> None:
-    """Run the script's checks on all members, so that none fails halfway through the run. Raises PreflightFailed."""
-    scripts = {name: defrag.script(cluster, cluster.host(name)) for name in hosts}
-    timeout = COMMAND_TIMEOUT * cluster.settings.timeouts.scale
-    results = on_all(hosts, lambda name, host: host.run("bash -s check", stdin=scripts[name], timeout=timeout))
+    """Run the job's checks on all members, so that none fails halfway through the run. Raises PreflightFailed."""
+
+    def check(name: str, host: Connection) -> Result:
+        files, command = defrag.JOB.deliver(defrag.config_of(cluster, cluster.host(name)), "$work")
+        script = f"set -e\nwork=$(mktemp -d /run/kbootstrap.XXXXXXXX)\ntrap 'rm -r $work' EXIT\n{files}{command} check"
+        with log_as("check that the etcd member can be defragmented"):
+            return host.run_script(script, timeout=COMMAND_TIMEOUT * cluster.settings.timeouts.scale)
+
+    results = on_all(hosts, check)
     problems = [Problem(f"{name}: {result.errors}") for name, result in results.items() if not result.ok]
     if problems:
         hint = Advice("{} shows the cluster's health; run the same command again after the repair", "status")
@@ -198,19 +204,19 @@ def compaction(revision: int, etcdctl: str = OWN.etcdctl) -> Change:
 
 
 def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Change:
-    """The change that runs the defragmentation script as a unit, so that it finishes even if this machine is lost."""
+    """The change that runs the defragmentation as a unit, so that it finishes even if this machine is lost."""
     host = cluster.host(name)
     stopped = () if status.has_alarm(AlarmKind.NOSPACE) else defrag.units_to_stop(cluster, host)
     moves = status.member == status.leader and len(cluster.etcd_members) > 1
-    out, err = f"{_RUN_SCRIPT}.out", f"{_RUN_SCRIPT}.err"
+    out, err = f"{_RUN_DIRECTORY}/out", f"{_RUN_DIRECTORY}/err"
+    files, command = defrag.JOB.deliver(defrag.config_of(cluster, host), _RUN_DIRECTORY)
     return Change(
         title="defragment the etcd member",
-        script=f"printf %s {quote(defrag.script(cluster, host).decode())} >{_RUN_SCRIPT}\n"
-        f"rm -f {out} {err}\n"
+        script=f"mkdir -p {_RUN_DIRECTORY}\n{files}rm -f {out} {err}\n"
         # Not --wait --pipe, which need D-Bus: a dedicated etcd host of another tool may lack it.
         "systemd-run --quiet --collect --service-type=oneshot --unit=etcd-defrag-manual"
-        f" --property='ExecStopPost=/bin/bash {_RUN_SCRIPT} resume'"
-        f" /bin/sh -c 'exec /bin/bash {_RUN_SCRIPT} run >{out} 2>{err}' || {{ cat {err} >&2; exit 1; }}\n"
+        f" --property='ExecStopPost={command} resume'"
+        f" /bin/sh -c 'exec {command} run >{out} 2>{err}' || {{ cat {err} >&2; exit 1; }}\n"
         f'tell "$(cat {out})"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :',
         fingerprint=fingerprint("defrag"),
         diff=f"{status.db_used_bytes / 2**20:.0f} of {status.db_bytes / 2**20:.0f} MiB are in use"

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.components.control_plane.backup import RECORDER_STATE
-from kbootstrap.components.control_plane.defrag import SCRIPT, SERVICE, TIMER
+from kbootstrap.components.control_plane.defrag import JOB, SERVICE, TIMER
 from tests.e2e import damage
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_etcd_moves import under_probes
@@ -109,7 +109,7 @@ def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(testbed: T
         testbed.run("status").expect(7, "cp1: the scheduled defragmentation of its etcd member failed")
         testbed.ssh("cp1", "until kubectl --server=https://cp3:6443 get --raw=/readyz; do sleep 1; done")
         testbed.ssh(
-            "cp2", f"sed -i 's/^readonly TO_STOP=(/&etcd.service /' {SCRIPT}"
+            "cp2", f"""sed -i 's/"to_stop": ./&"etcd.service",/' {JOB.config}"""
         )  # offline, as on a dedicated host
         with defragmented_in_turn(testbed):
             testbed.note(str(testbed.on_all(f"{start}; {log}", testbed.control_planes, timeout=300)))

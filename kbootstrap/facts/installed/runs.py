@@ -3,6 +3,7 @@
 import shlex
 from dataclasses import dataclass
 
+from kbootstrap.agent.runs import RunFiles
 from kbootstrap.facts.fact import CommandFact
 
 HOST_JOURNAL = "/var/log/kbootstrap/journal.jsonl"
@@ -10,6 +11,7 @@ ACCESS_JOURNAL = "/var/log/kbootstrap/access.jsonl"
 """Irrevocable kubeconfigs and revocations. In HOST_JOURNAL, they would hide that the last run has not finished."""
 LOCK_FILE = "/run/kbootstrap/lock"
 OWNER_FILE = "/run/kbootstrap/lock.json"
+RUN_FILES = RunFiles(lock=LOCK_FILE, owner=OWNER_FILE, journal=HOST_JOURNAL)
 
 
 @dataclass(frozen=True, slots=True)

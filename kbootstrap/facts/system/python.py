@@ -12,6 +12,6 @@ ZIPAPP = PurePosixPath("/opt/kbootstrap/libexec/agent.pyz")
 HAS_PYTHON = Succeeds(f"{' '.join(PYTHON)} -c 'import json, _ssl; list[str]'")
 """Whether it can run the agent. Debian's python3-minimal lacks json, and `list[str]` needs Python 3.9."""
 NO_PYTHON = f"{PYTHON[0]} is missing, incomplete or older than 3.9"
-REINSTALL = f"reinstall or upgrade the package {PACKAGE} (on Debian and Ubuntu also python3-minimal)"
+REINSTALL = f"install, reinstall or upgrade the package {PACKAGE} (on Debian and Ubuntu also python3-minimal)"
 AGENT_CAN_RUN = Succeeds(f"[ ! -e {ZIPAPP} ] || {HAS_PYTHON.command}")
 """Also true on a host that has no agent yet."""

@@ -130,7 +130,7 @@ def command(shell, first, *rest):
     return f"{rest[0]}\n" if shell.host.program(shell, rest[0]) else 127
 
 
-@program()
+@program("sh", "bash")
 def sh(shell, *arguments):
     found, rest = options(arguments, "c e u", leading=True)
     prefix = "set -e\n" * ("e" in found)

@@ -14,10 +14,9 @@ from tests.simulated.shell.programs import program
 from tests.simulated.shell.syntax import Unsupported
 from tests.simulated.world import etcd
 from tests.simulated.world.apiserver import timestamp
-from tests.simulated.world.host import INSTALLED
 
 
-@program("etcd-backup", table=INSTALLED)
+@program("agent-backup")
 def etcd_backup(shell, verb, *arguments):
     settings = json.loads(shell.read(str(JOB.config)))["config"]
     if verb == "run":
@@ -30,13 +29,9 @@ def etcd_backup(shell, verb, *arguments):
     return 0
 
 
-@program()
-def bash(shell, source, *arguments):
-    """Beyond POSIX, only the script that defragments a member is known. It needs all members."""
-    if source == "-c":
-        return shell.call("sh", source, *arguments)
-    if "etcd-defrag check" not in shell.read("-" if source == "-s" else source):
-        raise Unsupported(f"bash {source} {arguments}")
+@program("agent-defrag")
+def etcd_defrag(shell, _verb):
+    """It needs all members."""
     return shell.call("etcdctl", "endpoint", "health", "--cluster")
 
 

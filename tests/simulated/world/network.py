@@ -118,6 +118,8 @@ def python3(shell, _isolated, _no_site, zipapp, job, config="", *arguments):
         return 0
     shell.read(zipapp), shell.read(config)
     shell.host.world.settle()
+    if job not in ("endpoint", "fitness", "watchdog"):
+        return shell.call(f"agent-{job}", *arguments)
     if job == "endpoint":
         return kube_endpoint(shell, *arguments)
     if arguments[:1] == ("proxy_alive",):

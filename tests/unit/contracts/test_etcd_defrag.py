@@ -7,7 +7,7 @@ import shlex
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -17,9 +17,7 @@ from kbootstrap.components.control_plane import defrag, etcd, kube_apiserver
 from kbootstrap.engine.lock import parse_owner_file, run_start_time
 from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
 from kbootstrap.layouts.catalogue import OWN
-from kbootstrap.model.sections.settings import Defrag
 from kbootstrap.operations import etcd_maintenance
-from kbootstrap.render.renderer import render
 from kbootstrap.transport.connection import Result
 from tests.local_host import GROUP, USER, shell
 from tests.unit.contracts.cached import program
@@ -30,6 +28,7 @@ from tests.waiting import until
 
 CLUSTER = ctx(3, 0)
 HOSTS = ("cp1", "cp2", "cp3")
+DOWN = ("https://127.0.0.1:0/readyz",)
 QUOTA = 12 * 2**20
 
 SYSTEMCTL = """\
@@ -72,21 +71,27 @@ class World:
             shell(script.replace(OWN.etcdctl, f"{self.root / host}/etcdctl"), "-eu").require()
 
     def script(self, host: str, action: str, **changed: Any) -> Result:
-        here, variables = self.root / host, defrag.script_variables(CLUSTER, CLUSTER.host(host))
+        here, variables = self.root / host, defrag.config_of(CLUSTER, CLUSTER.host(host))
         local = {
-            "settings": Defrag(min_unused_percent=10, min_unused_bytes=0),
+            "min_unused_percent": 10,
+            "min_unused_bytes": 0,
             "members_healthy": variables.members_healthy.replace(OWN.etcdctl, f"{here}/etcdctl --command-timeout=1s"),
-            "curl": "true",
-            "commands": here,
-            "data": here / host,
+            "apiservers": (),
+            "ca": "",
+            "etcdctl": [f"{here}/etcdctl"],
+            "etcdutl": f"{here}/etcdutl",
+            "data": f"{here}/{host}",
             "user": USER,
-            **{name: here / name for name in ("lock", "owner", "journal", "stopped")},
+            "stopped": f"{here}/stopped",
+            "runs": {name: str(changed.pop(name, here / name)) for name in variables.runs},
             "leader_delay": 1,
             "settle_seconds": 0,
             "check_seconds": 1,
         }
-        (here / "script").write_bytes(render("etcd/defrag.sh.j2", replace(variables, **local | changed)))
-        return shell(f"PATH={here}:$PATH bash {here}/script {action}")
+        files, command = defrag.JOB.deliver(variables._replace(**local | changed), str(here))
+        result = shell(f"{files}PATH={here}:$PATH {command} {action}")
+        assert "Traceback" not in result.errors
+        return result
 
     def calls(self) -> list[str]:
         """Return and forget the calls of systemctl."""
@@ -142,7 +147,7 @@ def test_scheduled_members_take_turns_and_the_leader_hands_over(world: World) ->
     owner = parse_owner_file((world.root / "cp1/owner.seen").read_text())
     assert owner
     assert owner[1].age(run_start_time(owner[1].run).astimezone()).total_seconds() in (0, -1)
-    assert "not defragmenting: only" in world.script("cp1", "scheduled", settings=Defrag()).require().text
+    assert "not defragmenting: only" in world.script("cp1", "scheduled", min_unused_bytes=2**30).require().text
 
 
 def test_the_timer_yields_to_kbootstrap(world: World) -> None:
@@ -156,7 +161,8 @@ def test_the_timer_yields_to_kbootstrap(world: World) -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "message"), [({"spare": 2**60}, "free up space"), ({"curl": "false"}, "not all apiservers are ready")]
+    ("changed", "message"),
+    [({"spare": 2**60}, "free up space"), ({"apiservers": DOWN}, "not all apiservers are ready")],
 )
 def test_nothing_is_stopped_if_a_check_fails(world: World, changed: dict[str, Any], message: str) -> None:
     result = world.script("cp1", "run", **changed)
@@ -165,7 +171,8 @@ def test_nothing_is_stopped_if_a_check_fails(world: World, changed: dict[str, An
 
 
 def test_resume_starts_what_a_failed_run_left_stopped(world: World) -> None:
-    assert not world.script("cp1", "run", member_seconds="invalid").ok
+    failing = ["sh", "-c", f'[ "$2" != defrag ] && exec {world.root}/cp1/etcdctl "$@"', "etcdctl"]
+    assert not world.script("cp1", "run", etcdctl=failing).ok
     for _ in range(2):
         world.script("cp1", "resume").require()
     assert world.calls() == [f"cp1 stop {kube_apiserver.UNIT}", f"cp1 start --no-block {kube_apiserver.UNIT}"]
@@ -191,7 +198,7 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
     below_quota = etcd_maintenance.below_quota(size, wanted).probe.replace(OWN.etcdctl, f"{world.root}/cp1/etcdctl")
     assert not shell(below_quota).ok
     for host in HOSTS:
-        world.script(host, "run", curl="false").require()
+        world.script(host, "run", apiservers=DOWN).require()
     assert shell(below_quota).ok
     assert world.calls() == []
     shell(etcd_maintenance.disarm_nospace(f"{world.root}/cp1/etcdctl").script, "-eu").require()

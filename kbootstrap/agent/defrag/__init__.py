@@ -1,0 +1,1 @@
+"""The job `etcd-defrag`: defragments the host's etcd member. See docs/how-to/maintenance.md."""
