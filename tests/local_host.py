@@ -71,3 +71,9 @@ class LocalConnection(FakeConnection):
             for line in result.text.splitlines():
                 on_line(line)
         return result
+
+
+def standalone(files) -> str:
+    """Join the steps of `install_script` into one script."""
+    environment, script = (file.content.decode() for file in files)
+    return script.replace('. "$0.env"\n', environment)

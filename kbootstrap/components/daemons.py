@@ -21,6 +21,7 @@ from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.monitoring import logs, metrics, watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
 from kbootstrap.components.registry import registry, replication
+from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.layouts.catalogue import layout_of
@@ -159,7 +160,7 @@ DAEMONS = (
         optional=True,
     ),
     Daemon(registry.UNIT, has_registry, binaries=(binaries.REGISTRY,), files=(registry.DIRECTORY,)),  # images stay
-    Daemon(replication.FREE_SPACE_UNIT, has_registry, files=(replication.PROGRAM,)),
+    Daemon(replication.FREE_SPACE_UNIT, has_registry, files=script_paths(replication.PROGRAM)),
     Daemon(replication.UNIT, has_registry, binaries=(binaries.SYNCTHING,)),
     Daemon(registry.NGINX_UNIT, has_registry),
     Daemon(edge.UNIT, has_application_proxy, files=(edge.DIRECTORY, edge.ROTATION)),
@@ -211,10 +212,13 @@ DAEMONS = (
         stops_for_restore=True,
     ),
     Daemon(
-        logs.UNIT, _with_addon(logs.ADDON), credentials=(reporting.CERTIFICATE,), files=(logs.SCRIPT, logs.UPLOAD_STATE)
+        logs.UNIT,
+        _with_addon(logs.ADDON),
+        credentials=(reporting.CERTIFICATE,),
+        files=(*script_paths(logs.SCRIPT), logs.UPLOAD_STATE),
     ),
     Daemon(metrics.EXPORTER_UNIT, _with_addon(metrics.ADDON), binaries=(binaries.NODE_EXPORTER,)),
-    Daemon(metrics.TEXTFILE_UNIT, _with_addon(metrics.ADDON), files=(metrics.TEXTFILE_SCRIPT,)),
+    Daemon(metrics.TEXTFILE_UNIT, _with_addon(metrics.ADDON), files=script_paths(metrics.TEXTFILE_SCRIPT)),
     Daemon(
         metrics.AGENT_UNIT,
         _with_addon(metrics.ADDON),

@@ -5,7 +5,7 @@ because a mount unit is not retried when a disk appears late, and does nothing o
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -16,10 +16,11 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.node import containerd, kubelet
 from kbootstrap.components.node.pods import stop_pods
 from kbootstrap.components.service import unit_path
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.disks import STAGE, DataPlacement, Placement
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.render.renderer import render, render_file
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.file import Directory, File
@@ -84,19 +85,23 @@ DIRECTORIES = (ETCD, CONTAINERD, KUBELET)
 
 @dataclass(frozen=True, slots=True)
 class DiskScript:
-    """The template variables of the script that mounts and moves the directories."""
+    """The variables of the script that mounts and moves the directories."""
 
     directories: tuple[DataDirectory, ...] = DIRECTORIES
     records: PurePosixPath = RECORDS
     locks: str = "/run"
-    path: str = "/usr/sbin:/usr/bin:/sbin:/bin"
+    search_path: str = "/usr/sbin:/usr/bin:/sbin:/bin"
     stage: str = STAGE
     not_mounted: str = NOT_MOUNTED
     spare_mib: int = etcd.MIN_DISK_BYTES // 2**20
 
-    def render(self) -> bytes:
-        """Return the script."""
-        return render("disks/data-disk.sh.j2", self)
+    def files(self) -> list[File]:
+        """Write the script."""
+        variables = asdict(self) | {
+            f"directory_{one.name}": (one.path, one.daemon, one.unit) for one in self.directories
+        }
+        del variables["directories"]
+        return install_script(SCRIPT, **variables)
 
 
 def directories_of(host: Host) -> tuple[DataDirectory, ...]:
@@ -130,7 +135,7 @@ def disks(ctx: HostContext) -> list[Step]:
     used = [item for item in _relocations(ctx, directories_of(ctx.host)) if item.disk or item.now.has_unit]
     if not used:
         return []
-    steps: list[Step] = [File(SCRIPT, DiskScript().render(), 0o755)]
+    steps: list[Step] = [*DiskScript().files()]
     for item in used:
         directory = item.directory
         if item.disk or item.is_due:

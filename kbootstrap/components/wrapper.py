@@ -4,11 +4,16 @@ from collections.abc import Mapping
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LOCAL_BIN
-from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import File
 
 
 def wrapper(program: PurePosixPath, environment: Mapping[str, str]) -> File:
     """Return the step that writes `/usr/local/bin/NAME`, a script that runs `program` with `environment` set."""
-    script = render_file("shell/wrapper.sh.j2", program=program, environment=environment)
-    return File(LOCAL_BIN / program.name, script, 0o755)
+    lines = (
+        "#!/bin/sh",
+        f"# Written by kbootstrap: {program} with this host's defaults."
+        " Variables that are already set take precedence.",
+        *(f'export {name}="${{{name}:={value}}}"' for name, value in environment.items()),
+        f'exec {program} "$@"\n',
+    )
+    return File(LOCAL_BIN / program.name, "\n".join(lines).encode(), 0o755)

@@ -16,6 +16,7 @@ from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.node import flannel
 from kbootstrap.components.service import UNIT_DIRECTORY
+from kbootstrap.components.shell import scripts as shell_scripts
 from kbootstrap.drills.faults.members import rejoin_script
 from kbootstrap.facts.fact import Facts, group_by_class
 from kbootstrap.pki.issue import issue_certificate
@@ -220,10 +221,11 @@ def test_shellcheck_accepts_the_scripts(tmp_path: Path) -> None:
     assert {etcd.GUARD, flannel.CNI_SCRIPT, fitness.ALIVE_SCRIPT, fitness.USEFUL_SCRIPT, endpoint.SCRIPT} <= {
         script.path for script in scripts
     }
-    for number, script in enumerate(scripts):
-        file = tmp_path / f"{number}-{script.path.name}"
-        file.write_bytes(script.content)
-        run("shellcheck", "--exclude=SC1091,SC2154", str(file))  # shellcheck cannot read flannel's subnet file
+    plain = (file.read_bytes() for file in Path(shell_scripts.__file__).parent.glob("*.sh"))
+    for number, content in enumerate({*(script.content for script in scripts), *filter(SHEBANG.match, plain)}):
+        (tmp_path / str(number)).write_bytes(content)
+    # shellcheck cannot read their environment files.
+    run("shellcheck", "--exclude=SC1090,SC1091,SC2154", *map(str, tmp_path.iterdir()))
 
 
 @needs("shellcheck")
@@ -263,8 +265,8 @@ def test_shellcheck_accepts_the_scripts_that_change_etcd_membership(tmp_path: Pa
     host = cluster.host("cp2")
     member = joining.joining_member(cluster, host)
     scripts = {
-        "admission": member.shell("etcd/admission"),
-        "promotion": member.shell("etcd/promotion"),
+        "admission": member.admission(),
+        "promotion": member.promotion(),
         "rejoin": rejoin_script(cluster, host),
         "leaving": leaving.RemoveMember(etcd.peer_url(host)).diff(Facts({}), frozenset()).script,
     }

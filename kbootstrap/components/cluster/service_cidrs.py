@@ -1,10 +1,12 @@
 """Migration of Services to a new CIDR without downtime."""
 
+import json
+
 from kbootstrap.components.cluster.core_addons import dns_service, is_first_control_plane
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import APPLY_SECONDS, apply_command
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import scaled
+from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.facts.kubernetes.service_cidrs import (
     DEFAULT,
     MIGRATION_LABEL,
@@ -41,31 +43,43 @@ def service_cidrs(ctx: HostContext) -> list[Step]:
     is_done = is_migrated(cluster, existing) if existing else not former
     if is_done:
         return []
+    scaled, functions = (
+        cluster.settings.timeouts.scaled,
+        f"""run_kubectl() {{ {kubectl('"$@"', timeout=APPLY_SECONDS)}; }}\n""",
+    )
     common = {
         "range": cidr,
-        "kubectl": kubectl("", timeout=APPLY_SECONDS),
+        "id": cidr.translate(str.maketrans("./", "--")),
         "beside": MIGRATION_LABEL,
         "default": DEFAULT,
     }
     if not former:
-        script = render_file("addons/former-services.sh.j2", **common, tries=scaled(DELETION_SECONDS))
-        return [Command("remove the former Service CIDR", script.decode(), unless="false")]
-    script = render_file(
-        "addons/services.sh.j2",
+        script = inline_script("former-services", **common, tries=scaled(DELETION_SECONDS))
+        return [Command("remove the former Service CIDR", functions + script, unless="false")]
+    api, dns = cluster.service_addresses, cluster.dns_addresses
+
+    def manifest(name: str) -> str:
+        values = {"api": api, "apiserver": ctx.host.address, "port": cluster.apiserver_port}
+        return render_file(f"addons/{name}.yaml.j2", **common, **values).decode()
+
+    script = inline_script(
+        "services",
         **common,
-        former=tuple(former),
-        api=cluster.service_addresses,
-        dns=cluster.dns_addresses,
-        apiserver=ctx.host.address,
-        port=cluster.apiserver_port,
-        dns_service=dns_service(ctx),
-        id=cidr.translate(str.maketrans("./", "--")),
-        apply=apply_command("-"),
+        former=",".join(former),
+        api=api[0],
+        dns=dns[0],
+        former_api=",".join(f'"{address}"' for address in api[1:]),
+        former_dns=",".join(f'"{address}"' for address in dns[1:]),
+        service_cidr=manifest("service-cidr"),
+        temporary_services=manifest("temporary-services"),
+        api_service=manifest("api-service"),
+        dns_service=json.dumps(dns_service(ctx)),
         moved_from=MOVED_FROM,
         known_seconds=scaled(PROXY_SYNC_SECONDS),
         ready_seconds=scaled(READY_SECONDS),
     )
-    return [Command(f"assign Service addresses from {cidr}", script.decode(), unless="false")]
+    functions += f'apply() {{ printf %s "$1" | {apply_command("-")} >/dev/null; }}\n'
+    return [Command(f"assign Service addresses from {cidr}", functions + script, unless="false")]
 
 
 def is_migrated(cluster: Cluster, seen: ServiceCidrs) -> bool:

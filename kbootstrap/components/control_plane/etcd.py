@@ -8,6 +8,7 @@ from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, PRIVATE, STRICT_SANDBOX, Service, flags, unit_path
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.components.wrapper import wrapper
 from kbootstrap.errors import Advice
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -68,7 +69,6 @@ def etcd(ctx: HostContext) -> list[Step]:
     `initial-cluster` lists all members of a new cluster. The step does not wait for the unit to be ready, because that
     needs a quorum and thus other hosts. Healthy when `etcdctl endpoint health` succeeds on the host.
     """
-    guard = render_file("etcd/guard.sh.j2", name=ctx.host.name, marker=MEMBER_MARKER, data=DATA)
     etcdctl_environment = {
         "ETCDCTL_ENDPOINTS": f"https://{LOOPBACK}:{CLIENT_PORT}",
         "ETCDCTL_CACERT": str(paths.ETCD_CA_CERTIFICATE),
@@ -82,7 +82,7 @@ def etcd(ctx: HostContext) -> list[Step]:
         Directory(DATA, 0o700, USER, USER),
         Directory(INITIAL_CLUSTER.parent),
         File(INITIAL_CLUSTER, initial_cluster(ctx.cluster)),
-        File(GUARD, guard, 0o755),
+        *install_script(GUARD, name=ctx.host.name, marker=MEMBER_MARKER, data=DATA),
         *_certificates(ctx),
         wrapper(ETCD.path("etcdctl"), etcdctl_environment),
         Link(LOCAL_BIN / "etcdutl", str(ETCD.path("etcdutl"))),

@@ -3,9 +3,9 @@
 from kbootstrap.components.binaries import LIBEXEC, OPT, Binaries
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.kubeadm import FUNCTIONS
-from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 
@@ -24,5 +24,5 @@ def etcd_tools(ctx: HostContext) -> list[Step]:
         *FALLBACK.install(ctx),
         File(LAYOUT, FUNCTIONS.encode()),
         File(ETCDCTL, etcdctl.encode(), 0o755),
-        File(ETCDUTL, render_file("etcd/etcdutl.sh.j2", functions=FUNCTIONS, fallback=FALLBACK.path()), 0o755),
+        *install_script(ETCDUTL, layout=LAYOUT, fallback=FALLBACK.path()),
     ]

@@ -4,7 +4,7 @@ With the settings for a new cluster, it would bootstrap a second cluster. Each s
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -12,10 +12,10 @@ from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.minor import minor_release
+from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, write_file
@@ -33,7 +33,7 @@ CATCH_UP_SECONDS = 600
 
 @dataclass(frozen=True, slots=True)
 class JoiningMember:
-    """Template variables for adding an etcd member. `others` are the client URLs of the members that can add it.
+    """The variables for adding an etcd member. `others` are the client URLs of the members that can add it.
 
     `initial` is its bootstrap settings file, and `after` is shell that resets that file to what all other hosts have.
     """
@@ -50,15 +50,27 @@ class JoiningMember:
     commands: PurePosixPath = LOCAL_BIN
     unit: str = etcd.UNIT
 
-    def shell(self, *templates: str) -> str:
-        """Render the named templates as one shell script, with helpers that query etcd about the joining member."""
-        return "".join(render(f"{name}.sh.j2", self).decode() for name in ("etcd/ours", *templates))
+    def admission(self) -> str:
+        """Return the script that adds the member as a learner."""
+        return self._script("etcd-admission")
+
+    def promotion(self) -> str:
+        """Return the script that promotes the member once it has caught up."""
+        return f"{self._script('etcd-promotion')}{self.after}\n"
+
+    def replacement(self) -> str:
+        """Return the script that replaces a member without data. It can be interrupted and rerun, also unattended."""
+        start = f"systemctl start --no-block {self.unit}\n"
+        return self._script("etcd-removal", "etcd-admission") + start + self.promotion()
+
+    def _script(self, *names: str) -> str:
+        return inline_script("etcd-ours", *names, endpoints=",".join(self.others), **asdict(self))
 
 
 def joining_member(
     cluster: Cluster, host: Host, together: frozenset[str] = frozenset(), leaving: frozenset[str] = frozenset()
 ) -> JoiningMember:
-    """Return the template variables for adding the etcd member on `host` through one of the existing members.
+    """Return the variables for adding the etcd member on `host` through one of the existing members.
 
     Hosts in `together` are also joining, so are not used. Those in `leaving` lost the etcd role, but are still used.
     """
@@ -103,9 +115,9 @@ def member(ctx: HostContext) -> list[Step]:
     status = ctx.facts.get(etcd.STATUS, None)
     return [
         *(step for step in steps if not (isinstance(step, Unit) or _writes_bootstrap_settings(step))),
-        Command("join etcd as a learner", own.shell("etcd/admission"), unless=f"[ -d {etcd.DATA}/member ]"),
+        Command("join etcd as a learner", own.admission(), unless=f"[ -d {etcd.DATA}/member ]"),
         *(step for step in steps if isinstance(step, Unit)),
-        Promotion(own.shell("etcd/promotion"), is_learner=status is None or status.learner),
+        Promotion(own.promotion(), is_learner=status is None or status.learner),
     ]
 
 

@@ -1,7 +1,5 @@
 """kube-controller-manager: one on every control-plane host; the lease holder is active."""
 
-from pathlib import PurePosixPath
-
 from kbootstrap.components.binaries import CONTROLLER_MANAGER, KUBECTL, LIBEXEC
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
@@ -19,14 +17,14 @@ from kbootstrap.components.service import (
     flags,
     unit_path,
 )
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.components.tls import TLS_FLAGS
 from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.model.cluster import has_proxy
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render_file
-from kbootstrap.steps.file import Absent, File
+from kbootstrap.steps.file import Absent
 from kbootstrap.steps.step import Step
 
 UNIT = "kube-controller-manager.service"
@@ -53,7 +51,7 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
     return [
         CONTROLLER_MANAGER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, _api(ctx), USER),
-        File(RELEASE_SCRIPT, release_script(KUBECTL.path(), KUBECONFIG), 0o755),
+        *install_script(RELEASE_SCRIPT, kubectl=KUBECTL.path(), kubeconfig=KUBECONFIG),
         *flag_files(ctx, "kube_controller_manager").around(_service(ctx, _transitional_grace(ctx))),
         *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
     ]
@@ -112,11 +110,6 @@ def _service(ctx: HostContext, grace: int | None) -> list[Step]:
         paths.SERVICE_ACCOUNT_PRIVATE,
     )
     return service.steps(UNIT, *inputs, *flag_files(ctx, "kube_controller_manager").paths)
-
-
-def release_script(kubectl: PurePosixPath, config: PurePosixPath) -> bytes:
-    """Render the script that releases the controller-manager's leader lease if a process on this host holds it."""
-    return render_file("kube-controller-manager/release-lease.sh.j2", kubectl=kubectl, kubeconfig=config)
 
 
 def _cidr_flags(network: Network) -> dict[str, object]:

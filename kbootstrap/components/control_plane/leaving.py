@@ -4,7 +4,7 @@ The guard `etcd-member-removed` takes the member out of the cluster; the steps h
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -13,14 +13,14 @@ from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import backup, defrag, etcd
 from kbootstrap.components.service import unit_path
+from kbootstrap.components.shell.scripts import inline_script, script_paths
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.steps.unit import RetiredUnit
 
 _FILES = (
-    etcd.GUARD,
+    *script_paths(etcd.GUARD),
     LOCAL_BIN / "etcdctl",
     LOCAL_BIN / "etcdutl",
     *(path for stem in (etcd.SERVER, etcd.PEER, etcd.HEALTH_CLIENT) for path in key_pair(stem)),
@@ -49,7 +49,7 @@ class RemoveMember(ServingStep):
     def diff(self, seen: Facts, touched: Paths) -> Change:
         return Change(
             title="remove the etcd member",
-            script=render("etcd/leaving.sh.j2", self).decode(),
+            script=inline_script("etcd-leaving", **asdict(self)),
             fingerprint=fingerprint("removed-member", self.url),
             diff=f"the host no longer has the etcd role; its data is kept in {self.data}/removed-TIMESTAMP",
             disrupts=True,

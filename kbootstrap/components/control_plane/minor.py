@@ -3,8 +3,8 @@
 from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.snapshot import snapshot
+from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.model.versions import Version
-from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -21,8 +21,8 @@ def minor_release(ctx: HostContext) -> list[Step]:
     used = f"readlink {ETCD.current} | cut -d. -f1,2"
     later = f"{{ echo {series}; {used}; }} | sort -V | tail -n 1"
     is_same_minor = f'[ ! -L {ETCD.current} ] || [ "$({used})" = {series} ]'
-    script = render_file("etcd/minor.sh.j2", series=series, later=later, tries=MIGRATION_SECONDS, commands=LOCAL_BIN)
+    script = inline_script("etcd-minor", series=series, later=later, tries=MIGRATION_SECONDS, commands=LOCAL_BIN)
     return [
         *snapshot(ctx, skip_if=f'[ "$({later})" = {series} ]'),
-        Command(f"prepare etcd for {series}", script.decode(), unless=is_same_minor),
+        Command(f"prepare etcd for {series}", script, unless=is_same_minor),
     ]

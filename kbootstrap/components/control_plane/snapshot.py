@@ -1,14 +1,14 @@
 """A local etcd snapshot on each member's host, together with the keys that are needed to use it."""
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import DATA
+from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -49,5 +49,5 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
 
 
 def snapshot_script(name: str) -> str:
-    """Render the script that takes a snapshot. `name` begins with `before-` or `after-`."""
-    return render("etcd/snapshot.sh.j2", _Snapshot(name)).decode()
+    """Return the script that takes a snapshot. `name` begins with `before-` or `after-`."""
+    return inline_script("etcd-snapshot", **asdict(_Snapshot(name)))

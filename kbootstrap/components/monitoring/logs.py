@@ -1,16 +1,16 @@
 """Journal upload for the `logs` add-on. systemd-journal-upload sends the journal and resumes where it stopped."""
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, service_proxy_path
 from kbootstrap.components.service import STRICT_SANDBOX, Service
+from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
-from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.file import Directory
 from kbootstrap.steps.step import Step
 
 ADDON = "logs"
@@ -50,6 +50,6 @@ def journal(ctx: HostContext) -> list[Step]:
     )
     return [
         Directory(UPLOAD_STATE),
-        File(SCRIPT, render("monitoring/journal-upload.sh.j2", upload), 0o755),
-        *unit.steps(UNIT, SCRIPT, CERTIFICATE, paths.CA_CERTIFICATE),
+        *install_script(SCRIPT, **asdict(upload)),
+        *unit.steps(UNIT, *script_paths(SCRIPT), CERTIFICATE, paths.CA_CERTIFICATE),
     ]

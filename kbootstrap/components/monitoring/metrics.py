@@ -4,7 +4,7 @@ vmagent scrapes only this host and buffers what it cannot send, so samples from 
 """
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -16,13 +16,13 @@ from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, storage_pod_paths
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service, flags, unit_path, unit_word
+from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.facts.installed.renewal import LAST_RENEWAL, TIMER_ERROR
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 
@@ -82,9 +82,9 @@ def metrics(ctx: HostContext) -> list[Step]:
         Directory(CONFIG.parent),
         Directory(UNSENT),
         File(CONFIG, yaml_file(_config(ctx))),
-        File(TEXTFILE_SCRIPT, render("monitoring/host-metrics.sh.j2", own), 0o755),
+        *install_script(TEXTFILE_SCRIPT, **asdict(own)),
         *exporter.steps(EXPORTER_UNIT, *NODE_EXPORTER.inputs(ctx)),
-        *writer.steps(TEXTFILE_UNIT, TEXTFILE_SCRIPT),
+        *writer.steps(TEXTFILE_UNIT, *script_paths(TEXTFILE_SCRIPT)),
         *agent.steps(AGENT_UNIT, *VMAGENT.inputs(ctx), CONFIG, CERTIFICATE, paths.CA_CERTIFICATE),
     ]
 

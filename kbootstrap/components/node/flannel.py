@@ -6,7 +6,7 @@ configuration from that file. The pod network therefore depends on no pod and no
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from ipaddress import IPv4Network
 from pathlib import PurePosixPath
 
@@ -23,11 +23,11 @@ from kbootstrap.components.node.other_networks import (
     delete_tables,
 )
 from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, unit_path
+from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.kubernetes.pod_cidr import NodePodCidr
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -110,10 +110,14 @@ def flannel(ctx: HostContext) -> list[Step]:
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         Directory(NETWORK_CONFIG.parent),
         File(NETWORK_CONFIG, _network_config(ctx)),
-        File(CNI_SCRIPT, render("flannel/write-cni-config.sh.j2", script), 0o755),
+        *install_script(CNI_SCRIPT, **asdict(script)),
         *([disable_checksum_offload(links)] if links else []),
         service.file(UNIT),
-        Unit(UNIT, (unit_path(UNIT), *FLANNEL.inputs(ctx), KUBECONFIG, NETWORK_CONFIG, CNI_SCRIPT), wait=False),
+        Unit(
+            UNIT,
+            (unit_path(UNIT), *FLANNEL.inputs(ctx), KUBECONFIG, NETWORK_CONFIG, *script_paths(CNI_SCRIPT)),
+            wait=False,
+        ),
         *_remove_former_cidr(ctx),
         # In iptables mode, flannel adds these rules itself.
         *([allow_forwarding(cluster_cidr(ctx), network.pods6)] if _uses_nftables(ctx) else []),
@@ -237,7 +241,10 @@ def uninstall() -> list[Step]:
             f"{delete_tables('flannel-ipv4', 'flannel-ipv6')}\n{delete_chains('FLANNEL-')}",
             unless=f"[ ! -e {unit_path(UNIT)} ]",
         ),
-        RetiredUnit(unit_path(UNIT), (KUBECONFIG, NETWORK_CONFIG.parent, CNI_SCRIPT, FORWARDING.parent, OFFLOAD_RULE)),
+        RetiredUnit(
+            unit_path(UNIT),
+            (KUBECONFIG, NETWORK_CONFIG.parent, *script_paths(CNI_SCRIPT), FORWARDING.parent, OFFLOAD_RULE),
+        ),
     ]
 
 

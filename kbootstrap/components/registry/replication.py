@@ -3,7 +3,7 @@
 A registry's storage suits this: layers are immutable, and every tag is a separate file.
 """
 
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
@@ -11,9 +11,10 @@ from kbootstrap.components.binaries import LIBEXEC, SYNCTHING
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service
+from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.model.reference import ports
 from kbootstrap.pki.derived import Device, derive_device, derive_secret
-from kbootstrap.render.renderer import render, render_file
+from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 
@@ -87,7 +88,7 @@ def replication(ctx: HostContext) -> list[Step]:
         File(DIRECTORY / "config.xml", config, 0o600, secret=True),
         File(DIRECTORY / "cert.pem", own.certificate),
         File(DIRECTORY / "key.pem", own.key, 0o600, secret=True),
-        File(PROGRAM, render("registry/copies.sh.j2", _Program(others)), 0o755),
+        *install_script(PROGRAM, **asdict(_Program(others))),
     )
     service = Service(
         description="Copies of the image registry's images on other hosts",
@@ -121,4 +122,4 @@ def _disk_watcher(ctx: HostContext) -> list[Step]:
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
         options={**NETWORK_SANDBOX, "CapabilityBoundingSet": "", "RuntimeDirectory": DISK_FULL_MARKER.parent.name},
     )
-    return service.steps(FREE_SPACE_UNIT, PROGRAM)
+    return service.steps(FREE_SPACE_UNIT, *script_paths(PROGRAM))

@@ -43,7 +43,7 @@ def rejoin_script(cluster: Cluster, member: Host) -> str:
     """Return the script that rejoins a wiped etcd member to the etcd cluster, to be run on the member's host."""
     join = replace(joining_member(cluster, member), admitted_seconds=JOINING_SECONDS, caught_up_seconds=JOINING_SECONDS)
     start_apiserver = f"systemctl start --no-block {kube_apiserver.UNIT}\n" if member.is_control_plane else ""
-    return join.shell("drills/rejoin") + start_apiserver
+    return join.replacement() + start_apiserver
 
 
 def _can_rebuild(cluster: Cluster) -> str | None:

@@ -19,6 +19,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.host import Disks, HostPreparation
 from kbootstrap.steps.command import Command
 from kbootstrap.workflows.preflight.disks import check_disks
+from tests.local_host import standalone
 from tests.unit.workflows import preflight_facts
 
 SSD = "/mnt/ssd"
@@ -96,11 +97,6 @@ def test_free_space_is_checked_on_the_disk() -> None:
     assert finding.message.startswith("/mnt/ssd has 1 MB free")
 
 
-def test_shellcheck_accepts_the_script() -> None:
-    done = subprocess.run(["shellcheck", "-"], input=disks.DiskScript().render(), capture_output=True, check=False)
-    assert done.returncode == 0, done.stdout.decode()
-
-
 _SYSTEMCTL = """#!/bin/sh
 case $1 in is-active) [ -e running ] ;; restart) exec ./data-disk mount etcd ;; esac
 """
@@ -127,7 +123,7 @@ def on_host(root: Path, script: str, wanted: str = "a") -> tuple[str, Placement]
     wrappers = {f"bin/{name}": _DIES_ONCE for name in ("cp", "mv", "rm", "rmdir", "diff", "mount")}
     (root / "bin").mkdir()
     (root / "bin/sync").symlink_to("/bin/true")  # it would wait for the whole machine's writes
-    for name, text in {"data-disk": program.render().decode(), "bin/systemctl": _SYSTEMCTL, **wrappers}.items():
+    for name, text in {"data-disk": standalone(program.files()), "bin/systemctl": _SYSTEMCTL, **wrappers}.items():
         (root / name).write_text(text)
         (root / name).chmod(0o755)
     (root / "errors").touch()

@@ -16,8 +16,10 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.components.control_plane.kube_controller_manager import USER, release_script
+from kbootstrap.components.control_plane.kube_controller_manager import RELEASE_SCRIPT, USER
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.pki.create import create_pki
+from tests.local_host import standalone
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import running
 from tests.unit.transport.conftest import free_port
@@ -111,7 +113,7 @@ def test_a_stopped_controller_manager_releases_only_its_own_lease(apiserver: Api
     """The controller-manager has only its default RBAC permissions."""
     config, script = tmp_path / "config", tmp_path / "release"
     config.write_text(KUBECONFIG.replace("PORT", str(apiserver.port)))
-    script.write_bytes(release_script(program("kubectl"), config))
+    script.write_text(standalone(install_script(RELEASE_SCRIPT, kubectl=program("kubectl"), kubeconfig=config)))
     lease = {"metadata": {"name": "kube-controller-manager"}, "spec": {"leaseDurationSeconds": 12}}
     for holder, left in ((f"{os.uname().nodename}_1a2b", None), ("another_1a2b", "another_1a2b")):
         apiserver.ask(LEASES, {**lease, "spec": {**lease["spec"], "holderIdentity": holder}})

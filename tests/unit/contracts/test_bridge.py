@@ -3,14 +3,15 @@
 import json
 import os
 import subprocess
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
 from kbootstrap.components.node.containerd import CNI_CONFIG
-from kbootstrap.components.node.flannel import CONFLIST, SUBNET_FILE, CniScript
-from kbootstrap.render.renderer import render
-from tests.local_host import shell
+from kbootstrap.components.node.flannel import CNI_SCRIPT, CONFLIST, SUBNET_FILE, CniScript
+from kbootstrap.components.shell.scripts import install_script
+from tests.local_host import shell, standalone
 from tests.unit.contracts.cached import program
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0, reason="makes network namespaces")
@@ -31,7 +32,7 @@ kill $pod
 def test_a_node_with_a_changed_subnet_accepts_new_pods(tmp_path: Path) -> None:
     """As after restoring a backup from before the node was replaced: pod CIDRs are allocated in rotation."""
     (tmp_path / "subnet").write_text("FLANNEL_NETWORK=10.244.0.0/16\nFLANNEL_SUBNET=10.244.3.1/24\nFLANNEL_MTU=1450\n")
-    script = render("flannel/write-cni-config.sh.j2", CniScript()).decode()
+    script = standalone(install_script(CNI_SCRIPT, **asdict(CniScript())))
     assert shell(script.replace(str(SUBNET_FILE), f"{tmp_path}/subnet").replace(str(CNI_CONFIG), str(tmp_path))).ok
     network = json.loads((tmp_path / CONFLIST).read_text())
     plugin = {"cniVersion": network["cniVersion"], "name": network["name"], **network["plugins"][0]}

@@ -129,7 +129,7 @@ def _run(at: Path, of, member: Host, programs: tuple[Path, Path], stack: ExitSta
         str(replication.DATA): f"{at}/data",
         f">{100 - replication.MAX_DISK_PERCENT}</minDiskFree>": ">0</minDiskFree>",  # this machine's disk may be fuller
         "user www-data;": f"user {user};",
-        f"owner={replication.USER}": f"owner={user}",
+        f"user={replication.USER}": f"user={user}",
     }
     for name in ("config/copies", "data/images", "run", "nginx", "syncthing"):
         (at / name).mkdir(parents=True)
@@ -214,7 +214,7 @@ def test_pushes_leave_disk_space_for_etcd(registries) -> None:
     registry, _ = registries
     program = registry.directory / "config" / replication.PROGRAM.name
     crowded = registry.directory / "config/crowded"
-    crowded.write_text(program.read_text().replace(f"used > {replication.MAX_DISK_PERCENT}", "used > -1"))
+    crowded.write_text(program.read_text().replace('"$0.env"', f"{program}.env; most=-1"))
     with subprocess.Popen(["bash", crowded, "watch-room"]) as watching:
         until((registry.directory / "full").exists)
         code, _, text = registry.ask("POST", "/v2/large/blobs/uploads/")

@@ -92,7 +92,7 @@ class World:
             initial=directory / "initial.env",
             commands=directory / "bin",
         )
-        text = own.shell("drills/rejoin").encode()
+        text = own.replacement().encode()
         path = f"{self.directory / 'bin'}:{os.environ['PATH']}"
         return subprocess.run(["sh"], input=text, env={"PATH": path}, check=False, capture_output=True).returncode
 

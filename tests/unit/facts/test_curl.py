@@ -11,7 +11,7 @@ from kbootstrap.facts.curl import CURL
 from tests.unit.probes.server import Reaction, answer, serving
 
 ROOT = Path(kbootstrap.__file__).parent
-SOURCES = [*ROOT.rglob("*.py"), *(ROOT.parent / "templates").rglob("*.sh.j2")]
+SOURCES = [*ROOT.rglob("*.py"), *(ROOT / "components").rglob("*.sh")]
 
 
 def test_curl_bypasses_the_proxy(tmp_path: Path) -> None:

@@ -9,8 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.components.control_plane.snapshot import MAX_SNAPSHOTS, _Snapshot, snapshot
-from kbootstrap.render.renderer import render
+from kbootstrap.components.control_plane.snapshot import MAX_SNAPSHOTS, _Snapshot, snapshot, snapshot_script
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Result
@@ -53,7 +52,7 @@ class Host:
     @property
     def script(self) -> str:
         where = {name: self.root / name for name in ("pki", "etcd", "bin", "encryption.yaml")}
-        text = render("etcd/snapshot.sh.j2", _Snapshot("before-1.37.1")).decode()
+        text = snapshot_script("before-1.37.1")
         real = _Snapshot("")
         for path, here in (
             (real.directory, self.directory),

@@ -1,14 +1,15 @@
 """kbootstrap's own host metrics: certificate expiry and drill results."""
 
 import json
+from dataclasses import asdict
 from pathlib import Path, PurePosixPath
 
-from kbootstrap.components.monitoring.metrics import HostMetricsScript
+from kbootstrap.components.monitoring.metrics import TEXTFILE_SCRIPT, HostMetricsScript
+from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.formats import to_value
-from kbootstrap.render.renderer import render
 from kbootstrap.workflows.history import DRILL_PREFIX
-from tests.local_host import shell
+from tests.local_host import shell, standalone
 
 RUNS = (
     ("up", "ok"),
@@ -20,12 +21,16 @@ RUNS = (
 )
 
 
+def script_of(variables):
+    return standalone(install_script(TEXTFILE_SCRIPT, **asdict(variables)))
+
+
 def metric_lines(directory: Path, journal: Path | None) -> list[str]:
     """The metric lines from one round of the script."""
     own = HostMetricsScript(
         PurePosixPath(directory / "host.prom"), str(journal) if journal else None, PurePosixPath(directory)
     )
-    shell("sleep() { exit; }\n" + render("monitoring/host-metrics.sh.j2", own).decode())
+    shell("sleep() { exit; }\n" + script_of(own))
     return [line for line in (directory / "host.prom").read_text().splitlines() if "drill" in line]
 
 
@@ -44,6 +49,6 @@ def test_the_last_run_of_each_drill_counts(tmp_path: Path) -> None:
 
 def test_the_metrics_directory_stays_text(tmp_path: Path) -> None:
     target = PurePosixPath(tmp_path / "a b'\"$(touch run)`touch run`;*" / "host.prom")
-    script = render("monitoring/host-metrics.sh.j2", HostMetricsScript(target, None, PurePosixPath(tmp_path))).decode()
+    script = script_of(HostMetricsScript(target, None, PurePosixPath(tmp_path)))
     shell(f"cd {tmp_path}\nsleep() {{ exit; }}\n{script}")
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == [Path(target)]

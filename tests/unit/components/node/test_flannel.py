@@ -8,6 +8,7 @@ import pytest
 
 from kbootstrap.components.node import flannel
 from kbootstrap.components.node.flannel_faults import _route_faults
+from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.network.pod_network import Flannel
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.openings import host_openings
@@ -29,9 +30,9 @@ def with_flannel(topology: str, **section: Any) -> Cluster:
 @pytest.mark.parametrize(
     ("topology", "backend", "wanted", "of_pods"),
     [
-        ("vip", "vxlan", VXLAN | {"MTU": 1400}, "$FLANNEL_MTU"),
-        ("dual-stack", "vxlan", VXLAN | {"MTU": 1380}, "$FLANNEL_MTU"),
-        ("dual-stack", "wireguard", WIREGUARD | {"MTU": 1400}, "$FLANNEL_MTU"),
+        ("vip", "vxlan", VXLAN | {"MTU": 1400}, "''"),
+        ("dual-stack", "vxlan", VXLAN | {"MTU": 1380}, "''"),
+        ("dual-stack", "wireguard", WIREGUARD | {"MTU": 1400}, "''"),
         ("vip", "host-gw", {"Type": "host-gw"}, "1400"),
     ],
 )
@@ -39,7 +40,7 @@ def test_no_packet_between_nodes_exceeds_the_mtu(topology: str, backend: str, wa
     steps = flannel.flannel(ctx(with_flannel(topology, backend=backend, mtu=1400), "w1"))
     files = {step.path: step.content.decode() for step in steps if isinstance(step, File)}
     assert json.loads(files[flannel.NETWORK_CONFIG])["Backend"] == wanted
-    assert f'"mtu": {of_pods},' in files[flannel.CNI_SCRIPT]
+    assert f"mtu={of_pods}\n" in files[script_paths(flannel.CNI_SCRIPT)[0]]
 
 
 @pytest.mark.parametrize(("topology", "ports"), [("vip", {"51820"}), ("dual-stack", {"51820", "51821"})])

@@ -11,6 +11,7 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes, NodeLabels, 
 from kbootstrap.components.node.flannel import CNI_SCRIPT, flannel
 from kbootstrap.components.node.images import Imported, ImportedImage, ImportedImages, images
 from kbootstrap.components.node.kubelet import CONFIG, CONTROL_PLANE_TAINT, kubelet, taints
+from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.fact import Facts, scale_assignment
 from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.model.cluster import Cluster, Taint
@@ -20,7 +21,7 @@ from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change, Step
 from kbootstrap.steps.unit import Unit
 from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.local_host import shell, standalone
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]
@@ -78,7 +79,9 @@ def test_the_cni_configuration_has_the_nodes_subnet(
     (directory / "net.d").mkdir()
     environment = f"FLANNEL_NETWORK=10.244.0.0/16\nFLANNEL_SUBNET={given}\nFLANNEL_MTU=1450\nFLANNEL_IPMASQ=true\n"
     (directory / "subnet.env").write_text(environment)
-    script = text(flannel(ctx(VIP, "w1")), CNI_SCRIPT.name)
+    script = standalone(
+        step for step in flannel(ctx(VIP, "w1")) if getattr(step, "path", 0) in script_paths(CNI_SCRIPT)
+    )
     script = script.replace("/run/flannel", str(directory)).replace("/etc/cni", str(directory))
     subprocess.run(["sh", "-c", script], check=True)
     (written,) = (directory / "net.d").iterdir()

@@ -2,23 +2,23 @@
 # Written by kbootstrap: what Syncthing finds when it starts, whether this host has all images that others have, and
 # whether there is room for more.
 set -eu
-PEERS=({% for peer in peers %}{{ peer }} {% endfor %}) # the other hosts
-SECONDS_TO_CATCH_UP={{ catch_up_seconds }}
+. "$0.env"
+read -ra PEERS <<<"$peers" # the other hosts
 
 prepare() { # as root, before Syncthing starts
-  install --owner={{ user }} --mode=0600 {{ config }}/config.xml {{ config }}/cert.pem {{ config }}/key.pem {{ runtime }}/
+  install --owner="$user" --mode=0600 "$config"/config.xml "$config"/cert.pem "$config"/key.pem "$runtime"/
   # Uploads that are under way are this host's alone.
-  printf '_uploads\n' >{{ images }}/.stignore
-  [ ! -d {{ images }}/.stfolder ] || return 0
+  printf '_uploads\n' >"$images"/.stignore
+  [ ! -d "$images"/.stfolder ] || return 0
   # On a new disk, what Syncthing knew of the old one would have it delete all images everywhere.
-  rm -rf {{ known }}
-  install --directory --owner={{ user }} --mode=0700 {{ known }}
-  install --directory --owner={{ user }} {{ images }}/.stfolder
+  rm -rf "$known"
+  install --directory --owner="$user" --mode=0700 "$known"
+  install --directory --owner="$user" "$images"/.stfolder
 }
 
 ask() { # PATH, of Syncthing's own API
-  sed -n 's|.*<apikey>\(.*\)</apikey>.*|X-API-Key: \1|p' {{ runtime }}/config.xml |
-    curl --disable --silent --noproxy '*' --fail --max-time 5 --header @- --unix-socket {{ runtime }}/api "http://syncthing/rest/$1"
+  sed -n 's|.*<apikey>\(.*\)</apikey>.*|X-API-Key: \1|p' "$runtime"/config.xml |
+    curl --disable --silent --noproxy '*' --fail --max-time 5 --header @- --unix-socket "$runtime"/api "http://syncthing/rest/$1"
 }
 
 in-step() { # HOSTS: whether so many others are connected, and nobody lacks anything
@@ -31,19 +31,19 @@ connected() { # HOST...: fails, and names them, if Syncthing has no connection t
   local connections name id missing=
   connections=$(ask system/connections) || { echo "Syncthing does not respond on this host" && return 1; }
   for name in "$@"; do
-    id=$(sed -n "s|.*<device id=\"\([^\"]*\)\" name=\"$name\".*|\1|p" {{ config }}/config.xml)
+    id=$(sed -n "s|.*<device id=\"\([^\"]*\)\" name=\"$name\".*|\1|p" "$config"/config.xml)
     tr -d ' \n' <<<"$connections" | grep -q "\"$id\":{[^{}]*\"connected\":true" || missing+=" $name"
   done
   [ -z "$missing" ] || { echo "the registry's images are not replicated to:$missing" && return 1; }
 }
 
 there() { # HOST: whether its Syncthing takes connections
-  timeout 1 bash -c ">/dev/tcp/$1/{{ port }}" 2>/dev/null
+  timeout 1 bash -c ">/dev/tcp/$1/$port" 2>/dev/null
 }
 
 catch-up() { # before clients come: a host that was away does not have what was pushed meanwhile
   local peer others
-  while ((SECONDS < SECONDS_TO_CATCH_UP)); do
+  while ((SECONDS < catch_up_seconds)); do
     others=0
     for peer in "${PEERS[@]}"; do
       ! there "$peer" || others=$((others + 1))
@@ -57,15 +57,15 @@ catch-up() { # before clients come: a host that was away does not have what was 
 watch-room() { # for ever: etcd and the kubelet need the disk, too
   local used
   while :; do
-    used=$(df --output=pcent {{ images }} | tr -dc 0-9)
-    if ((used > {{ most }})); then touch {{ full }}; else rm -f {{ full }}; fi
-    sleep {{ look }}
+    used=$(df --output=pcent "$images" | tr -dc 0-9)
+    if ((used > most)); then touch "$full"; else rm -f "$full"; fi
+    sleep "$look"
   done
 }
 
 case ${1:-} in
   prepare | catch-up | watch-room) "$1" ;;
-  in-step) in-step {{ peers | length }} ;;
+  in-step) in-step "${#PEERS[@]}" ;;
   connected) "$@" ;;
   *) echo "prepare, catch-up, watch-room, connected HOST... or in-step" >&2 && exit 64 ;;
 esac

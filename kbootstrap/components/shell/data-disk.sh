@@ -2,18 +2,16 @@
 # Written by kbootstrap: keeps a daemon's data directory on another disk, with a bind mount from DISK/NAME.
 # Usage: data-disk check|mount|release NAME, or data-disk movable|move NAME DISK. An empty DISK is the default location.
 set -euo pipefail
-export PATH={{ path }} LC_ALL=C
+. "$0.env"
+export PATH=$search_path LC_ALL=C
 
-readonly NAME=$2 WANTED=${3:-} STAGE={{ stage }}
-case $NAME in
-{% for directory in directories %}
-  {{ directory.name }}) readonly DATA={{ directory.path }} DAEMON={{ directory.daemon }} UNIT={{ directory.unit }} ;;
-{% endfor %}
-  *) exit 255 ;;
-esac
+readonly NAME=$2 WANTED=${3:-} STAGE="$stage"
+directory=directory_$NAME
+read -r DATA DAEMON UNIT <<<"${!directory:-}"
+[ -n "$UNIT" ] || exit 255
 # Each of these files holds a disk. A move renames COPYING to COPIED, and that to RECORD. Before the first rename the
 # old data is valid, and afterwards the copy.
-readonly RECORD={{ records }}/$NAME
+readonly RECORD="$records"/$NAME
 readonly COPYING=$RECORD.copying COPIED=$RECORD.copied
 
 fail() {
@@ -24,10 +22,10 @@ fail() {
 disk_in() { [ ! -e "$1" ] || cat "$1"; }
 directory_on() { if [ -n "$1" ]; then echo "$1/$NAME"; else echo "$DATA"; fi; }
 is_bound_to() { [ -n "$1" ] && [ "$DATA" -ef "$1/$NAME" ]; }
-lock() { exec 9>>{{ locks }}/kbootstrap-disk-"$NAME".lock && flock 9; }
+lock() { exec 9>>"$locks"/kbootstrap-disk-"$NAME".lock && flock 9; }
 
 require_mounted() {
-  [ -z "$1" ] || { mountpoint -q "$1" && [ -d "$1/$NAME" ]; } || fail "the disk with $1/$NAME {{ not_mounted }}"
+  [ -z "$1" ] || { mountpoint -q "$1" && [ -d "$1/$NAME" ]; } || fail "the disk with $1/$NAME $not_mounted"
 }
 
 mounts_below() {
@@ -36,9 +34,9 @@ mounts_below() {
 
 check() {
   local disk
-  [ ! -e "$COPIED" ] || fail "$DATA {{ not_mounted }}: $UNIT has to finish moving it"
+  [ ! -e "$COPIED" ] || fail "$DATA $not_mounted: $UNIT has to finish moving it"
   disk=$(disk_in "$RECORD")
-  [ -z "$disk" ] || is_bound_to "$disk" || fail "$DATA {{ not_mounted }} from the disk $disk"
+  [ -z "$disk" ] || is_bound_to "$disk" || fail "$DATA $not_mounted from the disk $disk"
 }
 
 # Replaces the old data with the complete copy. Can be interrupted anywhere and run again.
@@ -83,7 +81,7 @@ movable() {
   [ -z "$others" ] || fail "only one file system can be moved, but these are mounted below $DATA: $others"
   # du fails when a file vanishes.
   needed=$({ du --summarize --one-file-system --block-size=1M "$DATA/" 2>/dev/null || true; } | cut -f1)
-  needed=$((needed + {{ spare_mib }}))
+  needed=$((needed + spare_mib))
   discard_copy
   if [ -n "$WANTED" ]; then
     free=$(df --block-size=1M --output=avail "$WANTED" | tail -n 1)
@@ -117,7 +115,7 @@ copy() {
   source=$(directory_on "$(disk_in "$RECORD")")
   target=$(directory_on "$WANTED")
   ! systemctl is-active --quiet "$DAEMON" || fail "$DAEMON is running, so $DATA cannot be copied"
-  [ -z "$WANTED" ] || mountpoint -q "$WANTED" || fail "the disk $WANTED {{ not_mounted }}"
+  [ -z "$WANTED" ] || mountpoint -q "$WANTED" || fail "the disk $WANTED $not_mounted"
   discard_copy
   mkdir -p "${RECORD%/*}" "$DATA" "$target"
   ! is_bound_to "$WANTED" || fail "$DATA and $target are the same directory"

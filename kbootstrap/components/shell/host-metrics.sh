@@ -6,7 +6,7 @@ set -eu
 export LC_ALL=C
 export SSL_CERT_FILE=/dev/null # `openssl x509` would spend most of its time on loading the system's CAs
 umask 022
-target={{ target | shell }}
+. "$0.env"
 
 certificate() { # FILE
   case $1 in
@@ -17,32 +17,28 @@ certificate() { # FILE
 
 certificates() {
   echo "# TYPE kbootstrap_certificate_expires_timestamp_seconds gauge"
-  find -H {{ directory }} -name '*.crt' -o -name '*.conf' | while read -r file; do
+  find -H "$directory" -name '*.crt' -o -name '*.conf' | while read -r file; do
     end=$(certificate "$file" | openssl x509 -noout -enddate 2>/dev/null) || continue
     seconds=$(date --date="${end#notAfter=}" +%s)
     echo "kbootstrap_certificate_expires_timestamp_seconds{path=\"$file\"} $seconds"
   done
-  [ ! -e {{ timer_error }} ] || echo 'kbootstrap_certificate_timer_failing 1'
-  [ ! -e {{ renewal }} ] ||
-    sed -nE 's/^([0-9]+) (ok|failed) .*/kbootstrap_certificate_renewal_timestamp_seconds{result="\2"} \1/p' {{ renewal }}
+  [ ! -e "$timer_error" ] || echo 'kbootstrap_certificate_timer_failing 1'
+  [ ! -e "$renewal" ] ||
+    sed -nE 's/^([0-9]+) (ok|failed) .*/kbootstrap_certificate_renewal_timestamp_seconds{result="\2"} \1/p' "$renewal"
 }
-{% if journal %}
 
 drills() {
   echo "# TYPE kbootstrap_drill_success gauge"
-  sed -nE 's/.*"command": "drill run ([a-z-]+)", "outcome": "([a-z]+)".*/\1 \2/p' {{ journal }} |
+  sed -nE 's/.*"command": "drill run ([a-z-]+)", "outcome": "([a-z]+)".*/\1 \2/p' "$journal" |
     awk '$2 != "started" { passed[$1] = ($2 == "ok") }
       END { for (drill in passed) printf "kbootstrap_drill_success{drill=\"%s\"} %d\n", drill, passed[drill] }'
 }
-{% endif %}
 
 mkdir -p "${target%/*}"
 while :; do
   certificates >"$target.new"
-{% if journal %}
-  [ ! -e {{ journal }} ] || drills >>"$target.new"
-{% endif %}
-  [ ! -e {{ backup_timer }} ] || echo 'kbootstrap_backup_scheduled 1' >>"$target.new"
+  [ ! -e "$journal" ] || drills >>"$target.new"
+  [ ! -e "$backup_timer" ] || echo 'kbootstrap_backup_scheduled 1' >>"$target.new"
   mv "$target.new" "$target"
   sleep 300
 done
