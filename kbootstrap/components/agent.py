@@ -11,12 +11,11 @@ from typing import NamedTuple
 
 from kbootstrap.components.agent_archive import archive, code_digest
 from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
-from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PYTHON, REINSTALL, ZIPAPP
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, Paths, Step, quote
+from kbootstrap.steps.file import File, SharedFile
+from kbootstrap.steps.step import Step, quote
 
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
@@ -34,15 +33,9 @@ _REQUIRE_PYTHON = Command(
 )
 
 
-class _Zipapp(File):
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        """Write the file only once in a plan."""
-        return None if self.path in touched else super().diff(seen, touched)
-
-
 def zipapp() -> Step:
     """Write the agent. The packages' phase does that first, since the phases of the jobs run side by side."""
-    return _Zipapp(ZIPAPP, archive())
+    return SharedFile(ZIPAPP, archive())
 
 
 @dataclass(frozen=True, slots=True)

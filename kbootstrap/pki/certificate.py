@@ -57,14 +57,23 @@ def is_issued_for(spec: CertificateSpec, pem: bytes, ca: CA) -> bool:
     return bool(found) and not _spec_defects(found[0].spec, spec) and is_signed_by(first_certificate(pem), [ca.signer])
 
 
+def is_premature(not_before: datetime, now: datetime) -> bool:
+    """Return whether a certificate is not yet valid, by more than clocks may differ."""
+    return not_before > now + CLOCK_SKEW
+
+
 def needs_renewal(not_before: datetime, not_after: datetime, now: datetime, renew_before: timedelta) -> bool:
-    """Return whether a certificate is due for renewal."""
-    return not_after - now < min(renew_before, (not_after - not_before) * MAX_RENEWAL_FRACTION)
+    """Return whether a certificate is due for renewal, also because a wrong clock has made it not yet valid."""
+    return is_premature(not_before, now) or not_after - now < min(
+        renew_before, (not_after - not_before) * MAX_RENEWAL_FRACTION
+    )
 
 
-def has_expired(pem: bytes, now: datetime) -> bool:
-    """Return whether `pem` contains a certificate and the first one has expired."""
-    return any(actual.not_after <= now for actual in parse_certificates(pem)[:1])
+def is_out_of_date(pem: bytes, now: datetime) -> bool:
+    """Return whether `pem` contains a certificate, and the first one has expired or is not yet valid."""
+    return any(
+        actual.not_after <= now or is_premature(actual.not_before, now) for actual in parse_certificates(pem)[:1]
+    )
 
 
 def days_left(not_after: datetime, now: datetime) -> int:

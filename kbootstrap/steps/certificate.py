@@ -9,7 +9,13 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.ca import CA
-from kbootstrap.pki.certificate import describe_purpose, has_expired, parse_certificate, reissue_reasons, served_chain
+from kbootstrap.pki.certificate import (
+    describe_purpose,
+    is_out_of_date,
+    parse_certificate,
+    reissue_reasons,
+    served_chain,
+)
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote, write_file
@@ -68,7 +74,7 @@ class Certificate(CertificateStep):
             fingerprint=self._fingerprint("issue"),
             diff=describe_issuance(reasons, new_certificate),
             paths=frozenset({self.cert_path, self.key_path}),
-            ends_outage=self.spec.server and has_expired(certificate.content, self.now),
+            ends_outage=self.spec.server and is_out_of_date(certificate.content, self.now),
         )
 
     def _fix_permissions(self, certificate: PathStat, key: PathStat) -> Change | None:

@@ -146,3 +146,10 @@ class Absent(PathStep):
             fingerprint=fingerprint("absent", self.path),
             paths=frozenset({self.path}),
         )
+
+
+class SharedFile(File):
+    """A file that several components need, which a plan writes only for the first. An early phase must have it too."""
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        return None if self.path in touched else File.diff(self, seen, touched)

@@ -12,7 +12,7 @@ from kbootstrap.facts.installed.renewal import WrittenSinceStart
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, inputs_digest
 from kbootstrap.pki.ca import CA
-from kbootstrap.pki.certificate import has_expired, parse_certificates, reissue_reasons, served_chain
+from kbootstrap.pki.certificate import is_out_of_date, parse_certificates, reissue_reasons, served_chain
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.steps.certificate import describe_issuance
@@ -61,7 +61,7 @@ class RenewedCertificate:
             fingerprint=fingerprint("renew", self.path, actual.spec, self.days),
             diff=describe_issuance(reasons, new),
             paths=frozenset({self.path}),
-            ends_outage=actual.spec.server and has_expired(old, self.now),
+            ends_outage=actual.spec.server and is_out_of_date(old, self.now),
         )
 
 

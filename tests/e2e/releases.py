@@ -1,6 +1,7 @@
 """Released versions of kbootstrap, installed from this repository's history into the cache."""
 
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -39,11 +40,9 @@ def released_file(commit: str, path: str) -> str:
 def released_template(commit: str, name: str, variables: dict[str, object]) -> str:
     """Render a template of a release."""
     loader = jinja2.FunctionLoader(lambda path: released_file(commit, f"templates/{path}"))
-    return (
-        jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
-        .get_template(name)
-        .render(variables)
-    )
+    environment = jinja2.Environment(loader=loader, trim_blocks=True, keep_trailing_newline=True)
+    environment.filters["shell"] = shlex.quote
+    return environment.get_template(name).render(variables)
 
 
 def current_artifacts() -> dict[str, object]:

@@ -261,6 +261,8 @@ def _certificates(found: "Status") -> Iterator[str]:
     if not known:
         yield f"{UNKNOWN} unknown: none could be read"
         return
+    if early := [name for name, due in found.due_certificates.items() if due.not_before > found.seen_at]:
+        yield f"{BAD} not yet valid on {escape(', '.join(early))}"
     first, host = min(known, key=lambda pair: pair[0].not_after)
     yield escape(f"{first.days_left(found.seen_at)} days left: {first.path} on {host} is the first to expire")
     if last := found.renewal:

@@ -10,10 +10,11 @@ CACHE = "/var/cache/kbootstrap/kubectl"
 REQUEST_TIMEOUT = 10
 """The default timeout of a request, in seconds."""
 
+ADMIN_KUBECTL = (str(KUBECTL.path()), f"--kubeconfig={ADMIN_CONF}", f"--cache-dir={CACHE}")
+
 FIELD_MANAGER = "kbootstrap"
 
 
 def kubectl(arguments: str, *, timeout: int = REQUEST_TIMEOUT) -> str:
     """Shell that runs kubectl as administrator. `timeout` is in seconds per request, before scaling."""
-    options = f"--kubeconfig={ADMIN_CONF} --cache-dir={CACHE} --request-timeout={scaled(timeout)}s"
-    return f"{KUBECTL.path()} {options} {arguments}"
+    return f"{' '.join(ADMIN_KUBECTL)} --request-timeout={scaled(timeout)}s {arguments}"

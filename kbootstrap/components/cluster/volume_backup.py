@@ -5,8 +5,8 @@ import shlex
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.agent.volumes.config import METRICS, Config
 from kbootstrap.components.agent import Job
-from kbootstrap.components.binaries import CRICTL, KUBECTL, LIBEXEC, RESTIC
-from kbootstrap.components.cluster.kubectl import CACHE
+from kbootstrap.components.binaries import CRICTL, LIBEXEC, RESTIC
+from kbootstrap.components.cluster.kubectl import ADMIN_KUBECTL
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import (
     SEARCH_PATH,
@@ -87,7 +87,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         ca=str(CA_CERTIFICATE),
         search_path=f"{RESTIC.current}:{SEARCH_PATH}",
         crictl=str(CRICTL.path()),
-        kubectl=(str(KUBECTL.path()), f"--kubeconfig={ADMIN_CONF}", f"--cache-dir={CACHE}"),
+        kubectl=ADMIN_KUBECTL,
     )
 
 

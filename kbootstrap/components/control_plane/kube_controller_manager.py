@@ -6,6 +6,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
 from kbootstrap.components.control_plane.pki import has_bundle
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.failover import GRACE_FLAG, node_timing, own_grace_seconds
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.service import (
@@ -51,6 +52,7 @@ def kube_controller_manager(ctx: HostContext) -> list[Step]:
     return [
         CONTROLLER_MANAGER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, _api(ctx), USER),
+        unpacker(),
         *install_script(RELEASE_SCRIPT, kubectl=KUBECTL.path(), kubeconfig=KUBECONFIG),
         *flag_files(ctx, "kube_controller_manager").around(_service(ctx, _transitional_grace(ctx))),
         *([] if has_bundle(ctx) else [Absent(paths.CA_SIGNER)]),
@@ -97,6 +99,7 @@ def _service(ctx: HostContext, grace: int | None) -> list[Step]:
         after=(APISERVER_UNIT,),
         environment=HTTP2_PING,
         after_stop=(f"-{RELEASE_SCRIPT}",),
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=CRITICAL_POD_OOM_SCORE,
         mode=PRIVATE,
         options=STRICT_SANDBOX,
@@ -129,7 +132,7 @@ def _arguments(ctx: HostContext, grace: int | None) -> tuple[str, ...]:
     network = cluster.settings.network
     return flags(
         {
-            **client_flags(KUBECONFIG),
+            **client_flags(unpacked(KUBECONFIG)),
             "use-service-account-credentials": True,
             "cluster-name": cluster.name,
             **_cidr_flags(network),

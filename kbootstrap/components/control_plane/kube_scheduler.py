@@ -5,6 +5,7 @@ from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.controllers import client_flags
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER_UNIT
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, HTTP2_PING, PRIVATE, STRICT_SANDBOX, Service, flags
 from kbootstrap.components.tls import TLS_FLAGS
@@ -24,7 +25,7 @@ def kube_scheduler(ctx: HostContext) -> list[Step]:
     settings = ctx.cluster.settings
     arguments = flags(
         {
-            **client_flags(KUBECONFIG),
+            **client_flags(unpacked(KUBECONFIG)),
             "client-ca-file": paths.CA_CERTIFICATE,
             "requestheader-client-ca-file": paths.FRONT_PROXY_CA_CERTIFICATE,
             **TLS_FLAGS,
@@ -39,6 +40,7 @@ def kube_scheduler(ctx: HostContext) -> list[Step]:
         limit_nofile=settings.systemd.limit_nofile,
         after=(APISERVER_UNIT,),
         environment=HTTP2_PING,
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=CRITICAL_POD_OOM_SCORE,
         mode=PRIVATE,
         options=STRICT_SANDBOX,
@@ -48,5 +50,6 @@ def kube_scheduler(ctx: HostContext) -> list[Step]:
     return [
         SCHEDULER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        unpacker(),
         *files.around(service.steps(UNIT, *inputs, *files.paths)),
     ]

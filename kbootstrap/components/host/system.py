@@ -4,6 +4,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import LIBEXEC, OPT
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.credentials import unpacker
 from kbootstrap.components.host.distro import prepare_distro
 from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import lacks_own_packages
@@ -112,6 +113,7 @@ def host(ctx: HostContext) -> list[Step]:
     directories = (CONFIG_DIR, STATE_DIR, OPT, LIBEXEC)
     steps: list[Step] = [
         *map(Directory, directories),
+        *([unpacker()] if ctx.host.is_node else []),
         *own_files(ctx),  # before the modules, whose options they may set
         *prepare_distro(ctx, (*modules(ctx.cluster, ctx.host), *settings.modules)),
         *_modules(ctx),

@@ -13,6 +13,7 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import FLANNEL, LIBEXEC
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.other_networks import (
     BRIDGE,
@@ -85,7 +86,7 @@ def flannel(ctx: HostContext) -> list[Step]:
         command=(
             str(FLANNEL.path()),
             "--kube-subnet-mgr",
-            f"--kubeconfig-file={KUBECONFIG}",
+            f"--kubeconfig-file={unpacked(KUBECONFIG)}",
             f"--net-config-path={NETWORK_CONFIG}",
             f"--subnet-file={SUBNET_FILE}",
             f"--iface={ctx.host.address}",
@@ -98,6 +99,7 @@ def flannel(ctx: HostContext) -> list[Step]:
         after_start=(str(CNI_SCRIPT),) if network.cni == "flannel" else (),
         restart_seconds=0.5,
         start_seconds=0,  # no timeout: it waits for the node to register
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=NODE_OOM_SCORE,
         options={"ReadWritePaths": str(CNI_CONFIG), **NETWORK_SANDBOX},
     )
@@ -108,6 +110,7 @@ def flannel(ctx: HostContext) -> list[Step]:
     return [
         FLANNEL.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        unpacker(),
         Directory(NETWORK_CONFIG.parent),
         File(NETWORK_CONFIG, _network_config(ctx)),
         *install_script(CNI_SCRIPT, **asdict(script)),

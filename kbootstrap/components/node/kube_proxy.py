@@ -6,6 +6,7 @@ from typing import Any
 from kbootstrap.components.binaries import KUBE_PROXY
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.node.flannel import cluster_cidr
 from kbootstrap.components.node.other_networks import delete_tables
 from kbootstrap.components.objects import deep_merge, yaml_file
@@ -44,12 +45,14 @@ def kube_proxy(ctx: HostContext) -> list[Step]:
         command=(str(KUBE_PROXY.path()), f"--config={CONFIG}"),
         limit_nofile=settings.systemd.limit_nofile,
         environment=HTTP2_PING,
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=NODE_OOM_SCORE,
         options=NETWORK_SANDBOX,
     )
     return [
         KUBE_PROXY.activate(ctx),
         credentials,
+        unpacker(),
         Directory(DIRECTORY),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), settings.kube_proxy.config))),
         *service.steps(UNIT, *KUBE_PROXY.inputs(ctx), CONFIG, KUBECONFIG),
@@ -86,7 +89,7 @@ def _config(ctx: HostContext) -> dict[str, Any]:
     return {
         "apiVersion": "kubeproxy.config.k8s.io/v1alpha1",
         "kind": "KubeProxyConfiguration",
-        "clientConnection": {"kubeconfig": str(KUBECONFIG)},
+        "clientConnection": {"kubeconfig": str(unpacked(KUBECONFIG))},
         "hostnameOverride": ctx.host.name,
         "mode": settings.kube_proxy.mode,
         **({"clusterCIDR": comma_list((cluster_cidr(ctx), *pods[1:]))} if pods else {}),

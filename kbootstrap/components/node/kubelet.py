@@ -6,6 +6,7 @@ from typing import Any
 from kbootstrap.components.binaries import KUBELET
 from kbootstrap.components.certificates import certificate, key_pair, kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.failover import LEASE_KEY, node_timing
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
@@ -62,6 +63,7 @@ def kubelet(ctx: HostContext) -> list[Step]:
         Directory(STATIC_POD_DIRECTORY),
         serving_certificate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), f"system:node:{host.name}", ("system:nodes",)),
+        unpacker(),
         *name_servers(ctx),
         *cpu_weight(ctx),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
@@ -86,7 +88,7 @@ def taints(host: Host) -> tuple[Taint, ...]:
 def _service(ctx: HostContext) -> list[Step]:
     host, settings = ctx.host, ctx.settings
     node_ip = comma_list(ctx.cluster.node_addresses(host))
-    own = {"config": CONFIG, "kubeconfig": KUBECONFIG, "hostname-override": host.name, "node-ip": node_ip}
+    own = {"config": CONFIG, "kubeconfig": unpacked(KUBECONFIG), "hostname-override": host.name, "node-ip": node_ip}
     service = Service(
         description="Kubernetes node agent",
         documentation="https://kubernetes.io/docs/reference/command-line-tools-reference/kubelet/",
@@ -96,6 +98,7 @@ def _service(ctx: HostContext) -> list[Step]:
         after=(CONTAINERD_UNIT,),
         environment=HTTP2_PING,
         start_seconds=START_SECONDS,
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=NODE_OOM_SCORE,
         mode=PRIVATE,
         # Volume mounts and their helpers must survive a kubelet restart (as in the upstream packages).

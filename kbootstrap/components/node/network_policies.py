@@ -7,6 +7,7 @@ When it stops, its rules remain in effect for existing pods.
 from kbootstrap.components.binaries import KUBE_ROUTER
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.credentials import unpack, unpacked, unpacker
 from kbootstrap.components.node.other_networks import delete_chains
 from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, flags, unit_path
 from kbootstrap.model.reference import ports
@@ -37,7 +38,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
     network = cluster.settings.network
     arguments = flags(
         {
-            "kubeconfig": KUBECONFIG,
+            "kubeconfig": unpacked(KUBECONFIG),
             "hostname-override": ctx.host.name,
             "run-firewall": True,
             "run-router": False,
@@ -58,6 +59,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
         command=(str(KUBE_ROUTER.path()), *arguments),
         limit_nofile=cluster.settings.systemd.limit_nofile,
         environment=HTTP2_PING,
+        before_start=(f"+{unpack(KUBECONFIG)}",),
         oom_score=NODE_OOM_SCORE,
         options=NETWORK_SANDBOX,
     )
@@ -65,6 +67,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
         *KUBE_ROUTER.deliver(ctx),
         KUBE_ROUTER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
+        unpacker(),
         *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG),
     ]
 

@@ -8,6 +8,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 from typing import Literal
 
+from kbootstrap.agent.renewal.config import ERROR, RECORD
+from kbootstrap.agent.renewal.record import paused
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import STAMPS
@@ -21,8 +23,8 @@ LONGEST_INTERVAL = timedelta(days=35)
 
 TIMER_STATE = STATE_DIR / "renewal"
 """The directory of the host's own renewal timer."""
-TIMER_RECORD = TIMER_STATE / "record"
-TIMER_ERROR = TIMER_STATE / "error"
+TIMER_RECORD = TIMER_STATE / RECORD
+TIMER_ERROR = TIMER_STATE / ERROR
 """The timer's last error. It exists only once its runs have failed for some time."""
 
 
@@ -37,7 +39,7 @@ def record_for_timer(record: str) -> str:
 
 def pause_timer(reason: str) -> str:
     """Return a script that keeps the timer from renewing anything until the next record."""
-    return record_for_timer(f"PAUSED={shlex.quote(reason)}\n")
+    return record_for_timer(paused(reason))
 
 
 @dataclass(frozen=True, slots=True)

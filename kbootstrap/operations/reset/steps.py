@@ -14,6 +14,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_BIN, OPT
 from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver
 from kbootstrap.components.control_plane.backup import DIRECTORY as BACKUPS
+from kbootstrap.components.credentials import UNPACKED
 from kbootstrap.components.endpoint import edge, fitness, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
@@ -242,6 +243,7 @@ def state(cluster: Cluster, host: Host, removal: ResetOptions) -> list[Step]:
         endpoint.DIRECTORY,
         endpoint.NODE_DIRECTORY,
         fitness.DIRECTORY,
+        UNPACKED,
         edge.LOGS,
         flannel.SUBNET_FILE.parent,
         PurePosixPath("/var/log/pods"),

@@ -5,6 +5,7 @@ CA key are also stored in the API, a ConfigMap for each host, where the control 
 """
 
 import hashlib
+import re
 from base64 import b64encode
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -13,13 +14,16 @@ from pathlib import PurePosixPath
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from kbootstrap.agent.renewal.record import Record
 from kbootstrap.components.certificates import nearest_api
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import APPLY_SECONDS, apply_objects, with_retries
-from kbootstrap.components.cluster.renewal import SCRIPT, SERVICE
+from kbootstrap.components.cluster.renewal import SERVICE
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager, kube_scheduler
+from kbootstrap.components.credentials import unpack
 from kbootstrap.components.daemons import issuer
+from kbootstrap.components.node import flannel, kube_proxy, kubelet, network_policies
 from kbootstrap.engine.plan import HostSteps
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
@@ -35,7 +39,6 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import is_issued_for
 from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.rotation_record import Stage
-from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import quote
@@ -52,9 +55,8 @@ _RBAC = "rbac.authorization.k8s.io"
 _ROLE = "read-own-certificates"
 _FILES = CertificateFiles()
 
-_RELOADS = {etcd.UNIT: etcd.COPY_CREDENTIALS, kube_apiserver.UNIT: "true"}
-"""The commands for daemons that need no restart. etcd reads its copies at each handshake. The apiserver watches its
-serving and front-proxy certificates, and its clients of etcd and of the kubelets read theirs for each connection."""
+_OWN_CREDENTIALS = re.compile(r'kubeconfig"|"config":"|KubeletServerCertificate|AllBeta|rotateCertificates')
+"""With such a flag, key or feature gate of the inventory, a daemon may not reload its files, so it is restarted."""
 
 
 @contextmanager
@@ -118,26 +120,40 @@ def timer_record(ctx: HostContext, steps: HostSteps, config_map_name: str) -> st
     paths: list[PurePosixPath] = [path for phase in phases for path in phase.paths]
     units = [unit for phase in phases for unit in phase.units]
     apiservers = (f"{host.address}:{ctx.cluster.apiserver_port}" for host in ctx.cluster.control_planes)
-    return render_file(
-        "renewal/record.sh.j2",
-        script=SCRIPT,
+    reloads = _reloads(ctx)
+    return Record(
         signs=ctx.host.is_control_plane,
         config_map=config_map_name,
         servers=(nearest_api(ctx), *apiservers),
         drop_from_baseline=drop_from_baseline(paths),
-        files=[
-            {"path": path, "issuer": issuer(path), "users": [name for name, inputs, *_ in units if path in inputs]}
-            for path in paths
-        ],
-        units=[
-            {
-                "name": name,
-                "digest": inputs_digest(inputs),
-                "reload": _RELOADS.get(name, f"systemctl reload {name}" if on_change == "reload" else ""),
-            }
-            for name, inputs, on_change, _ in units
-        ],
-    ).decode()
+        issuers={str(path): str(issuer(path)) for path in paths},
+        users={str(path): " ".join(name for name, inputs, *_ in units if path in inputs) for path in paths},
+        digests={name: inputs_digest(inputs) for name, inputs, *_ in units},
+        reloads={
+            name: reloads.get(name, f"systemctl reload {name}" if on_change == "reload" else "")
+            for name, _, on_change, _ in units
+        },
+    ).text()
+
+
+def _reloads(ctx: HostContext) -> dict[str, str]:
+    """Return the commands for the daemons that need no restart, by unit.
+
+    etcd reads its copies at each handshake. The apiserver and the kubelet watch their serving certificates. The
+    apiserver's clients of etcd and of the kubelets read theirs for each connection.
+    """
+    settings = ctx.settings
+    own_settings = {
+        kubelet: settings.kubelet,
+        kube_proxy: settings.kube_proxy,
+        kube_scheduler: settings.kube_scheduler,
+        kube_controller_manager: settings.kube_controller_manager,
+    }
+    plain = (
+        daemon for daemon, section in own_settings.items() if not _OWN_CREDENTIALS.search(section.model_dump_json())
+    )
+    clients = {daemon.UNIT: unpack(daemon.KUBECONFIG) for daemon in (*plain, flannel, network_policies)}
+    return {etcd.UNIT: etcd.COPY_CREDENTIALS, kube_apiserver.UNIT: "true", **clients}
 
 
 def changes_script(existing: Sequence[Object], entries: Sequence[Object], absent: set[str]) -> str:

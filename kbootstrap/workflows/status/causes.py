@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from kbootstrap.errors import Problem
+from kbootstrap.pki.certificate import is_premature
 from kbootstrap.workflows.status.status import Status
 
 _LAYERS = (
@@ -14,9 +15,9 @@ _LAYERS = (
 
 
 def is_expiry(status: Status, problem: Problem) -> bool:
-    """Whether a problem is a certificate that has expired, not one that is only due."""
+    """Whether a problem is a certificate that has expired or is not yet valid, not one that is only due."""
     due = status.due_certificates.get(problem.where) if problem.code == "certificate-expiring" else None
-    return due is not None and due.not_after <= status.seen_at
+    return due is not None and (due.not_after <= status.seen_at or is_premature(due.not_before, status.seen_at))
 
 
 def causes_first(status: Status, problems: Iterable[Problem]) -> list[Problem]:

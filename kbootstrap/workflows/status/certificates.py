@@ -21,6 +21,7 @@ from kbootstrap.pki.certificate import (
     CertificateInfo,
     days_left,
     describe_purpose,
+    is_premature,
     issued_by,
     needs_renewal,
     parse_certificates,
@@ -92,7 +93,7 @@ def validate_certificates(
 
     def is_expiring(path: PurePosixPath, details: CertificateInfo) -> bool:
         if days is not None:
-            return days_left(details.not_after, now) < days
+            return days_left(details.not_after, now) < days or is_premature(details.not_before, now)
         return needs_renewal(details.not_before, details.not_after, now, renew_before(cluster, path))
 
     checked = []
@@ -103,6 +104,8 @@ def validate_certificates(
         for number, details in enumerate(found):
             left = days_left(details.not_after, now)
             expiry = "it has expired" if left < 0 else f"it has {left} days left"
+            if is_premature(details.not_before, now):
+                expiry = f"it is not yet valid: not before {details.not_before:%Y-%m-%d %H:%M} UTC"
             faults = (
                 *((expiry,) if is_expiring(file.path, details) else ()),
                 *(_issuer_faults(file, cas) if number == 0 and file.path in known else ()),

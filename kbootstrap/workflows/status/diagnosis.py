@@ -18,6 +18,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
+from kbootstrap.pki.certificate import is_premature
 from kbootstrap.workflows.converge.member_hints import removal_hint, role_change_hint
 from kbootstrap.workflows.converge.mixed_versions import require_version_in_use
 from kbootstrap.workflows.converge.versions import kubelet_versions
@@ -376,6 +377,8 @@ def _certificates(status: Status, _: Settings) -> Iterator[Problem]:
     for host, first in status.due_certificates.items():
         left = first.days_left(status.seen_at)
         what = "has expired" if left < 0 else f"expires in {left} days"
+        if is_premature(first.not_before, status.seen_at):
+            what = f"is not yet valid (not before {first.not_before:%Y-%m-%d %H:%M} UTC): a clock is or was wrong"
         advice = status.layout.renewal_advice(first.path) or renewal_advice(first.path)
         yield Problem.of(host, "certificate-expiring", f"the certificate {first.path} {what}", advice)
     if (last := status.renewal) is None:

@@ -42,7 +42,7 @@ from kbootstrap.model.policy.membership import divergent_hosts
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.model.values.families import IpAddress
 from kbootstrap.pki import paths
-from kbootstrap.pki.certificate import needs_renewal
+from kbootstrap.pki.certificate import is_premature, needs_renewal
 from kbootstrap.pki.paths import CA_CERTIFICATES
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.history import PastRun, merge_runs, newest_drills
@@ -444,7 +444,7 @@ def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> E
     due = (
         one for one in expiries if needs_renewal(one.not_before, one.not_after, now, renew_before(cluster, one.path))
     )
-    return next(due, None)
+    return min(due, key=lambda one: not is_premature(one.not_before, now), default=None)
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadReplicas:

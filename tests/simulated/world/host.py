@@ -2,6 +2,7 @@
 
 import posixpath
 import re
+from base64 import b64encode
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
@@ -169,6 +170,9 @@ class Host:
     def _start_daemon(self, shell, name, version, arguments):
         flags = dict(word[2:].partition("=")[::2] for word in arguments if word.startswith("--"))
         loaded = {flag: self.disk.text(value) for flag, value in flags.items() if value.startswith("/")}
+        for flag in filter(lambda flag: "kubeconfig" in flag, loaded):
+            for file in re.findall("client-certificate: (.*)", loaded[flag]):
+                loaded[flag] += f"client-certificate-data: {b64encode(self.disk.text(file).encode()).decode()}\n"
         pid, unit = max([99, *self.processes]) + 1, shell.variables.get("UNIT", "")
         process = Process(pid, name, version, unit, flags, loaded, shell.variables, shell.directory, self.now)
         if name in DAEMONS:

@@ -1,4 +1,4 @@
-"""The renewal script with the real openssl, in a directory. systemctl, kubectl and curl are stand-ins."""
+"""The renewal job with the real openssl, in a directory. systemctl, kubectl and the API are stand-ins."""
 
 import fcntl
 import json
@@ -10,28 +10,31 @@ from base64 import b64encode
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
-from pathlib import Path, PurePosixPath
+from pathlib import PurePosixPath
 
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from kbootstrap.components.cluster.renewal import script_variables
+from kbootstrap.agent.renewal.record import parse_record
+from kbootstrap.components.cluster.renewal import config_of
 from kbootstrap.facts.installed.certificates import CertificateFile
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import inputs_digest
 from kbootstrap.model.sections.certificates import Certificates
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import needs_renewal, parse_certificate, reissue_reasons
 from kbootstrap.pki.issue import CLOCK_SKEW, create_ca, issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.render.renderer import render
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.unit import Unit
 from kbootstrap.workflows.converge import renewal
+from tests.e2e.releases import released_template
 from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.unit.agent.servers import api_server, install
 
 pytestmark = pytest.mark.skipif(not (shutil.which("flock") and shutil.which("openssl")), reason="needs a host's tools")
 
@@ -43,20 +46,25 @@ CLIENT = CertificateSpec("system:node:w1", ("system:nodes",), client=True)
 CHAIN = create_ca("chain", "demo", NOW, 10).certificate
 
 STAND_INS = {
-    "systemctl": '[ "$1" = show ] && exec echo "${UNIT_STATE:-active}"\n[ -z "$BROKEN" ] && echo "$*" >>calls',
-    "kubectl": """case "$1 $2" in
-'get configmaps') cat "$API/listed" ;;
-'get namespace') echo "7 $HOLDER" ;;
+    "systemctl": """case "$2" in
+*ActiveState) echo "${UNIT_STATE:-active}" ;;
+*InvocationID) echo "${CRASHES:+$$}" ;;
+*) [ -z "$BROKEN" ] && echo "$*" >>calls ;;
+esac""",
+    "kubectl": """shift; case "$1 $2" in
+'get --raw') cat "$API/listed" ;;
+'get namespace')
+  printf '{"metadata": {"resourceVersion": "7", "annotations": {"kbootstrap.io/renewal-turn": "%s"}}}' "$HOLDER" ;;
 'patch configmap') for last; do :; done; echo "${last#--patch=}" >"$API/$3" ;;
 esac""",
-    "curl": 'read -r query; cat "$API/${query##*%3D}"',
+    "unpack": "echo reload >>calls",
 }
 
 
 class Host:
     """A host with a server's certificate and a kubeconfig that expire in `days`, and two units that use them."""
 
-    def __init__(self, site, name, days):
+    def __init__(self, site, name, days, reload=""):
         self.site, self.name, self.root = site, name, site.root / name
         self.state, self.crt, self.conf = self.root / "renewal", self.root / "server.crt", self.root / "client.conf"
         (self.root / "stamps").mkdir(parents=True)
@@ -75,7 +83,9 @@ class Host:
             (self.root / "stamps" / unit.name).write_text(digest(unit))
         self.entry = renewal.config_map(name, self.steps, self.files(), site.pki)
         record = renewal.timer_record(ctx(CLUSTER, name), self.steps, self.entry["metadata"]["name"])
-        (self.state / "record").write_text(record.replace(str(STATE_DIR), str(self.root)))
+        record = parse_record(record.replace(str(STATE_DIR), str(self.root)))
+        record = record._replace(servers=[site.api.netloc], reloads=record.reloads | {"kubelet.service": reload})
+        (self.state / "record").write_text(record.text())
 
     def files(self):
         client = parse_credentials(self.conf.read_bytes()).certificate
@@ -95,22 +105,21 @@ class Host:
 
     def run(self, *, grace=3600, clock_skew=0, **environment):
         root = self.root
-        variables = replace(
-            script_variables(CLUSTER, CLUSTER.host(self.name)),
-            record=self.state / "record",
-            state=self.state,
-            error=self.state / "error",
-            **{name: root / name for name in ("stamps", "lock", "owner", "journal")},
-            api_ca=self.site.root / "api-ca.crt",
-            cas=(self.site.ca_file,) * 3,
-            kubectl='kubectl "$@"',
+        config = config_of(CLUSTER, CLUSTER.host(self.name))._replace(
+            state=str(self.state),
+            stamps=f"{root}/stamps",
+            runs={name: f"{root}/{name}" for name in ("lock", "owner", "journal")},
+            api_ca=f"{self.site.root}/bin/ca.crt",
+            cas=(str(self.site.ca_file),) * 3,
+            kubectl=["kubectl"],
+            clocks=[self.site.api.netloc],
+            settle_seconds=0,
             grace=grace,
             clock_skew=clock_skew,
         )
-        (root / "script").write_bytes(render("renewal/renew.sh.j2", variables))
         environment |= {"PATH": f"{self.site.root / 'bin'}:{os.environ['PATH']}", "API": str(self.site.root)}
         done = subprocess.run(
-            ["bash", "script"], cwd=root, env=environment, capture_output=True, text=True, check=False
+            install(root, "renewal", config), cwd=root, env=environment, capture_output=True, text=True, check=False
         )
         assert done.returncode == (self.state / "error").exists(), done.stderr
         return done.stdout + done.stderr
@@ -132,9 +141,18 @@ class Site:
             (root / "bin" / name).write_text(f"#!/bin/sh\n{text}\n")
             (root / "bin" / name).chmod(0o755)
 
+        self.api = api_server(root / "bin", self.offers)
+
+    def offers(self, path):
+        return [json.loads(file.read_text()) for file in self.root.glob(path.partition("%3D")[2] or "none")]
+
     def register(self, host, issued=None, signed=""):
         name, issued = host.entry["metadata"]["name"], issued or host.entry["data"]["issued"]
-        (self.root / "listed").write_text(f"kube-root-ca.crt||\n{name}|{signed}|{issued}\n")
+        items = [
+            {"metadata": {"name": "other"}},
+            {"metadata": {"name": name}, "data": {"signed": signed, "issued": issued}},
+        ]
+        (self.root / "listed").write_text(json.dumps({"items": items}))
         return self.root / name
 
 
@@ -145,10 +163,12 @@ def digest(unit):
 @pytest.fixture
 def site(request, tmp_path, monkeypatch):
     monkeypatch.setattr(renewal, "issuer", lambda _path: tmp_path / "ca.crt")
-    return Site(tmp_path, getattr(request, "param", 3650))
+    site = Site(tmp_path, getattr(request, "param", 3650))
+    with site.api:
+        yield site
 
 
-@pytest.mark.parametrize("days", [94, -30])
+@pytest.mark.parametrize("days", [85, -30, 765])
 def test_a_worker_installs_what_the_control_plane_has_signed(site, days):
     signer, worker = Host(site, "cp1", 300), Host(site, "w1", days)
     site.register(worker)
@@ -180,12 +200,18 @@ def test_a_certificate_with_other_names_is_not_registered(site):
     assert renewal.config_map("w1", worker.steps, files, site.pki)["data"]["issued"] == ""
 
 
-@pytest.mark.parametrize("fault", ["ca", "key", "names", "shorter"])
+@pytest.mark.parametrize("fault", ["ca", "key", "names", "shorter", "future"])
 def test_a_wrong_offer_is_not_installed(site, fault):
     worker = Host(site, "w1", 10)
     ca = create_ca("ca", "demo", NOW, 3650) if fault == "ca" else site.ca
     spec = replace(SERVER, names=("w2",)) if fault == "names" else SERVER
-    pem, _ = issue_certificate(ca, spec, NOW, 5 if fault == "shorter" else 365, None if fault == "key" else worker.key)
+    pem, _ = issue_certificate(
+        ca,
+        spec,
+        NOW + timedelta(days=fault == "future"),
+        5 if fault == "shorter" else 365,
+        None if fault == "key" else worker.key,
+    )
     offer = b64encode(first_certificate(pem).public_bytes(Encoding.DER)).decode()
     site.register(worker).write_text(json.dumps({"data": {"renewed": offer}}))
     assert str(worker.crt) in worker.run()
@@ -228,7 +254,7 @@ def test_restarts_wait_for_the_turn_and_outlast_a_failure(site):
     assert "cp2 is restarting" in host.run(HOLDER=f"cp2 {int(time.time()) + 600}")
     assert (host.days_left(), host.calls(), host.is_stamped()) == ({365}, [], False)
     assert not (host.state / "error").exists()
-    host.run(grace=0, BROKEN="yes")
+    host.run(BROKEN="yes")
     assert "kubelet.service did not load" in (host.state / "error").read_text()
     host.run(HOLDER="cp2 1")
     assert (host.calls(), host.is_stamped()) == (["try-restart kubelet.service"], True)
@@ -245,15 +271,77 @@ def test_a_stopped_unit_stays_stopped_and_a_pending_change_stays_pending(site):
 @pytest.mark.parametrize(("days", "before"), [(365, 60), (365, 364), (30, 29), (30, 0), (2, 1), (1, 0)])
 def test_it_acts_before_up_would_and_not_again_at_once(days, before):
     settings = CLUSTER.settings.model_copy(update={"certificates": Certificates(days=days, renew_before_days=before)})
-    found = script_variables(replace(CLUSTER, settings=settings), CLUSTER.hosts[0])
+    found = config_of(replace(CLUSTER, settings=settings), CLUSTER.hosts[0])
     end = NOW + timedelta(days=days)
     an_hour_later = end - timedelta(seconds=found.window - 3600)
     assert not needs_renewal(NOW - CLOCK_SKEW, end, an_hour_later, timedelta(days=before))
     assert days * 86400 - 2 * found.signing_interval > found.window
 
 
-@pytest.mark.skipif(not shutil.which("shellcheck"), reason="needs shellcheck")
-def test_shellcheck(tmp_path: Path):
-    (tmp_path / "script").write_bytes(render("renewal/renew.sh.j2", script_variables(CLUSTER, CLUSTER.hosts[0])))
-    done = subprocess.run(["shellcheck", tmp_path / "script"], capture_output=True, text=True, check=False)
-    assert done.stdout == ""
+def test_hosts_fall_due_days_apart():
+    windows = [config_of(CLUSTER, replace(CLUSTER.host("w1"), name=f"w{n}")).window / 86400 for n in range(20)]
+    assert 86 < min(windows) < max(windows) - 6 < 89
+
+
+def test_nothing_is_signed_against_the_peers_clocks(site):
+    host = Host(site, "cp1", -35)
+    offer, site.api.clock_offset = site.register(Host(site, "w1", -35)), -400 * 86400
+    assert "nothing is signed until the clocks agree" in host.run()
+    assert (host.days_left(), offer.exists()) == ({-35}, False)
+
+
+def test_certificates_and_offers_from_a_wrong_clock_are_replaced(site):
+    host = Host(site, "cp1", 765)
+    encoded = (b64encode(first_certificate(file.pem).public_bytes(Encoding.DER)) for file in host.files())
+    (host.state / "offer").write_bytes(b" ".join(encoded))
+    host.run(clock_skew=CLOCK_SKEW.seconds)
+    assert host.days_left() == {365}
+
+
+@pytest.mark.parametrize(
+    ("days", "reload", "is_edited", "calls"),
+    [
+        (10, "unpack", False, ["reload"]),
+        (-1, "unpack", False, ["reload", "try-restart kubelet.service"]),
+        (-1, "unpack", True, ["reload"]),
+        (10, "", True, []),
+    ],
+)
+def test_a_restart_is_the_last_resort_and_never_loads_an_edit(site, days, reload, is_edited, calls):
+    host = Host(site, "cp1", days, reload)
+    if is_edited:
+        (host.root / "stamps/kubelet.service").write_text("older")
+    assert ("has never loaded" in host.run()) == (not calls)
+    assert (host.days_left(), host.calls(), host.is_stamped()) == ({365}, calls, not is_edited)
+
+
+def test_a_crash_loop_after_a_restart_is_reported_at_once(site):
+    host = Host(site, "cp1", 10)
+    host.run(CRASHES="yes")
+    assert "does not keep running" in (host.state / "error").read_text()
+
+
+def test_a_full_disk_leaves_the_old_certificate(site):
+    host = Host(site, "cp1", 10)
+    (host.root / ".server.crt.kbootstrap").symlink_to("/dev/full")
+    assert "server.crt was not renewed: [Errno 28]" in host.run()
+    assert host.days_left() == {10, 365}
+
+
+@pytest.mark.parametrize("flags", [{}, {"config": "/etc/kubernetes/scheduler.yaml"}])
+def test_a_daemon_with_a_configuration_of_its_own_is_restarted(flags):
+    settings = Settings.model_validate({"kube_scheduler": {"extra_args": flags}})
+    reloads = renewal._reloads(ctx(replace(CLUSTER, settings=settings), "cp1"))
+    assert len(reloads) == 8 - len(flags)
+
+
+def test_the_record_of_cd076333_is_read():
+    files, units = (
+        [{"path": "/a.conf", "issuer": "/ca.crt", "users": ["a"]}],
+        [{"name": "a", "digest": "'#\n", "reload": ""}],
+    )
+    variables = {"signs": False, "config_map": "c", "servers": ["a:1", "b:1"], "drop_from_baseline": "x y"}
+    record = parse_record(
+        released_template("cd076333", "renewal/record.sh.j2", variables | {"files": files, "units": units})
+    )
+    assert record == (*variables.values(), {"/a.conf": "/ca.crt"}, {"/a.conf": "a"}, {"a": "'#\n"}, {"a": ""})
