@@ -186,7 +186,7 @@ SUITES = {
     "kubeadm": Suite(
         "kubeadm clusters, and kubespray's layout (which needs micromamba): all variants of their journey",
         75,
-        "kubeadm kubeadm_restore adopt kubeadm_single kubespray",
+        "kubeadm kubeadm_restore adopt kubeadm_single kubespray kubeadm_older",
         versions=(NEWER,),
         artifacts=("age",),
     ),
@@ -450,7 +450,7 @@ JOURNEYS = {
     "journey-kubeadm": Journey(
         "A kubeadm cluster is discovered, restored, recovered, adopted and upgraded",
         45,
-        "kubeadm kubeadm_restore adopt kubeadm_single|kubespray",
+        "kubeadm kubeadm_restore adopt kubeadm_single|kubespray|kubeadm_older",
     ),
     "journey-addons": Journey(
         "The differences from kubeadm; DNS, tokens, policies, add-ons and pod networks under applications",

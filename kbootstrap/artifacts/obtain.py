@@ -110,6 +110,8 @@ class _Run:
             names = ", ".join(str(job.ref(name)) for job in jobs for name in job.names)
             system, arch = self.settings.os, self.settings.arch
             command = f"kbootstrap artifacts fetch --arch {arch}{'' if system == 'linux' else f' --os {system}'}"
+            refs = [job.ref(name) for job in jobs for name in job.names]
+            command += "".join(f" {ref.name}={ref.version}" for ref in refs) if len(refs) <= 6 else " -i INVENTORY"
             raise ArtifactError(
                 f"not in the cache: {names} (for {system}/{arch})",
                 hint=f"run `{command}` first, or load a bundle that was created with `--arch {arch}`",

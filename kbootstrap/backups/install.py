@@ -6,7 +6,11 @@ from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
 from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.catalogue import load_catalogue
+from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.backups.hosts import backup_needs, reachable_members
+from kbootstrap.backups.serving.etcd import ETCD_BINARIES
+from kbootstrap.backups.serving.serve import APISERVER
 from kbootstrap.components.binaries import backup_binaries
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.backup import SCRIPT, backup
@@ -25,11 +29,13 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PACKAGE, REINSTALL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.converge.apply import playbook_stage
+from kbootstrap.workflows.hosts.foreign_daemons import with_running_versions
 from kbootstrap.workflows.hosts.parallel import on_all
 from kbootstrap.workflows.operation.proposal import Proposal
 from kbootstrap.workflows.operation.request import Needs, Request
@@ -81,6 +87,21 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -
         return [*etcd_tools(ctx), tools, *backup(ctx)]
 
     return plan_foreign(cluster, connections, facts, fetched, PLAYBOOK, steps)
+
+
+def foreign_artifacts(cluster: Cluster, *, asks_hosts: bool) -> tuple[ReleaseSet, list[ArtifactRef]]:
+    """Return the versions of another tool's cluster, and what its backups, restores and adoption need.
+
+    Where no host tells a version, the inventory's is used.
+    """
+    known = with_running_versions(cluster).kept_versions if asks_hosts else {}
+    if not any("kubernetes" in versions for versions in known.values()):
+        known = {**known, cluster.first_control_plane.name: {"kubernetes": cluster.kubernetes}}
+    cluster = replace(cluster, kept_versions=known)
+    release = artifacts.release_of(cluster)
+    wanted = [*map(release.ref, (*ETCD_BINARIES, APISERVER, "agnhost")), *files_of(backup_binaries(cluster), release)]
+    is_adoptable = Version.parse(release.kubernetes).series in load_catalogue().releases
+    return release, [*dict.fromkeys((*wanted, *(artifacts.wanted_artifacts(cluster) if is_adoptable else ())))]
 
 
 def fetch_tools(

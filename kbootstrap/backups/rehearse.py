@@ -29,6 +29,7 @@ from kbootstrap.backups.serving.serve import (
     require_readable,
     scratch_etcd,
 )
+from kbootstrap.backups.serving.versions import restoring_release
 from kbootstrap.backups.volumes.checks import rehearse_volumes
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
@@ -128,7 +129,8 @@ def _restore_and_read(
     cluster: Cluster, backup: OpenBackup, selection: BackupSelection, on: str | None, emit: Sink
 ) -> dict[str, object]:
     """Restore and read the backup, and return the fields for its Rehearsal. Raises BackupUnusable."""
-    with scratch_etcd(cluster, backup, emit, on) as etcd:
+    release = restoring_release(cluster, backup.archive.manifest, emit)
+    with scratch_etcd(cluster, backup, emit, on, release) as etcd:
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
         _, objects = require_readable(etcd, emit)
         volumes = _claimed_volumes(etcd, emit)

@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 from string import Template
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.layouts.kubeadm import MANIFESTS, manifest_paths
+from kbootstrap.layouts.kubeadm import MANIFESTS, find_manifest
 from kbootstrap.layouts.setup import Flags, Setup
 
 
@@ -42,11 +42,10 @@ class ConfiguredDaemon(CommandFact[DaemonConfig | None]):
 
     @property
     def command(self) -> str:
-        manifest, parked = manifest_paths(self.name)
         show = f"systemctl show --value {self.name}.service --property"
-        return f"""\
-grep -lE 'name"?: "?{self.name}([^a-z0-9-]|$)' {MANIFESTS}/* | grep -vxF {manifest}; printf '\\000'
-if cat {manifest} || cat {parked}; then exit; fi
+        return f"""{find_manifest(self.name)}\
+grep -lE 'name"?: "?{self.name}([^a-z0-9-]|$)' {MANIFESTS}/* | grep -vxF "$manifest"; printf '\\000'
+if cat "$manifest" || cat "$parked"; then exit; fi
 for name in ExecStart User Environment; do printf '\\000'; {show}=$name; done
 for file in $({show}=EnvironmentFiles | cut -d' ' -f1); do cat "$file"; echo; done; printf '\\000'
 binary=$({show}=ExecStart | sed -n 's/^{{ path=\\([^ ]*{self.name}\\) .*/\\1/p')

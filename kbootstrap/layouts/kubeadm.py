@@ -43,9 +43,9 @@ def _pod(unit: str) -> str:
     return unit.removesuffix(".service")
 
 
-def manifest_paths(unit: str) -> tuple[PurePosixPath, PurePosixPath]:
-    """Return a static pod's manifest, and its place while the pod is stopped. The kubelet ignores hidden files."""
-    return MANIFESTS / f"{_pod(unit)}.yaml", MANIFESTS / f".{_pod(unit)}.yaml.stopped-by-kbootstrap"
+def find_manifest(unit: str) -> str:
+    """Return shell code that defines FUNCTIONS, and sets `manifest` and `parked` for a daemon's static pod."""
+    return f"{FUNCTIONS}find_manifest {_pod(unit)}\n"
 
 
 def find_processes(name: str) -> str:
@@ -63,7 +63,7 @@ class DaemonProcess(Fact[UnitStatus]):
     def script(cls, facts: Sequence[Self]) -> str:
         return FUNCTIONS + "\n".join(
             f'if [ -n "$({find_processes(fact.name)})" ]; then echo active;'
-            f" elif [ -e {MANIFESTS}/{fact.name}.yaml ] || systemctl cat {fact.name}.service >/dev/null;"
+            f' elif find_manifest {fact.name}; [ -e "$manifest" ] || systemctl cat {fact.name}.service >/dev/null;'
             " then echo inactive; else echo absent; fi"
             for fact in facts
         )
@@ -170,8 +170,8 @@ class KubeadmLayout(Layout):
         return DaemonProcess(_pod(unit)) if _pod(unit) in STATIC_PODS else UnitState(unit)
 
     def stop(self, unit: str) -> str:
-        manifest, parked = manifest_paths(unit)
-        return f"if [ -e {manifest} ]; then mv {manifest} {parked}; else {super().stop(unit)}; fi"
+        park = f'if [ -e "$manifest" ]; then mv "$manifest" "$parked"; else {super().stop(unit)}; fi'
+        return find_manifest(unit) + park
 
     def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> str:
         processes = find_processes(_pod(unit))
@@ -179,8 +179,8 @@ class KubeadmLayout(Layout):
 
     def halt(self, unit: str) -> str:
         """The kubelet may be restarting the container just now, so its process must stay away for a second."""
-        (manifest, parked), processes = manifest_paths(unit), find_processes(_pod(unit))
-        return f"""{FUNCTIONS}[ ! -e {manifest} ] || mv {manifest} {parked}
+        processes = find_processes(_pod(unit))
+        return f"""{find_manifest(unit)}[ ! -e "$manifest" ] || mv "$manifest" "$parked"
 {super().halt(unit)}
 quiet=0 deadline=$(($(date +%s) + {scaled(HALT_SECONDS)}))
 while quiet=$((quiet + 1)); [ $quiet -le 2 ]; do
@@ -193,8 +193,8 @@ while quiet=$((quiet + 1)); [ $quiet -le 2 ]; do
 done"""
 
     def start(self, unit: str) -> str:
-        manifest, parked = manifest_paths(unit)
-        return f"if [ -e {parked} ]; then mv {parked} {manifest}; fi\n[ -e {manifest} ] || {super().start(unit)}"
+        unpark = 'if [ -e "$parked" ]; then mv "$parked" "$manifest"; fi'
+        return f'{find_manifest(unit)}{unpark}\n[ -e "$manifest" ] || {super().start(unit)}'
 
     def follow_logs(self, units: Sequence[str]) -> tuple[str, ...]:
         logs = " ".join(f"/var/log/pods/kube-system_{pod}-*/{pod}/*.log" for pod in map(_pod, units))

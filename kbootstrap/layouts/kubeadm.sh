@@ -7,6 +7,18 @@ processes() { # NAME: prints the /proc directories of a daemon. Those of ordinar
   done
 }
 
+find_manifest() { # NAME: sets `manifest` to a static pod's file, and `parked` to its hidden place while the pod is stopped
+  pods=/etc/kubernetes/manifests hidden=stopped-by-kbootstrap manifest=$1.yaml
+  [ -e "$pods/$manifest" ] || [ -e "$pods/.$manifest.$hidden" ] ||
+    for parked in "$pods"/.*."$hidden" "$pods"/*; do
+      if [ -f "$parked" ] && sed -n '/^metadata:/,/^[a-z]/p' "$parked" | grep -qE "^ +name: [\"']?$1[\"']?[[:space:]]*\$"; then
+        manifest=${parked##*/} && manifest=${manifest#.} && manifest=${manifest%."$hidden"}
+        break
+      fi
+    done
+  parked=$pods/.$manifest.$hidden manifest=$pods/$manifest
+}
+
 option() { # PROCESS FLAG: prints its value, which etcd also takes from the environment
   cat "$1/cmdline" "$1/environ" 2>/dev/null | tr '\0' '\n' | awk -v flag="--$2" '
     BEGIN { name = "ETCD_" toupper(substr(flag, 3)); gsub(/-/, "_", name) }
@@ -50,7 +62,8 @@ apiserver_file() { # FLAG: prints the path of the file that it names, or nothing
     if [ "$process/root$file" -ef "$file" ]; then echo "$file"; else echo "${file:+$process/root$file}"; fi
     return
   done
-  sed -n "s/^ *- [\"']\{0,1\}--$1=\([^\"' ]*\).*/\1/p" /etc/kubernetes/manifests/kube-apiserver.yaml 2>/dev/null
+  find_manifest kube-apiserver
+  sed -n "s/^ *- [\"']\{0,1\}--$1=\([^\"' ]*\).*/\1/p" "$manifest" 2>/dev/null
 }
 
 cluster_key() { # PATH: prints the key file that has this path in kbootstrap's layout; fails if the host lacks it

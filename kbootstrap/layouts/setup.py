@@ -27,7 +27,7 @@ KUBEADM_FLAGS = "/var/lib/kubelet/kubeadm-flags.env"
 
 IN_ADOPTION = Succeeds(f"[ -d {ADOPTION} ]")
 IS_FOREIGN = Succeeds(
-    f"[ -d {ADOPTION} ] || {{ ls {KUBEADM_FLAGS} /etc/etcd.env {MANIFESTS}/etcd.yaml | grep -q . &&"
+    f"[ -d {ADOPTION} ] || {{ ls {KUBEADM_FLAGS} /etc/etcd.env {MANIFESTS}/etcd*.yaml | grep -q . &&"
     " ! grep -qs kbootstrap /etc/systemd/system/kubelet.service /etc/systemd/system/etcd.service &&"
     " { systemctl is-enabled kubelet || systemctl is-enabled etcd || systemctl is-active kubelet etcd; }; }"
 )
@@ -120,7 +120,7 @@ class Setup:
 
     def mounted_path(self, daemon: str, path: str) -> PurePosixPath | None:
         """Return where the host has a path of a daemon's static pod; None if it is only in the container."""
-        volumes = self.document(f"pod/{daemon}.yaml").get("spec", {}).get("volumes", ())
+        volumes = self.pod(daemon).get("spec", {}).get("volumes", ())
         sources = {one["name"]: one.get("hostPath", {}).get("path", "") for one in volumes}
         for mount in sorted(self.container(daemon).get("volumeMounts", ()), key=lambda one: -len(one["mountPath"])):
             if PurePosixPath(path).is_relative_to(mount["mountPath"]):
@@ -140,9 +140,17 @@ class Setup:
         """Return a section that is a YAML mapping; empty if it is missing or malformed."""
         return yaml_mapping(self.sections.get(section, ""))
 
+    def pod(self, daemon: str) -> dict[str, Any]:
+        """Return a daemon's static pod: that in kubeadm's file, or else one with its name; empty if there is none."""
+        others = (self.document(f"pod/{file}") for file in self.other_static_pods)
+        named = (
+            pod for pod in others if isinstance(pod.get("metadata"), dict) and pod["metadata"].get("name") == daemon
+        )
+        return self.document(f"pod/{daemon}.yaml") or next(named, {})
+
     def container(self, daemon: str) -> dict[str, Any]:
         """Return the container of a daemon's static pod; empty if there is none."""
-        containers = self.document(f"pod/{daemon}.yaml").get("spec", {}).get("containers") or [{}]
+        containers = self.pod(daemon).get("spec", {}).get("containers") or [{}]
         return dict(containers[0])
 
     def arguments(self, daemon: str) -> dict[str, list[str]]:

@@ -50,6 +50,8 @@ _CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
 _RUNTIME = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "crictl")
 _PLUGINS = ("bridge", "loopback", "host-local", "portmap")
 
+_IMPORT = "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1 ctr -n k8s.io images import --local - >/dev/null"
+
 _NODE = """\
 set -eu
 systemctl start dbus
@@ -205,9 +207,7 @@ class Kubeadm:
 
     def create(self) -> None:
         """Install the hosts, and run `kubeadm init` and `kubeadm join`."""
-        images = self.images()
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda host: self._install(host, images), self.testbed.spec.hosts))
+        self.install()
         self.prepare()
         first, *others = self.testbed.control_planes
         key = secrets.token_hex(32)
@@ -226,6 +226,32 @@ class Kubeadm:
         self.testbed.ssh(first, "kubectl -n kube-system delete pods -l k8s-app=kube-dns --grace-period=1")
         self.testbed.ssh(first, "kubectl -n kube-system scale deployment/coredns --replicas=2")
         self.testbed.ssh(first, "kubectl -n kube-system rollout status deployment/coredns --timeout=180s", timeout=200)
+
+    def install(self) -> None:
+        """Install the packages and the images."""
+        images = self.images()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(lambda host: self._install(host, images), self.testbed.spec.hosts))
+
+    def upgrade(self) -> None:
+        """Upgrade the only control-plane host to this object's versions, with kubeadm. The kubelets stay."""
+        self.copy("cp1", ("kubeadm",), "/usr/bin")
+        for name, file in self.images().items():
+            for host in self.testbed.nodes if name == "kube-proxy" else ["cp1"]:
+                self.send(host, file, _IMPORT)
+        config = "kubectl -n kube-system get configmap kubeadm-config -o yaml"
+        self.testbed.ssh("cp1", f"{config} | sed 's/Tag: v3.*/Tag: v{self._versions['etcd']}/' | kubectl replace -f -")
+        options = {
+            "kubernetesVersion": f"v{self.version}",
+            "imagePullPolicy": "Never",
+            "ignorePreflightErrors": ["all"],
+        }
+        text = yaml.safe_dump(
+            {"apiVersion": self.api, "kind": "UpgradeConfiguration", "apply": options | {"forceUpgrade": True}}
+        )
+        self.testbed.ssh(
+            "cp1", "cat >upgrade.yaml; kubeadm upgrade apply --config=upgrade.yaml", stdin=text, timeout=900
+        )
 
     def join_again(self, host: str, via: str) -> None:
         """Reset a control-plane host, and add it with the commands of the manual."""
@@ -365,11 +391,7 @@ class Kubeadm:
         self.testbed.ssh(host, _NODE.replace("PAUSE", pause).replace("ADDRESS", str(self.address(host))))
         wanted = [file for name, file in images.items() if is_control_plane or name in ("kube-proxy", "flannel")]
         for file in (*wanted, self.binaries["pause"], self.binaries["coredns"]):
-            self.send(
-                host,
-                file,
-                "CONTAINERD_SUPPRESS_DEPRECATION_WARNINGS=1 ctr -n k8s.io images import --local - >/dev/null",
-            )
+            self.send(host, file, _IMPORT)
         self.testbed.ssh(host, f"ctr -n k8s.io images tag {coredns} {self._reference('coredns')}")
 
     def _cluster_documents(self) -> list[dict[str, Any]]:
@@ -639,12 +661,13 @@ class Kubespray(Kubeadm):
         self.testbed.kubectl(f"-n kube-system patch deployment coredns --patch={quote(patch)}")
 
 
-def older_apiserver(cache: Path) -> None:
+def older_apiserver(cache: Path, versions: tuple[str, ...] = (OLDER,)) -> None:
     """Create a cache below `cache` that has conda-forge's apiserver in addition to the files of this machine's."""
     root = cache / "kbootstrap/artifacts"
     root.mkdir(parents=True)
     subprocess.run(["cp", "-al", *(default_cache().root / name for name in ("sha256", "packages")), root], check=True)
     subprocess.run(["cp", "-a", default_cache().root / "index.json", root], check=True)
-    subprocess.run(["cp", conda_binaries(OLDER) / "kube-apiserver", root / "new"], check=True)
-    key = bundled_key("kube-apiserver", OLDER, upstream.ARCH)
-    Cache(root).add(key, ArtifactRef("kube-apiserver", OLDER), root / "new", made_from="conda-forge")
+    for version in versions:
+        subprocess.run(["cp", conda_binaries(version) / "kube-apiserver", root / "new"], check=True)
+        key = bundled_key("kube-apiserver", version, upstream.ARCH)
+        Cache(root).add(key, ArtifactRef("kube-apiserver", version), root / "new", made_from="conda-forge")

@@ -92,9 +92,7 @@ def test_an_invalid_database(factory: BackupFactory) -> None:
     unproven(broken, BackupDamaged, "etcd cannot read the snapshot")
 
 
-@pytest.mark.parametrize(
-    ("fact", "message"), [("revision", "revision is"), ("keys", "totalKey is"), ("hash", "hash is")]
-)
+@pytest.mark.parametrize(("fact", "message"), [("revision", "revision is"), ("hash", "hash is")])
 def test_a_manifest_of_another_snapshot(factory: BackupFactory, fact: str, message: str) -> None:
     broken = replace(factory, facts={**factory.facts, fact: factory.facts[fact] + 1})
     broken.make()

@@ -11,7 +11,7 @@ from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.system.command import Succeeds
-from kbootstrap.layouts.kubeadm import manifest_paths
+from kbootstrap.layouts.kubeadm import find_manifest
 from kbootstrap.transport.connection import Connection
 from kbootstrap.workflows.hosts.member_setup import member_setups
 from kbootstrap.workflows.hosts.parallel import on_all
@@ -30,7 +30,7 @@ ATTEMPT = "restore"
 """The key in a run's memory for the ID of its RestoreRecord."""
 
 _CANNOT_SERVE = Succeeds(
-    f"[ ! -e {manifest_paths(kube_apiserver.UNIT)[0]} ] &&"
+    f'{find_manifest(kube_apiserver.UNIT)}[ ! -e "$manifest" ] &&'
     f" {{ [ -e {FENCE} ] || [ ! -e {unit_path(kube_apiserver.UNIT)} ]; }}"
 )
 

@@ -6,20 +6,17 @@ from datetime import datetime
 from pathlib import PurePosixPath
 from typing import Any
 
-from kbootstrap.artifacts.releases import ReleaseSet
-from kbootstrap.backups.archives.errors import WrongVersion
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.restore.steps import STAGE
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.errors import Advice, PreflightFailed, Problem
+from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
-from kbootstrap.model.versions import Version
 from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
 from kbootstrap.workflows.hosts.restore_record import (
     BUMP_REVISION,
@@ -35,26 +32,6 @@ SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
 
 ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, HAS_WAL, *SPACES.values())
 """The facts to read from etcd and control-plane hosts."""
-
-
-def can_read(reader: Version, writer: Version) -> bool:
-    """Whether etcd or Kubernetes reads another version's data: that of its own minor release or the one before."""
-    return reader.major == writer.major and reader.minor - writer.minor in (0, 1)
-
-
-def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
-    """Raise WrongVersion unless the cluster's etcd and Kubernetes versions can read the backup."""
-    for part, old, new, setting in (
-        ("Kubernetes", manifest.kubernetes, cluster.kubernetes, f"kubernetes: {manifest.kubernetes}"),
-        ("etcd", manifest.etcd, Version.parse(release.etcd), f"artifacts: {{versions: {{etcd: {manifest.etcd}}}}}"),
-    ):
-        if not can_read(new, Version.parse(old)):
-            raise WrongVersion(
-                f"the backup {manifest.id} was taken with {part} {old}, but the cluster would run {part} {new}",
-                hint=f"set `{setting}` in the inventory, and run the command again"
-                if layout_of(cluster).converges
-                else Advice("{} shows other backups; `--namespace` restores objects from any version", "backup list"),
-            )
 
 
 def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:

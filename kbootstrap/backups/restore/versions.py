@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 
 from kbootstrap.backups.archives.manifest import Manifest
-from kbootstrap.backups.restore.validation import can_read, require_versions
+from kbootstrap.backups.serving.versions import can_read, require_versions
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version

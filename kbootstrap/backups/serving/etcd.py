@@ -33,8 +33,9 @@ COMMAND_SECONDS = 60.0
 
 
 def require_snapshot(scratch: ScratchEnvironment, etcdutl: Path, database: Path, manifest: Manifest) -> None:
-    """Check that the etcd snapshot has the revision, key count and hash in the backup's manifest.
+    """Check that the etcd snapshot has the revision and hash in the backup's manifest.
 
+    The hash covers all keys. Their count is not compared: etcdutl 3.5 includes old revisions in it, and 3.6 does not.
     Raises BackupDamaged, or CommandFailed if it could not be checked.
     """
     try:
@@ -42,7 +43,7 @@ def require_snapshot(scratch: ScratchEnvironment, etcdutl: Path, database: Path,
     except Rejected as error:
         raise BackupDamaged("etcd cannot read the snapshot in the backup", output=error.output) from error
     status = json.loads(output)
-    wanted = {"revision": manifest.revision, "totalKey": manifest.keys, "hash": manifest.hash}
+    wanted = {"revision": manifest.revision, "hash": manifest.hash}
     wrong = [f"{key} is {status.get(key)}, not {value}" for key, value in wanted.items() if status.get(key) != value]
     if wrong:
         raise BackupDamaged(f"the snapshot does not match the manifest: {', '.join(wrong)}")

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.artifacts.artifact import ArtifactRef
+from kbootstrap.artifacts.releases import ReleaseSet
 from kbootstrap.backups.archives.backup_keys import backup_pki, keys_with_etcd_ca
 from kbootstrap.backups.archives.errors import Unproven
 from kbootstrap.backups.archives.moments import replay_start
@@ -59,10 +60,13 @@ class ScratchEtcd:
 
 
 @contextmanager
-def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | None = None) -> Iterator[ScratchEtcd]:
+def scratch_etcd(
+    cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | None = None, release: ReleaseSet | None = None
+) -> Iterator[ScratchEtcd]:
     """Verify a backup's snapshot, start an etcd on it and replay the backup's changes. Raises BackupUnusable.
 
     `on` names the host to run it on; the default is this machine, or a control-plane host if it cannot run here.
+    Without `release`, it has the versions that wrote the backup.
     """
     manifest, keys = backup.archive.manifest, keys_with_etcd_ca(backup.archive, 1)
     with reported_phase(emit, "keys"):
@@ -71,6 +75,7 @@ def scratch_etcd(cluster: Cluster, backup: OpenBackup, emit: Sink, on: str | Non
         *(ArtifactRef(name, manifest.etcd) for name in ETCD_BINARIES),
         ArtifactRef(APISERVER, manifest.kubernetes),
     ]
+    wanted = [release.ref(ref.name) for ref in wanted] if release else wanted
     with ExitStack() as stack:
         yield serve_database(open_scratch(stack, cluster, on, wanted, backup, pki, emit), backup, pki, emit)
 

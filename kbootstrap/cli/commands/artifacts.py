@@ -116,6 +116,7 @@ def _defaults(
     if inventory is None:
         release = _release(kubernetes)
         return release, release.refs(), SourceSettings()
+    from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.workflows.planning import artifacts
 
     cluster = load(inventory, local=False, files=False, foreign=True)
@@ -123,6 +124,10 @@ def _defaults(
     settings = artifacts.source_settings(cluster)
     if settings.origin is Origin.CACHE:  # this command fills that cache
         settings = replace(settings, origin=Origin.AUTO)
+    if not layout_of(cluster).converges:
+        from kbootstrap.backups.install import foreign_artifacts
+
+        return (*foreign_artifacts(cluster, asks_hosts=not kubernetes), settings)
     return artifacts.release_of(cluster), tuple(dict.fromkeys(artifacts.wanted_artifacts(cluster))), settings
 
 

@@ -125,7 +125,7 @@ def _daemons(host: Host, setup: Setup, files: Files) -> Iterator[tuple[Flat, Fla
         of_pod = {
             "env": [name for name in variables if f"{name}=" not in unit],
             "resources": container.get("resources"),
-            "hostAliases": setup.document(f"pod/{daemon}.yaml").get("spec", {}).get("hostAliases"),
+            "hostAliases": setup.pod(daemon).get("spec", {}).get("hostAliases"),
         }
         yield flatten(daemon, of_pod), ()
     if host.is_node:

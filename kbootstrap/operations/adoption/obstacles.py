@@ -11,10 +11,12 @@ from kbootstrap.layouts.kubeadm import KUBEADM, MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.versions import Version
 from kbootstrap.operations.adoption.flags import REPEATABLE, daemons_of, unsupported_flags
 
 EXPRESS = "express it in the inventory, if you need it"
 RESET = "change it to kubeadm's default first"
+_WITH_ETCD_3_6 = Version(1, 34, 0)
 
 
 def obstacle(what: str, remedy: str, setting: str = "", host: str = "") -> Problem:
@@ -37,6 +39,11 @@ def cluster_obstacles(cluster: Cluster) -> Iterator[Problem]:
         yield obstacle("kubespray's etcd, DNS and proxies cannot be taken over", "keep operating it with kubespray")
     if cluster.kubernetes.series not in releases:
         remedy = f"upgrade it with kubeadm to one of {', '.join(releases)}"
+        if cluster.kubernetes < _WITH_ETCD_3_6:
+            remedy += (
+                f". Before {_WITH_ETCD_3_6.series}, which brings etcd 3.6, move etcd to the newest 3.5,"
+                " at least 3.5.26, as its upgrade guide asks: kubeadm's own may be older"
+            )
         if cluster.kubernetes > load_catalogue().newest():
             remedy = "upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`)"
         yield obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
@@ -114,7 +121,11 @@ def _other_pods(host: Host, setup: Setup) -> Iterator[Problem]:
         metadata = setup.document(f"pod/{file}").get("metadata")
         if isinstance(metadata, dict) and (name := metadata.get("name")) in STATIC_PODS:
             what = f"{MANIFESTS / file} also defines the static pod {name}, which would keep running"
-            yield obstacle(what, f"move the file out of {MANIFESTS}", host=host.name)
+            remedy = f"move the file out of {MANIFESTS}"
+            if f"pod/{name}.yaml" not in setup.sections:
+                what = f"the static pod {name} is in {MANIFESTS / file}, where kubeadm does not look for it"
+                remedy = f"rename it to {name}.yaml, on one host at a time: the pod restarts"
+            yield obstacle(what, remedy, host=host.name)
         elif "super-admin.conf" in setup.sections[f"pod/{file}"]:
             what = f"{MANIFESTS / file} uses super-admin.conf, which kbootstrap does not keep"
             yield obstacle(what, "mount admin.conf, which kube-vip can use after `kubeadm init`", host=host.name)
@@ -122,7 +133,7 @@ def _other_pods(host: Host, setup: Setup) -> Iterator[Problem]:
 
 def _pods(setup: Setup) -> Iterator[tuple[str, str]]:
     for daemon in STATIC_PODS:
-        spec = setup.document(f"pod/{daemon}.yaml").get("spec", {})
+        spec = setup.pod(daemon).get("spec", {})
         if spec.get("containers", [])[1:] or spec.get("initContainers"):
             yield f"{daemon}:containers", f"the static pod {daemon} has further containers"
         if daemon not in ("etcd", "kube-apiserver") and setup.container(daemon).get("env"):

@@ -20,6 +20,11 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.consistency import design_flaws
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
+from kbootstrap.workflows.hosts.foreign_daemons import (
+    credential_facts,
+    daemon_facts,
+    restore_obstacles,
+)
 
 _ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
 
@@ -75,13 +80,25 @@ class ForeignChecks:
     flaws: Sequence[Problem]
     """Where the cluster breaks kbootstrap's rules for new clusters."""
     peer_urls: frozenset[str]
+    obstacles: Sequence[Problem]
+    """What would make `restore` refuse."""
 
 
 def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host in addition to the basic facts of `status`."""
     yield IN_ADOPTION
+    yield from daemon_facts(host)
     if host.is_control_plane:
         yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host), _dns_servers(cluster))
+
+
+def further_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+    """Return the facts of a second round, for the hosts that need one."""
+    queries = dns_queries(cluster, seen)
+    wanted: dict[str, Sequence[Fact[Any]]] = {
+        name: (*queries.get(name, ()), *credential_facts(cluster.host(name), facts)) for name, facts in seen.items()
+    }
+    return {name: facts for name, facts in wanted.items() if facts}
 
 
 def dns_queries(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
@@ -112,6 +129,12 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
         expiries={name: found[0] for name, found in expiries.items() if found},
         in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
         dns=_dns_responses(cluster, seen),
+        obstacles=[
+            obstacle
+            for name, facts in seen.items()
+            if not facts[IN_ADOPTION]
+            for obstacle in restore_obstacles(cluster, cluster.host(name), facts)
+        ],
         flaws=design_flaws(cluster),
         peer_urls=frozenset(url for member in members for url in member.peer_urls),
     )

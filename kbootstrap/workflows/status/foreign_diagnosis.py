@@ -129,6 +129,10 @@ def foreign_design(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
     for url in sorted(url for url in checks.peer_urls if is_loopback(urlsplit(url).hostname)):
         advice = "give it the host's address, in its flags and with `etcdctl member update`"
         yield Problem.of("etcd", "etcd-peer-loopback", f"its peer URL is {url}, so no member can join", advice)
+    for obstacle in checks.obstacles:
+        yield Problem.of(
+            obstacle.where, "restore-blocked", f"a restore would refuse: {obstacle.message}", obstacle.hint
+        )
     yield from _design_flaws(checks)
     if host := checks.endpoint_host:
         advice = "put a load balancer in front of all apiservers, and point the kubelets and kubeconfigs to it"

@@ -22,7 +22,7 @@ from kbootstrap.workflows.hosts.gather import SSH_HINT, ReadFailure, gather_fact
 from kbootstrap.workflows.hosts.phases import reported_phase
 from kbootstrap.workflows.planning.planner import PlanContext
 from kbootstrap.workflows.status.diagnosis import diagnose, diagnose_backups, failed_requests, failures
-from kbootstrap.workflows.status.foreign import dns_queries
+from kbootstrap.workflows.status.foreign import further_facts
 from kbootstrap.workflows.status.new_service import new_service_check
 from kbootstrap.workflows.status.runtime import without_drift
 from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
@@ -198,7 +198,7 @@ def _read_status(cluster: Cluster, connections: Mapping[str, Connection], known:
         cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in known_facts(h.name)]
     )
     seen = {name: known_facts(name).merged(facts) for name, facts in responses.seen.items()}
-    if queries := dns_queries(cluster, seen):
+    if queries := further_facts(cluster, seen):
         nodes = {name: connections[name] for name in queries}
         answers = gather_facts_over(cluster, nodes, lambda host: queries[host.name]).seen
         seen |= {name: seen[name].merged(facts) for name, facts in answers.items()}

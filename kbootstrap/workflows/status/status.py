@@ -70,7 +70,7 @@ from kbootstrap.workflows.status.balancing import (
 )
 from kbootstrap.workflows.status.certificates import renew_before
 from kbootstrap.workflows.status.data_loss import KnownRevision, emptied_members
-from kbootstrap.workflows.status.foreign import ForeignChecks, dns_queries, foreign_checks, foreign_facts
+from kbootstrap.workflows.status.foreign import ForeignChecks, foreign_checks, foreign_facts, further_facts
 from kbootstrap.workflows.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
 
 UNKNOWN = "unknown"
@@ -280,7 +280,7 @@ def read_status(cluster: Cluster) -> Status:
         own: Sequence[Fact[Any]] = (_UPDATES, *claims) if layout_of(cluster).converges else ()
         return (*all_facts(cluster, host), *history_facts(host), *own)
 
-    found = gather_facts(cluster, facts_of, partial(dns_queries, cluster))
+    found = gather_facts(cluster, facts_of, partial(further_facts, cluster))
     status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
     outdated = tuple(inventory_problems(cluster, found.seen))
     return replace(status, identity=found.identity, mismatches=found.mismatches, inventory_problems=outdated)

@@ -9,13 +9,8 @@ import pytest
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.backups.archives.errors import WrongVersion
 from kbootstrap.backups.archives.manifest import Manifest
-from kbootstrap.backups.restore.validation import (
-    SPACES,
-    STATUS,
-    estimate_loss,
-    require_free_space,
-    require_versions,
-)
+from kbootstrap.backups.restore.validation import SPACES, STATUS, estimate_loss, require_free_space
+from kbootstrap.backups.serving.versions import require_versions
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import MemberStatus
