@@ -14,7 +14,7 @@ class Config(NamedTuple):
     with_workers: Sequence[str] = ()
     """The units whose main process has worker processes."""
     on_timer: Sequence[str] = ()
-    """The units whose workers wake up regularly."""
+    """The units whose workers wake up regularly, or else on SIGCHLD."""
     apiserver_unit: str = ""
     apiserver_peers: Sequence[str] = ()
     """The URLs of the other apiservers' health endpoints."""

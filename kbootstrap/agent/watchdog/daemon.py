@@ -42,6 +42,9 @@ class Daemon:
             remove(self._marker)
             return False
         suspicion = assess(self._suspicion, sample)
+        if sample.is_on_timer and suspicion.score >= TIMEOUT:
+            # keepalived has no timer in its fault state. Its event loop handles this signal, to no effect.
+            _send(signal.SIGCHLD, sample)
         if not suspicion.reason:
             self._inquiry = []
         elif self._may_kill(suspicion):
@@ -99,7 +102,11 @@ class Daemon:
 
     def _kill(self, sample: Sample, reason: str) -> None:
         if self._is_active():
-            for process in sample.processes:
-                with suppress(ProcessLookupError):
-                    os.kill(process.pid, signal.SIGKILL)
+            _send(signal.SIGKILL, sample)
             log(f"{self._unit}: restarting, because {reason}")
+
+
+def _send(number: int, sample: Sample) -> None:
+    for process in sample.processes:
+        with suppress(ProcessLookupError):
+            os.kill(process.pid, number)

@@ -89,7 +89,7 @@ kill -STOP {process}; await '! pgrep -x nginx'
 """) == [f"{nginx.UNIT}: it was frozen"]
 
 
-def test_keepalived_drops_the_vip_of_its_frozen_predecessor() -> None:
+def test_keepalived_drops_the_vip_of_its_frozen_predecessor_and_may_idle_in_its_fault_state() -> None:
     commands = f"""
 ip link add eth0 type veth peer name peer; ip link set peer up; ip link set eth0 up
 ip address add 198.18.0.11/24 dev eth0
@@ -100,7 +100,7 @@ start; main=$!; watch {keepalived.UNIT}=
 await 'ip address | grep /32'
 kill -STOP $(pgrep --parent $main); await '! pgrep -x keepalived'
 ip address | grep -q /32
-echo 1 >{fitness.DIRECTORY}/proxy_alive; start; await '! ip address | grep /32'
+echo 1 >{fitness.DIRECTORY}/proxy_alive; start; await '! ip address | grep /32'; sleep 5
 """
     assert restarts(commands, 0.1) == [f"{keepalived.UNIT}: it was frozen"]
 
