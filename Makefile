@@ -49,13 +49,14 @@ test-packages:
 installed: test-packages $(VENV)/.installed
 	@scripts/make-installed $(INSTALLED) $(abspath $(BIN))/pip
 
+# The probes share the CPUs of the five hosts: at a higher rate, they lengthen the outage on a small machine.
 demo: lab-packages $(VENV)/.installed ## Create an HA cluster on five local test hosts, verify it and run a failover drill
 	@$(KBOOTSTRAP) lab up
 	@$(FETCH)
 	@$(KBOOTSTRAP) up -i $(INVENTORY)
 	@$(KBOOTSTRAP) status -i $(INVENTORY)
 	@$(KBOOTSTRAP) verify -i $(INVENTORY)
-	@$(KBOOTSTRAP) drill run etcd-leader-kill -i $(INVENTORY)
+	@$(KBOOTSTRAP) drill run etcd-leader-kill --probe-rate 2 -i $(INVENTORY)
 	@echo "Explore the cluster: ssh -F ~/.cache/kbootstrap/lab/lab/ssh_config cp1 kubectl get pods -A"
 	@echo "To delete the demo, run: make demo-down"
 
