@@ -13,6 +13,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from kbootstrap.agent.renewal.rules import RELOAD_DELAY
 from kbootstrap.components.cluster.renewal import SCRIPT, SERVICE, TIMER
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.renewal import CREDENTIALS, TIMER_STATE
@@ -119,7 +120,7 @@ def daily(testbeds: TestbedFactory) -> Testbed:
     return testbed
 
 
-def expire_in(testbed: Testbed, seconds: int) -> datetime:
+def expire_in(testbed: Testbed, seconds: int, hosts: tuple[str, ...] = ()) -> datetime:
     """Let a day pass but for these seconds: the daemons get the certificates that they would have then."""
     pairs = [[testbed.ssh("cp1", f"cat {path}.{kind}").encode() for kind in ("crt", "key")] for path in CAS]
     signers = {parse_certificate(certificate).subject: CA(certificate, key) for certificate, key in pairs}
@@ -144,7 +145,7 @@ def expire_in(testbed: Testbed, seconds: int) -> datetime:
         testbed.ssh(host, "sh -eu", stdin=script)
 
     with ThreadPoolExecutor() as pool:
-        list(pool.map(replace_on, testbed.spec.hosts))
+        list(pool.map(replace_on, hosts or testbed.spec.hosts))
     return end
 
 
@@ -156,25 +157,29 @@ def test_a_cluster_outlives_its_certificates_unattended(daily: Testbed) -> None:
     """The worker's timer is late, as after a long power cut: it runs when its certificates have expired."""
     testbed, servers = daily, ("cp1", "cp2", "etcd1")
     testbed.on_all(f"systemctl stop {TIMER}")
-    end = expire_in(testbed, 150 * SLOWDOWN)
+    end = expire_in(testbed, RELOAD_DELAY + 90 * SLOWDOWN)
     ready = "sleep 1; systemctl list-jobs --no-legend | grep -q kube- || kubectl get --raw /readyz || :"
     wait_until(lambda: set(testbed.on_all(ready, servers[:2]).values()) == {"ok"}, seconds=90, what="the API is back")
-    show = "systemctl show --property=InvocationID etcd kube-apiserver"
-    started = testbed.on_all(show, servers)
+    show = f"systemctl show --property=InvocationID {USERS}"
     testbed.on_all(FAST_TIMER, servers)
+    time.sleep(30)  # a controller may still lose its lease to the outage above
+    started = testbed.on_all(show, servers)
     sleep_until(end)
     log = f"journalctl --no-pager --output=short --unit={SERVICE} | grep -v systemd | uniq -f5 | tail -n 25"
     testbed.note("\n".join(testbed.on_all(log, servers).values()))
     assert {one["host"] for one in certificates(testbed, BROKEN) if one["faults"]} == {"w1"}
+    assert "restarted" not in "".join(testbed.on_all(f"journalctl --unit={SERVICE}", servers).values())
     testbed.ssh("w1", FAST_TIMER)
     done = f"journalctl --unit={SERVICE} | grep 'restarted flanneld' || :"
     wait_until(lambda: bool(testbed.ssh("w1", done)), seconds=120, what="the worker has restarted its daemons")
     wait_until_healthy(testbed)
     testbed.note(testbed.ssh("w1", log))
     assert testbed.on_all(show, servers) == started
-    for host, port in (("etcd1", 2379), ("etcd1", 2380), ("cp1", 6443), ("cp2", 6443), ("w1", 10250)):
+    for host, port in (("etcd1", 2379), ("etcd1", 2380), ("cp1", 6443), ("cp2", 6443), ("cp1", 10250), ("w1", 10250)):
         expiry = datetime.strptime(served(testbed, host, port), "notAfter=%b %d %H:%M:%S %Y GMT").replace(tzinfo=UTC)
         assert expiry > end + timedelta(hours=20)
+    refusals = f"journalctl --since=@{end.timestamp():.0f} | grep -E 'Unauthorized|provide credentials' || :"
+    assert set(testbed.on_all(refusals, servers).values()) == {""}
     testbed.require_converged()
     # When client-go finds a new certificate, it closes its connections, also the one that it is opening.
     kubelet = "kubectl get --raw /api/v1/nodes/w1/proxy/healthz || :"
@@ -182,6 +187,14 @@ def test_a_cluster_outlives_its_certificates_unattended(daily: Testbed) -> None:
 
     anonymous = f"curl -sk -o /dev/null -w '%{{http_code}}' https://{testbed.spec.hosts['cp1'].address}:6443{OFFERS}"
     assert testbed.ssh("w1", anonymous) == "403"
+
+
+def test_certificates_from_a_wrong_clock_are_reported_and_replaced(daily: Testbed) -> None:
+    daily.on_all(f"systemctl stop {TIMER}")
+    expire_in(daily, 400 * 86400, ("cp2",))
+    daily.run("status").expect(BROKEN, "is not yet valid", "certs renew")
+    daily.run("certs", "renew").expect()
+    assert not any(one["faults"] for one in certificates(daily))
 
 
 def test_without_the_timers_it_expires_and_status_says_so_first(daily: Testbed) -> None:

@@ -16,13 +16,14 @@ from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, with_release
+from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, current_artifacts, with_release
 from tests.e2e.testbed import Testbed
 from tests.e2e.upstream import BUILD_SECONDS
 
 SUBNET = IPv4Network("198.18.76.0/24")
-FROM_SOURCE = {"artifacts": {"source": "build"}}
-"""By default, these releases leave images to the lab's hosts if this machine reaches the registry."""
+FROM_SOURCE = {"artifacts": {"source": "build", **current_artifacts()}}
+"""By default, these releases leave images to the lab's hosts if this machine reaches the registry. Their own
+versions of the binaries would have to be built."""
 
 
 @pytest.fixture(scope="module")

@@ -119,7 +119,7 @@ def test_continuous_backups_run_the_recorder_and_can_start_a_backup(schedule) ->
     made = steps({**SECTION, "continuous": True, "schedule": schedule})
     retired = {step.file.name for step in made if isinstance(step, RetiredUnit)}
     assert retired == (set() if schedule else {backup.TIMER})
-    units = {step.path.name: step.content.decode() for step in made if isinstance(step, File)}
+    units = {step.path.name: step.content.decode(errors="replace") for step in made if isinstance(step, File)}
     assert "record-changes" in units[backup.RECORDER]
     assert backup.SERVICE in units
 

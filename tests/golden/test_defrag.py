@@ -1,10 +1,9 @@
-"""Compare the files of scheduled defragmentation with a golden file, and check the script with shellcheck."""
+"""Compare the files of scheduled defragmentation with a golden file."""
 
 from pathlib import Path
 
 from kbootstrap.components.control_plane import defrag
 from tests.golden import contexts
-from tests.golden.test_tools import needs, run
 from tests.golden.text import host_text
 
 FILE = Path(__file__).parent / "defrag/cp2.txt"
@@ -17,10 +16,3 @@ def test_etcd_host_matches_its_golden_file(update_golden: bool) -> None:
         FILE.parent.mkdir(exist_ok=True)
         FILE.write_text(found)
     assert found == FILE.read_text()
-
-
-@needs("shellcheck")
-def test_shellcheck_accepts_the_script(tmp_path: Path) -> None:
-    file = tmp_path / "etcd-defrag"
-    file.write_bytes(defrag.script(CLUSTER, CLUSTER.host("cp2")))
-    run("shellcheck", str(file))

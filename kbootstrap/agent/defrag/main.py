@@ -71,7 +71,6 @@ def _resume(config: Config) -> None:
 
 
 def _require_due(config: Config) -> Json:
-    require_no_run(config.runs)
     status = read_status(config)
     if has_alarm(status, "NOSPACE"):
         raise Failure('etcd has a NOSPACE alarm: run "kbootstrap etcd defrag --compact"')
@@ -82,6 +81,7 @@ def _require_due(config: Config) -> Json:
 
 
 def _scheduled(config: Config) -> None:
+    require_no_run(config.runs)
     if is_leader(_require_due(config)):
         time.sleep(config.leader_delay)
     # The lease outlasts the defragmentation, during which this member cannot renew it.
@@ -90,6 +90,7 @@ def _scheduled(config: Config) -> None:
 
 
 def _turn(config: Config) -> None:
-    _require_due(config)
+    require_no_run(config.runs)
     with host_lock(config.runs, config.host, "etcd defrag"):
+        _require_due(config)
         _run(config)

@@ -49,7 +49,7 @@ def test_hosts_only_add_and_this_machine_prunes(seaweed, tmp_path):
     subprocess.run(copy, check=True)
     made = world.made()
     assert seaweed.request("DELETE", f"no-deletes/prod/demo/{made}.json", account="host")[0] == 403
-    unaware = world.configure(append_only=())
+    unaware = world.configure(targets={"vault": world.program.targets["vault"] | {"append_only": False}})
     assert "set its `append_only: true`" in unaware.run("prune", "vault")[2]
     with from_here(target, pruning=True) as (vault,):
         assert prune_target(vault, OWN, ONLY_LAST, now, dry_run=False) == []

@@ -1,5 +1,6 @@
-"""The `etcd-backup` script, run locally with shell fakes of etcd, age and rclone."""
+"""The `etcd-backup` job, run locally with shell fakes of etcd, age and rclone."""
 
+import fcntl
 import hashlib
 import json
 import os
@@ -166,11 +167,13 @@ def test_a_member_with_another_compaction_is_not_compared(world: World) -> None:
 
 
 def test_a_run_waits_for_another(world: World) -> None:
-    first = world.start("run")
-    _until((world.directory / ".running").exists)
-    code, out, _ = world.run("run")
-    first.communicate(timeout=30)
-    assert (code, out.splitlines()[0], len(world.backups())) == (0, "begin wait", 2)
+    world.directory.mkdir()
+    with (world.directory / ".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        run = world.start("run")
+        assert (run.stdout.readline(), world.backups()) == ("begin wait\n", [])
+    run.communicate(timeout=30)
+    assert (run.returncode, len(world.backups())) == (0, 1)
 
 
 def test_the_wait_has_a_deadline(world: World) -> None:
