@@ -8,7 +8,6 @@ from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import system_user
 from kbootstrap.components.service import CRITICAL_POD_OOM_SCORE, PRIVATE, STRICT_SANDBOX, Service, flags, unit_path
-from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.components.wrapper import wrapper
 from kbootstrap.errors import Advice
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -51,6 +50,17 @@ COPY_CREDENTIALS = (
     + " ".join(str(path) for stem in (SERVER, PEER) for path in key_pair(stem))
 )
 
+_GUARD = r"""#!/bin/sh
+# Written by kbootstrap: refuses to start a member that has lost its data.
+# With its old identity and an empty log it could help to elect a leader that lacks acknowledged writes.
+if [ -e {marker} ] && [ ! -d {data}/member ]; then
+  echo "this host was an etcd member, and {data} has no data any more: where the inventory is," \
+    "\`kbootstrap node replace {name}\` takes the lost member out and this host in again" >&2
+  exit 1
+fi
+"""
+"""An input of the unit: any change of this text restarts every member of every cluster."""
+
 LOOPBACK = IPv4Address("127.0.0.1")
 
 FEATURE_GATES = Version(3, 6, 0)
@@ -82,7 +92,7 @@ def etcd(ctx: HostContext) -> list[Step]:
         Directory(DATA, 0o700, USER, USER),
         Directory(INITIAL_CLUSTER.parent),
         File(INITIAL_CLUSTER, initial_cluster(ctx.cluster)),
-        *install_script(GUARD, name=ctx.host.name, marker=MEMBER_MARKER, data=DATA),
+        File(GUARD, _GUARD.format(name=ctx.host.name, marker=MEMBER_MARKER, data=DATA).encode(), 0o755),
         *_certificates(ctx),
         wrapper(ETCD.path("etcdctl"), etcdctl_environment),
         Link(LOCAL_BIN / "etcdutl", str(ETCD.path("etcdutl"))),

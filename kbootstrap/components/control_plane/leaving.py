@@ -13,14 +13,14 @@ from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import backup, defrag, etcd
 from kbootstrap.components.service import unit_path
-from kbootstrap.components.shell.scripts import inline_script, script_paths
+from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.steps.unit import RetiredUnit
 
 _FILES = (
-    *script_paths(etcd.GUARD),
+    etcd.GUARD,
     LOCAL_BIN / "etcdctl",
     LOCAL_BIN / "etcdutl",
     *(path for stem in (etcd.SERVER, etcd.PEER, etcd.HEALTH_CLIENT) for path in key_pair(stem)),

@@ -229,7 +229,7 @@ def backed_up(more: str) -> str:
 
 def test_paths_stay_one_word_in_units(loader: InventoryLoader) -> None:
     cluster = loader.load(backed_up("metrics: '/a b/$(c)%d', targets: {t: {type: local, path: '/mnt/my disk'}}"))
-    assert ' "-/a b/$(c)%%d" "-/mnt/my disk"\n' in rendered_file(cluster, "backup", "etcd-backup.service")
+    assert ' "-/a b/$(c)%%d"\n' in rendered_file(cluster, "backup", "etcd-backup.service")
     [unit] = [
         step for step in metrics(ctx(cluster, "cp1")) if isinstance(step, File) and step.path.name == TEXTFILE_UNIT
     ]

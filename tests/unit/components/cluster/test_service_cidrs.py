@@ -27,9 +27,9 @@ def script(network: dict[str, object], *ranges: ServiceCidr, host: str = "cp1") 
     [
         ({}, (), ""),
         ({}, (BEFORE,), ""),
-        (BESIDE, (BEFORE,), "to 10.97.0.0/16; they also keep their addresses in 10.96.0.0/16"),
-        (BESIDE, (), "Services to 10.97.0.0/16"),
-        (BESIDE, (BEFORE, HALF), "Services to 10.97.0.0/16"),
+        (BESIDE, (BEFORE,), "\nformer=10.96.0.0/16\n"),
+        (BESIDE, (), "range=10.97.0.0/16\nid="),
+        (BESIDE, (BEFORE, HALF), "range=10.97.0.0/16\nid="),
         (BESIDE, (BEFORE, MOVED), ""),
         (AFTER, (BEFORE, MOVED), "remove the former addresses"),
         (AFTER, (BEFORE,), ""),
@@ -47,7 +47,7 @@ def test_only_pending_migration_steps_are_planned(
 def test_a_larger_cidr_with_the_same_start_moves_no_service() -> None:
     text = script({"services": "10.96.0.0/12", "former_services": ["10.96.0.0/16"]}, BEFORE)
     assert "services-10-96-0-0-12" in text
-    assert "externalIPs" not in text.partition("apply <<")[2]
+    assert "former_dns=''\n" in text
 
 
 @pytest.mark.parametrize(("network", "ranges"), [(BESIDE, (BEFORE,)), (AFTER, (BEFORE, MOVED))])

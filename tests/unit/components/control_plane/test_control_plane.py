@@ -28,7 +28,7 @@ from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit, UnitAbsent
 from tests.golden.contexts import TOPOLOGIES, ctx, identity, slowed
-from tests.local_host import shell, standalone
+from tests.local_host import shell
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]
@@ -97,7 +97,7 @@ def test_a_member_that_lost_its_data_does_not_start(
     marker: bool, data: bool, ok: bool, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     directory = tmp_path_factory.mktemp("etcd")
-    guard = standalone(step for step in etcd.etcd(ctx(VIP, "cp1")) if "etcd-guard" in str(getattr(step, "path", "")))
+    guard = text(etcd.etcd(ctx(VIP, "cp1")), "etcd-guard")
     guard = guard.replace(str(etcd.MEMBER_MARKER), f"{directory}/marker").replace(str(etcd.DATA), str(directory))
     if marker:
         (directory / "marker").touch()
