@@ -12,7 +12,7 @@ from pathlib import Path
 from threading import Thread
 
 from kbootstrap.agent.backup.bases import request_snapshot
-from kbootstrap.agent.backup.config import CACHE, METRIC_PREFIX, QUEUES, RECORDER_METRICS, Config, report
+from kbootstrap.agent.backup.config import CACHE, METRIC_PREFIX, PREFIX, QUEUES, RECORDER_METRICS, Config, report
 from kbootstrap.agent.backup.index import CHAINS
 from kbootstrap.agent.backup.locations import Local
 from kbootstrap.agent.backup.rounds import record_round
@@ -56,7 +56,7 @@ def _attempt(task: Callable[[], None]) -> None:
     try:
         task()
     except ERRORS as error:
-        report(error)
+        report(str(error).removeprefix(PREFIX))
 
 
 def _prepare(config: Config, state: State) -> None:
