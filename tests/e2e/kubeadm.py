@@ -244,6 +244,7 @@ class Kubeadm:
         options = {
             "kubernetesVersion": f"v{self.version}",
             "imagePullPolicy": "Never",
+            "skipPhases": ["addon/coredns"],  # the lab's CoreDNS is newer than this kubeadm knows
             "ignorePreflightErrors": ["all"],
         }
         text = yaml.safe_dump(

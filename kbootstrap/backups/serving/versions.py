@@ -27,17 +27,19 @@ def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) 
     """Raise WrongVersion unless the cluster's etcd and Kubernetes versions can read the backup."""
     is_own = layout_of(cluster).converges
     kubernetes = cluster.kubernetes if is_own else Version.parse(release.kubernetes)
+    oldest = min(Version.parse(known.newest) for known in load_catalogue().releases.values())
+    written = Version.parse(manifest.kubernetes)
+    reader = oldest if written.minor < oldest.minor else written
     for part, old, new, setting in (
-        ("Kubernetes", manifest.kubernetes, kubernetes, f"kubernetes: {manifest.kubernetes}"),
+        ("Kubernetes", manifest.kubernetes, kubernetes, f"kubernetes: {reader}"),
         ("etcd", manifest.etcd, Version.parse(release.etcd), f"artifacts: {{versions: {{etcd: {manifest.etcd}}}}}"),
     ):
         if not can_read(new, Version.parse(old)):
-            oldest = min(Version.parse(f"{series}.0") for series in load_catalogue().releases)
             others = Advice("{} shows other backups; `--namespace` restores objects from any version", "backup list")
             raise WrongVersion(
                 f"the backup {manifest.id} was taken with {part} {old}, but the cluster would run {part} {new}",
                 hint=f"set `{setting}` in the inventory, and run the command again"
-                if is_own and Version.parse(manifest.kubernetes) >= oldest
+                if is_own and can_read(reader, written)
                 else others + f"; or {REBUILD}",
             )
 

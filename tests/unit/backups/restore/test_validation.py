@@ -52,13 +52,18 @@ def test_same_and_previous_minor_versions_are_accepted(kubernetes: str) -> None:
     require_versions(manifest(kubernetes=kubernetes), cluster(), RELEASE)
 
 
-@pytest.mark.parametrize(
-    "changed", [{"kubernetes": "1.37.0"}, {"kubernetes": "1.34.1"}, {"etcd": "3.4.9"}, {"etcd": "3.7.0"}]
-)
+@pytest.mark.parametrize("changed", [{"kubernetes": "1.37.0"}, {"etcd": "3.4.9"}, {"etcd": "3.7.0"}])
 def test_other_versions_are_rejected(changed: dict[str, str]) -> None:
     with pytest.raises(WrongVersion, match=next(iter(changed.values()))) as error:
         require_versions(manifest(**changed), cluster(), RELEASE)
     assert "{}: {}".format(*changed, *changed.values()) in str(error.value.hint)
+
+
+@pytest.mark.parametrize(("version", "advice"), [("1.34.1", "`kubernetes: 1.35."), ("1.33.4", "kubeadm's packages")])
+def test_no_version_is_advised_that_kbootstrap_cannot_install(version: str, advice: str) -> None:
+    with pytest.raises(WrongVersion) as error:
+        require_versions(manifest(kubernetes=version), cluster(), RELEASE)
+    assert advice in error.value.hint
 
 
 def disk_facts(data: tuple[str, int], stage: tuple[str, int]) -> dict[str, Facts]:

@@ -3,6 +3,7 @@
 import json
 from dataclasses import replace
 from ipaddress import IPv4Address
+from pathlib import PurePosixPath
 
 import pytest
 
@@ -13,7 +14,9 @@ from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
 from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
+from kbootstrap.layouts.daemon_config import ConfiguredDaemon, DaemonConfig
 from kbootstrap.layouts.kubeadm import ClusterKey, DaemonProcess
 from kbootstrap.model.cluster import Role
 from kbootstrap.model.sections.settings import Endpoint, Network, Settings
@@ -29,7 +32,10 @@ from tests.unit.workflows.status.test_status import status as own_status
 
 CLUSTER = cluster(Settings(endpoint=Endpoint(address="api.example.com"), managed_by="kubeadm"))
 QUERIES = DnsQueries("api", IPv4Address("10.233.0.3"), 1053, ((IPv4Address("10.233.64.2"), "cp1"),))
+ETCD_FLAGS = {"data-dir": "/data", "key-file": "/key", "listen-client-urls": "https://0.0.0.0:2379"}
+DAEMON = DaemonConfig(ETCD_FLAGS, "3.5.21", paths={name: PurePosixPath(value) for name, value in ETCD_FLAGS.items()})
 HEALTHY = {
+    ConfiguredDaemon: DAEMON,
     DaemonProcess: RUNNING,
     Succeeds: False,
     NetworkDaemonSets: {"kube-system/kube-proxy": Replicas(4, 4)},
@@ -74,6 +80,19 @@ def test_a_weak_point_is_no_problem(changed, expected):
     [found] = set(weak(changed)) - set(weak({}))
     assert expected in found
     assert [one for one in diagnose(status(changed), CLUSTER.settings) if "runs Kubernetes" not in one.message] == []
+
+
+@pytest.mark.parametrize(
+    ("changed", "expected"),
+    [
+        ({ConfiguredDaemon("etcd"): None}, "etcd: there is no valid manifest"),
+        ({ConfiguredDaemon("etcd"): replace(DAEMON, version="3.4.9")}, "older than 3.5"),
+        ({PathState(PurePosixPath("/key")): ABSENT}, "/key is missing"),
+    ],
+)
+def test_what_a_restore_would_refuse_is_a_weak_point(changed, expected):
+    [found] = (one for one in weak_points(status({}, cp2=changed), CLUSTER.settings) if one.code == "restore-blocked")
+    assert found.where == "cp2" and expected in found.message
 
 
 def test_each_broken_rule_for_new_clusters_is_one_weak_point():
