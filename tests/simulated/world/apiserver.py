@@ -195,6 +195,10 @@ class Apiserver:
             return {"kind": "APIGroupDiscoveryList", "items": groups}
         if path == "/version":
             return {"gitVersion": f"v{self.process.version}"}
+        if path.endswith("/subjectaccessreviews"):
+            user, bindings = body["spec"]["user"], self.list("clusterrolebindings")
+            names = [one["metadata"]["name"] for one in bindings if user in str(one.get("subjects"))]
+            return {"status": {"reason": "".join(f'RBAC: allowed by ClusterRoleBinding "{name}"' for name in names)}}
         namespace, resource, name = map(unquote, _PATH.match(path).groups(""))
         if method == "GET" and not name:
             items = self.list(resource, namespace, query.get("labelSelector", ""), query.get("fieldSelector", ""))
