@@ -1,7 +1,8 @@
-"""The renewal script with a real apiserver, kubectl and curl: what is published, and who can read it."""
+"""The renewal job with a real apiserver and kubectl: what is published, and who can read it."""
 
 import shutil
 import subprocess
+import time
 
 import pytest
 
@@ -42,10 +43,9 @@ def test_a_host_reads_only_its_own_certificates(api, site):
     for theirs, ours in api.paths.items():
         command = command.replace(str(theirs), str(ours))
     (site.root / "bin/kubectl").write_text(f"#!/bin/sh\n{command}\n")
-    (site.root / "bin/curl").unlink()
-    shutil.copy(api.paths[CA_CERTIFICATE], site.root / "api-ca.crt")
-    with (worker.state / "record").open("a") as record:
-        record.write(f"SERVERS=({server})\n")
+    shutil.copy(api.paths[CA_CERTIFICATE], site.root / "bin/ca.crt")
+    record = worker.state / "record"
+    record.write_text(record.read_text().replace(site.api.netloc, server))
 
     def register(*entries):
         script = changes_script(read_facts(api, (RenewalObjects(),))[RenewalObjects()], entries, set())
@@ -58,7 +58,7 @@ def test_a_host_reads_only_its_own_certificates(api, site):
 
     assert register(worker.entry)
     assert "has not published" in worker.run()
-    api.kubectl("annotate namespace kube-system 'kbootstrap.io/renewal-turn=cp2 99999999999'")
+    api.kubectl(f"annotate namespace kube-system 'kbootstrap.io/renewal-turn=cp2 {int(time.time()) + 600}'")
     assert "cp2 is restarting" in signer.run()
     assert "restarted kubelet" in worker.run()
     assert (signer.days_left(), worker.days_left(), signer.calls()) == ({365}, {365}, [])
