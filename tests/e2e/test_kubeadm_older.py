@@ -50,14 +50,17 @@ def backups(testbed):
 def test_backups_and_artifacts_follow_the_versions_that_run(testbed, backups):
     etcd = lab_release().etcd
     assert [(one["kubernetes"], one["etcd"]) for one in backups] == [(BEFORE, OLDER_ETCD), (AFTER, etcd)]
-    fetched = testbed.run("artifacts", "fetch", "--json").expect(0, AFTER, etcd).out
+    fetched = testbed.run("artifacts", "fetch", "--source", "cache", "--json").expect(0, AFTER, etcd).out
     assert "kubelet" not in fetched
     testbed.run("adopt", "--plan").expect(REFUSED, "3.5.26")
 
 
 def test_status_names_what_a_restore_would_refuse(testbed, backups):
     testbed.ssh("cp1", f"cd {MANIFESTS}; cp etcd.yaml etcd-external.yaml")
-    assert any("a restore would refuse" in one and "etcd-external" in one for one in foreign.weak_points(testbed))
+    found = json.loads(testbed.run("status", "--json").out)  # unhealthy if the copy has interrupted etcd
+    assert any(
+        "a restore would refuse" in one["what"] and "etcd-external" in one["what"] for one in found["weak_points"]
+    )
 
 
 def test_both_backups_restore_with_a_manifest_of_another_name(testbed, backups):
