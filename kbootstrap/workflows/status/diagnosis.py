@@ -434,8 +434,11 @@ def _continuous_backups(status: Status, _: Settings) -> Iterator[Problem]:
     for host, recorder in status.backups.recorders.items() if status.backups else ():
         journal = f"on the host: journalctl -u {backup.RECORDER}"
         for location in [LOCAL] if LOCAL in recorder.lagging else recorder.lagging:
-            where = "recorded" if location == LOCAL else f"saved to {location}"
-            cause = recorder.errors.get(location, "the recorder is stopped or cannot keep up")
+            if location == LOCAL:
+                where, presumed = "recorded", "the recorder is stopped or cannot keep up"
+            else:
+                where, presumed = f"saved to {location}", "the target hangs, or the upload is too slow"
+            cause = recorder.errors.get(location, presumed)
             lag = timedelta(seconds=recorder.lag[location])
             yield Problem.of(
                 host, "recorder-lagging", f"etcd's changes were last {where} {lag} ago: {cause}", f"fix that; {journal}"

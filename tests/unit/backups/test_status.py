@@ -108,6 +108,11 @@ def test_lagging_changes_are_a_problem_except_just_after_a_start() -> None:
     assert "last recorded 0:01:40 ago" in problem.message
 
 
+def test_a_target_that_lags_without_an_error_is_blamed_instead_of_the_running_recorder() -> None:
+    (problem,) = problems(continuous("saved offsite 8900 "))
+    assert problem.message.endswith("saved to offsite 0:01:40 ago: the target hangs, or the upload is too slow")
+
+
 def test_a_gap_is_shown_and_is_a_problem_if_no_snapshot_closes_it() -> None:
     gap = "gap 8000 etcd was compacted"
     assert "(etcd was compacted), closed by a snapshot" in shown(continuous(gap))
