@@ -233,8 +233,8 @@ SUITES = {
         stop_at_failure=True,
     ),
     "takeover": Suite(
-        "Clusters and plans of the latest and the first release; backups of each release",
-        25,
+        "Clusters and plans of the latest and the first release; backups and bundles of each release",
+        30,
         "takeover_latest takeover",
         versions=(NEWER,),
         artifacts=("age",),

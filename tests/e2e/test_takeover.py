@@ -86,6 +86,22 @@ def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity
         testbed.lab.down()
 
 
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_a_bundle_of_each_release_installs_hosts_without_python(
+    testbeds: TestbedFactory, tmp_path: Path, release: str
+) -> None:
+    spec = standard(name=f"{PREFIX}rel", subnet=SUBNET, control_planes=1, workers=0)
+    testbed, bundle = testbeds(spec, FROM_SOURCE), str(tmp_path / "released.bundle")
+    try:
+        assert testbed.ssh("cp1", "command -v python3 || echo none") == "none"
+        with_release(testbed, release).run("bundle", "create", "--out", bundle, timeout=BUILD_SECONDS).expect()
+        offline = replace(testbed, environment={"XDG_CACHE_HOME": str(tmp_path / "empty")})
+        offline.run("up", "--bundle", bundle).expect(0, "is ready")
+        assert testbed.ssh("cp1", "systemctl is-active kube-watchdog") == "active"
+    finally:
+        testbed.lab.down()
+
+
 def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Testbed) -> None:
     taken.run("up", "--plan", str(taken.directory / "old.plan")).expect(
         1, "since the plan was created", "nothing was done"
