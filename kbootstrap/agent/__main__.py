@@ -1,6 +1,8 @@
 """The zipapp's entry point: `agent.pyz JOB CONFIG [ARGUMENT...]` calls `main` of the job with its JSON configuration.
 
 A job imports all that it needs before it begins its work, because the zipapp and Python may be replaced while it runs.
+A run may replace the zipapp and not reach every job's configuration, so a `Config` keeps its released keys, and a new
+one needs a default.
 """
 
 import json

@@ -16,6 +16,7 @@ from kbootstrap.agent.programs import call
 
 _CHAIN_SECONDS = 25 * 3600
 """The most changes to replay: a day, and an hour for a daily schedule to come first."""
+_LISTING_SECONDS = 3600
 
 
 def base_reason(state: State, stamp: str) -> str:
@@ -37,6 +38,17 @@ def targets_without_base(config: Config, stamp: str) -> list[str]:
         for name in config.targets
         if stamp and not state.has(f"error.{name}") and state.get(f"based.{name}") != stamp
     ]
+
+
+def list_targets(config: Config) -> None:
+    """List the targets hourly and after an outage, so that one that has lost its files gets a snapshot."""
+    state, now = State(config), int(time.time())
+    for name in config.targets:
+        # A listing holds the lock of the backups, so it must not wait for a target that hangs.
+        works = not state.has(f"error.{name}") and now - state.saved_until(name) < 2 * config.standby_seconds
+        if works and state.has(f"based.{name}") and abs(now - state.number(f"listed.{name}")) > _LISTING_SECONDS:
+            state.set(f"listed.{name}", now)  # also if it fails
+            call(own_command("refresh", name), COPY_SECONDS)
 
 
 def may_retry(last: Json, now: float, pause: int) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
@@ -89,6 +90,7 @@ def index(source: Source, location: Location) -> tuple[dict[str, Backup], Histor
     history = History(snapshots_of(backups), location.segments(), cluster_uid(config.identity))
     if location.name != LOCAL:
         write(str(location.records / CHAINS), "".join(f"{chain}\n" for chain in history.chains()))
+        state.set(f"listed.{location.name}", int(time.time()))
     position = state.position() if state.has(f"based.{location.name}") else None
     if position and history.lacks_base(Origin(position.etcd_id, *source.tags())):
         state.require_snapshot(location.name)

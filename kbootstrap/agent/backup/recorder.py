@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from threading import Thread
 
-from kbootstrap.agent.backup.bases import request_snapshot
+from kbootstrap.agent.backup.bases import list_targets, request_snapshot
 from kbootstrap.agent.backup.config import CACHE, METRIC_PREFIX, PREFIX, QUEUES, RECORDER_METRICS, Config, report
 from kbootstrap.agent.backup.index import CHAINS
 from kbootstrap.agent.backup.locations import Local
@@ -31,8 +31,8 @@ def record_changes(source: Source) -> None:
     config, state, work = source.config, State(source.config), source.config.path(CHANGES, ".work")
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # there is nothing to clean up, and systemd takes this for success
     _prepare(config, state)
-    tasks = [*(partial(upload_changes, config, name) for name in config.targets), partial(request_snapshot, source)]
-    threads = dict.fromkeys(tasks, Thread())
+    uploads = (partial(upload_changes, config, name) for name in config.targets)
+    threads = dict.fromkeys((*uploads, partial(request_snapshot, source), partial(list_targets, config)), Thread())
     seconds = 1.0  # short rounds after a start or an error, so that success shows at once
     while state.directory.is_dir():  # after its deletion, systemd starts another recorder
         shutil.rmtree(work, ignore_errors=True)

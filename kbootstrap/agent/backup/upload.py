@@ -28,6 +28,7 @@ def upload_changes(config: Config, name: str) -> None:
     except ERRORS as error:
         if target.is_append_only:  # a partial file cannot be replaced there
             state.require_snapshot(name)
+        state.clear(f"listed.{name}")  # it may return empty
         state.record_error(name, f"the changes cannot be written to the target {name}: {error}")
 
 

@@ -354,6 +354,27 @@ def test_nothing_is_lost_while_a_target_hangs_or_is_away(recording, fault, error
         require_same_keys(client, recording.client, revision)
 
 
+@pytest.mark.parametrize("is_away", [True, False], ids=["after an outage", "within an hour"])
+def test_a_target_that_has_lost_its_files_gets_a_snapshot(recording, is_away):
+    world, rclone = recording.world, recording.world.root / "bin/rclone"
+    wait(lambda: (world.directory / "last.json").exists(), what="the first backup has ended")
+    if is_away:
+        rclone.write_text("#!/bin/sh\necho away >&2; exit 1\n")
+        rclone.chmod(0o755)
+        wait(lambda: recording.put("/tick") and recording.state().errors, what="the outage is noticed")
+    recording.stop()
+    shutil.rmtree(recording.target)
+    rclone.unlink(missing_ok=True)
+    recording.start()
+    if not is_away:
+        wait(lambda: recording.put("/tick") and len(recording.segments()) > 2, what="changes arrive")
+        assert recording.snapshots() == []
+        (world.directory / "changes/.state/listed.offsite").write_text(f"{int(time.time()) - 3601}\n")
+    recording.settle()
+    with recording.replayed() as (backup, client):
+        require_same_keys(client, recording.client, backup.revision)
+
+
 @pytest.mark.parametrize("release", ["30a5bd41", "cd076333"])
 def test_the_chains_of_a_release_restore_and_are_continued(recording, tmp_path, release):
     recording.stop()
