@@ -357,7 +357,7 @@ def test_nothing_is_lost_while_a_target_hangs_or_is_away(recording, fault, error
 @pytest.mark.parametrize("is_away", [True, False], ids=["after an outage", "within an hour"])
 def test_a_target_that_has_lost_its_files_gets_a_snapshot(recording, is_away):
     world, rclone = recording.world, recording.world.root / "bin/rclone"
-    wait(lambda: (world.directory / "last.json").exists(), what="the first backup has ended")
+    wait((world.directory / "last.json").exists, what="the first backup has ended")
     if is_away:
         rclone.write_text("#!/bin/sh\necho away >&2; exit 1\n")
         rclone.chmod(0o755)
