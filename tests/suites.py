@@ -319,6 +319,9 @@ SUITES = {
     ),
     "isolation": Suite("A tenant's member tries the other tenant and the add-ons", 12, "isolation", artifacts=PLATFORM),
     "registry": Suite("The cluster's own image registry", 12, "registry", artifacts=REGISTRY),
+    "host-variants": Suite(
+        "Debian 13 with systemd-networkd; low ports; a user's authorizer hangs", 6, "host_variants", artifacts=REGISTRY
+    ),
     "pinned": Suite(
         "The registry and backups move from the distribution's packages to pinned binaries",
         8,
