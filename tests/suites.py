@@ -233,12 +233,13 @@ SUITES = {
         stop_at_failure=True,
     ),
     "takeover": Suite(
-        "Clusters and plans of the latest and the first release; backups and bundles of each release",
-        30,
+        "Clusters and plans of the latest and the first release; backups of each release",
+        25,
         "takeover_latest takeover",
         versions=(NEWER,),
         artifacts=("age",),
     ),
+    "takeover-bundles": Suite("The bundle of each release installs a cluster", 8, "takeover_bundles"),
     "upgrades": Suite(
         "An upgrade, a rollback with obstacles, reboots", 14, "upgrade", versions=(NEWER,), artifacts=JOURNEY
     ),
@@ -463,4 +464,13 @@ JOURNEYS = {
     ),
 }
 
-BEFORE_A_RELEASE = (*JOURNEYS, "takeover", "lvs-nat", "lvs-dr", "vagrant-up", "arm64", "conformance")
+BEFORE_A_RELEASE = (
+    *JOURNEYS,
+    "takeover",
+    "takeover-bundles",
+    "lvs-nat",
+    "lvs-dr",
+    "vagrant-up",
+    "arm64",
+    "conformance",
+)

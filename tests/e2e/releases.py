@@ -52,6 +52,11 @@ def current_artifacts() -> dict[str, object]:
     return {"versions": {name: release.versions[name] for name in projects}}
 
 
+FROM_SOURCE = {"artifacts": {"source": "build", **current_artifacts()}}
+"""By default, these releases leave images to the lab's hosts if this machine reaches the registry. Their own
+versions of the binaries would have to be built."""
+
+
 def install_release(commit: str) -> Path:
     """Install a release, with the library versions of its lock file, unless it is cached. Return its command."""
     environment = default_cache().root / "test-tools" / f"kbootstrap-{commit}-{sys.implementation.cache_tag}"

@@ -16,14 +16,11 @@ from kbootstrap.workflows.hosts.access import connect_hosts
 from kbootstrap.workflows.probing.pod import PodPace
 from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.releases import FIRST, RELEASE_HOSTS, RELEASES, current_artifacts, with_release
+from tests.e2e.releases import FIRST, FROM_SOURCE, RELEASE_HOSTS, RELEASES, with_release
 from tests.e2e.testbed import Testbed
 from tests.e2e.upstream import BUILD_SECONDS
 
 SUBNET = IPv4Network("198.18.76.0/24")
-FROM_SOURCE = {"artifacts": {"source": "build", **current_artifacts()}}
-"""By default, these releases leave images to the lab's hosts if this machine reaches the registry. Their own
-versions of the binaries would have to be built."""
 
 
 @pytest.fixture(scope="module")
@@ -82,22 +79,6 @@ def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity
         testbed.kubectl("delete secret kept")
         testbed.run("restore", "--namespace", "default", "--identity", str(identity), "--yes").expect(0, "kept")
         assert testbed.kubectl("get secret kept --output=jsonpath='{.data.a}'") == "Yg=="
-    finally:
-        testbed.lab.down()
-
-
-@pytest.mark.parametrize("release", RELEASES[1:])
-def test_a_bundle_of_each_release_installs_hosts_without_python(
-    testbeds: TestbedFactory, tmp_path: Path, release: str
-) -> None:
-    spec = standard(name=f"{PREFIX}rel", subnet=SUBNET, control_planes=1, workers=0)
-    testbed, bundle = testbeds(spec, FROM_SOURCE), str(tmp_path / "released.bundle")
-    try:
-        assert testbed.ssh("cp1", "command -v python3 || echo none") == "none"
-        with_release(testbed, release).run("bundle", "create", "--out", bundle, timeout=BUILD_SECONDS).expect()
-        offline = replace(testbed, environment={"XDG_CACHE_HOME": str(tmp_path / "empty")})
-        offline.run("up", "--bundle", bundle).expect(0, "is ready")
-        assert testbed.ssh("cp1", "systemctl is-active kube-watchdog") == "active"
     finally:
         testbed.lab.down()
 
