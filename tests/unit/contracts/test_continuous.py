@@ -386,11 +386,12 @@ def test_the_chains_of_a_release_restore_and_are_continued(recording, tmp_path, 
     recording.settle()
     old = recording.put("/old")
     recording.settle()
+    count = len(recording.snapshots())  # on a busy machine, the release's script takes more than one
     recording.restart(keep={"last": 1})
     between = recording.put("/between")
     wait(lambda: "basis" in recording.snapshots()[-1], what="a snapshot in the new format")
     recording.settle()
-    assert (recording.state().gap, len(recording.snapshots())) == ("", 1 if release == "cd076333" else 2)
+    assert (recording.state().gap, len(recording.snapshots())) == ("", count if release == "cd076333" else count + 1)
     for revision in (old, between):
         with recording.replayed(revision) as (_, client):
             require_same_keys(client, recording.client, revision)
