@@ -1,10 +1,13 @@
 """An object store on this machine: rclone's S3 server, backed by a directory that tests can inspect and damage."""
 
+import signal
 import socket
 import subprocess
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -68,6 +71,16 @@ class ObjectStore:
             except OSError:
                 time.sleep(0.1)
         raise AssertionError("the object store does not answer")
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Make the server hang: its kernel still accepts connections."""
+        assert self._process is not None
+        self._process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self._process.send_signal(signal.SIGCONT)
 
     def stop(self) -> None:
         """Stop the server abruptly, as in a power loss."""

@@ -16,7 +16,7 @@ from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
-from tests.e2e.conftest import wait_until
+from tests.e2e.conftest import wait_until, wait_until_healthy
 
 MOMENTS = 20
 WRITER = """\
@@ -82,6 +82,20 @@ def test_random_moments_equal_the_cluster_through_a_new_leader_a_lost_host_and_a
                 assert lowest <= backup.revision <= highest
                 require_same_keys(etcd.member.client, live, backup.revision)
     testbed.run("up").expect()  # repeats a snapshot that failed while the target was away
+
+
+@pytest.mark.variant("fault")
+def test_a_target_that_hangs_is_named_and_gets_all_changes_afterwards(continuous):
+    testbed = continuous.testbed
+    wait_for_upload(continuous)
+    with continuous.store.frozen():
+        mark(continuous, f"hung-{time.time_ns()}")
+        revision = continuous.revision()
+        time.sleep(60)
+        testbed.run("status").expect(7, "etcd's changes were last saved to offsite", "the target hangs")
+    wait_for_upload(continuous)
+    continuous.run("backup", "rehearse", "--to", f"rev:{revision}", "--from", "offsite").expect(0, "later change")
+    wait_until_healthy(testbed)
 
 
 @pytest.mark.variant("fault")
