@@ -65,7 +65,8 @@ def as_written(testbed: Testbed) -> Testbed:
 
 def require_checkpoint(testbed: Testbed) -> None:
     """Assert that the cluster is healthy, matches its inventory, and has the data of its installation."""
-    assert damage.lasting_problems(testbed) == []
+    problems = damage.lasting_problems(testbed)
+    assert not problems, problems
     testbed.require_converged()
     damage.require_data(testbed)
 

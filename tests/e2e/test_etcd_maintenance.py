@@ -117,6 +117,8 @@ def test_the_timer_defragments_in_turn_and_refuses_with_a_dead_member(testbed: T
         assert "not defragmenting: only" in testbed.ssh("cp2", f"{start} && {log}")
         kill_during_defrag(testbed)
         assert "has not finished" in testbed.ssh("cp2", f"{start} && {log}")
+        testbed.run("status").expect(7, "operation-unfinished")
+        testbed.run("resume").expect(0, "defragmented its etcd database from")
     assert testbed.ssh("cp1", "systemctl list-units --all --no-legend 'etcd-defrag*'") == ""
 
 
