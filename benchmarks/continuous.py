@@ -17,15 +17,16 @@ from benchmarks.testbed import temporary_testbed
 from benchmarks.writer import RATE, Writer
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.backups.archives.targets import target_sources
-from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd import backup
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.installed.changes import Segment, parse_segment
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Track
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 from tests.e2e.object_store import ObjectStore, bucket_target
 
 ROUNDS = 4

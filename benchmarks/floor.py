@@ -21,13 +21,13 @@ from kbootstrap.engine.delivery import ArtifactDelivery, serve_artifacts
 from kbootstrap.engine.graph import Milestone, TaskGraph, TaskId, task_graph
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.script import task_script
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.planning.planner import PlanContext
+from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.planning.planner import PlanContext
+from kbootstrap.transport.parallel import on_all
 
 STORE = "/var/cache/benchmark"
 """The directory on the hosts that holds the artifacts, by digest."""

@@ -26,10 +26,10 @@ from kbootstrap.components.binaries import KUBECTL, KUBELET
 from kbootstrap.components.node.images import IMPORT
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Endpoint
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.planning.artifacts import release_of
+from kbootstrap.planning.artifacts import release_of
 
 PHASES = [
     {"phase": "packages", "components": ["packages"]},

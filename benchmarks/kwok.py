@@ -15,12 +15,12 @@ from benchmarks.testbed import TIMEOUT, Testbed, run
 from kbootstrap.artifacts.go.module import go_environment
 from kbootstrap.artifacts.go.toolchain import find_go
 from kbootstrap.errors import CheckFailed, CommandFailed
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
 from kbootstrap.kube.client import Client, Object
 from kbootstrap.probes.application import create_api
+from kbootstrap.probes.cluster.probing import USER
 from kbootstrap.probes.spec import Target
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.probing import USER
 
 KWOK, KWOK_VERSION, KWOK_GO = "sigs.k8s.io/kwok", "v0.8.0", "1.26.0"
 STAGES = ("node/fast/node-initialize", "node/heartbeat-with-lease/node-heartbeat-with-lease", "pod/fast/pod-ready")

@@ -13,9 +13,9 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.engine.delivery import INCOMING, DeliveryMethod, serve_artifacts
 from kbootstrap.engine.script import fetch_from_dir
+from kbootstrap.hosts.connect import connect_hosts
+from kbootstrap.planning.artifacts import release_of
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.planning.artifacts import release_of
 
 READINGS = 10
 """Fact batches per round: one takes some tens of milliseconds."""

@@ -22,7 +22,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 
 HERE = Path(__file__).parent
 DEPLOYMENT = HERE / "deployment"

@@ -7,12 +7,13 @@ from typing import cast
 
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
+from kbootstrap.health.preflight.checks import preflight_facts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.planning.initial_facts import gather_initial_facts
+from kbootstrap.planning.planner import PlanContext, build_plan
+from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.planning.planner import PlanContext, build_plan, gather_initial_facts
-from kbootstrap.workflows.preflight.checks import preflight_facts
 
 
 @dataclass(frozen=True, slots=True)

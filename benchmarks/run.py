@@ -25,7 +25,7 @@ from kbootstrap import errors
 from kbootstrap.cli.terminal.failures import show_failure
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.workflows.hosts.access import connect_hosts
+from kbootstrap.hosts.connect import connect_hosts
 
 INTERRUPTED = 130
 PACKAGE = Path(errors.__file__).parent

@@ -14,12 +14,12 @@ from benchmarks.continuous import DAY_SECONDS, segments_within
 from benchmarks.testbed import Testbed, temporary_testbed
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.names import CHANGES
-from kbootstrap.components.control_plane import backup
 from kbootstrap.components.endpoint import health
+from kbootstrap.components.etcd import backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.kube.client import Client
-from kbootstrap.workflows.hosts.access import connect_hosts
 
 SIMULATED, PODS = 500, "10.64.0.0/14"
 SETTLE_SECONDS, WINDOW_SECONDS = 10, 3 * ROUND_SECONDS + 2

@@ -14,14 +14,14 @@ from kbootstrap.kube.client import Client
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import NAMESPACES, create_api
+from kbootstrap.probes.cluster.cleanup import prefixes
+from kbootstrap.probes.cluster.etcd_writes import COMMAND_SECONDS
+from kbootstrap.probes.cluster.probing import USER
 from kbootstrap.probes.ledger import ReadBack, build_ledger
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import KEEP_ALIVE_CONNECTIONS, Probe, Spec, Target
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.probing.cleanup import prefixes
-from kbootstrap.workflows.probing.etcd_writes import COMMAND_SECONDS
-from kbootstrap.workflows.probing.probing import USER
 
 RATE = 50.0
 PROBE = "write-kept"

@@ -1,10 +1,16 @@
 """Events emitted during a run. Sinks (terminal, JSON lines, journal) display or store them."""
 
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Literal
 
+from kbootstrap.errors import KbootstrapError
 from kbootstrap.masking.text import mask_message
+
+HERE = "here"
+"""The host name that events use for this machine."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,3 +71,18 @@ Sink = Callable[[Event], None]
 
 def ignore(_event: Event) -> None:
     """Discard the event. A sink for callers that need no progress."""
+
+
+@contextmanager
+def reported_phase(emit: Sink, name: str, host: str = HERE) -> Iterator[None]:
+    """Emit the start and the outcome of a phase."""
+    began = time.monotonic()
+    emit(PhaseStarted(name, host))
+    error: str | None = None
+    try:
+        yield
+    except KbootstrapError as failure:
+        error = failure.message
+        raise
+    finally:
+        emit(PhaseFinished(name, host, time.monotonic() - began, error=error))

@@ -78,37 +78,37 @@ JSON_FIELDS = {
     "probes.spec.Watch": "target path patience=timeout",
     "verify.reports.report.Reason": "message expected found command output hint",
     "verify.reports.report.Outcome": "subject suite test title verdict seconds finding",
-    "workflows.access.issued.IssuedKubeconfig": (
+    "records.access.issued.IssuedKubeconfig": (
         "id user groups admin revocable issued issued_by expires ca_key revoked deferred direct"
     ),
     "operations.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
-    "backups.operations.CopyCheck": "place=location id ok reason",
-    "workflows.status.backups.StoredBackup": (
+    "operations.backup.operations.CopyCheck": "place=location id ok reason",
+    "health.status.backups.StoredBackup": (
         "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients"
     ),
-    "workflows.status.backups.Overview": (
+    "health.status.backups.Overview": (
         "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters"
     ),
-    "workflows.status.backup_windows.Window": "since until first_revision last_revision locations",
-    "workflows.status.certificates.Certificates": "listed unread",
+    "health.status.backups.Window": "since until first_revision last_revision locations",
+    "health.status.certificates.Certificates": "listed unread",
     "backups.inventory.references.Reference": "kind name keys present copy",
-    "workflows.status.certificates.CheckedCertificate": "host path purpose days_left issuer faults",
-    "workflows.history.PastRun": "run at who command outcome changes seconds error",
-    "workflows.hosts.gather.ReadFailure": "why=reason hint",
-    "workflows.operation.record.Unfinished": "kind arguments run who since hosts target progress error paused",
+    "health.status.certificates.CheckedCertificate": "host path purpose days_left issuer faults",
+    "records.history.PastRun": "run at who command outcome changes seconds error",
+    "hosts.gather.ReadFailure": "why=reason hint",
+    "records.record.Unfinished": "kind arguments run who since hosts target progress error paused",
     "backups.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes"
     ),
-    "workflows.status.balancing.Forwarding": "host address server",
-    "workflows.status.balancing.UnusedApiServer": "server state reason hosts",
-    "workflows.status.runtime.HostRuntime": (
+    "health.status.balancing.Forwarding": "host address server",
+    "health.status.balancing.UnusedApiServer": "server state reason hosts",
+    "health.status.runtime.HostRuntime": (
         "restarts unhealthy disabled faults=fault_messages dns vrrp bad_credentials drifted issuers"
     ),
-    "workflows.status.runtime.Runtime": "hosts missing_objects diverged",
-    "workflows.status.status.Endpoint": "address answered=responded failed seconds",
-    "workflows.status.status.DaemonStatus": "host unit active health leads=is_leader",
-    "workflows.status.status.StoppedUnit": "host unit state",
-    "workflows.status.status.Status": (
+    "health.status.runtime.Runtime": "hosts missing_objects diverged",
+    "health.status.status.Endpoint": "address answered=responded failed seconds",
+    "health.status.status.DaemonStatus": "host unit active health leads=is_leader",
+    "health.status.status.StoppedUnit": "host unit state",
+    "health.status.status.Status": (
         "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
         "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
         "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "

@@ -20,6 +20,8 @@ from kbootstrap.checks.vip import STATES, has_address
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager
 from kbootstrap.components.endpoint import health
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
+from kbootstrap.components.etcd.bootstrap import IS_JOINING
+from kbootstrap.components.etcd.members import INSTALLED, MEMBER_LIST, STATUS
 from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.components.host.packages import ALL
 from kbootstrap.components.node import flannel
@@ -39,12 +41,10 @@ from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.facts.system.units import UnitState
+from kbootstrap.health.preflight.software import STATIC_PODS
 from kbootstrap.layouts.setup import IN_ADOPTION, IS_FOREIGN
-from kbootstrap.workflows.converge.etcd_join import IS_JOINING
-from kbootstrap.workflows.converge.versions import ETCD_VERSION, VERSIONS
-from kbootstrap.workflows.hosts.etcd import INSTALLED, MEMBER_LIST, STATUS
-from kbootstrap.workflows.planning.order import RECORDED_ORDER
-from kbootstrap.workflows.preflight.software import STATIC_PODS
+from kbootstrap.planning.order import RECORDED_ORDER
+from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
 
 OTHER_PACKAGES = 300
 """The number of packages on a bare Debian host."""

@@ -20,10 +20,10 @@ from benchmarks.simulated.machine import Machine
 from benchmarks.simulated.worker import tested
 from kbootstrap.compat import raise_file_limit
 from kbootstrap.engine.journal import JournalEntry
+from kbootstrap.hosts import connect
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 from kbootstrap.transport.ssh import SPARE_FILES
-from kbootstrap.workflows.hosts import access
 
 RUNS = 20
 """The number of runs in the hosts' journals."""
@@ -87,7 +87,7 @@ def simulated(cluster: Cluster) -> Iterator[None]:
         return {host.name: SimulatedConnection(host.name, wires[host.name].execute) for host in hosts}
 
     try:
-        with patch.object(access, "connect_all", connect_all):
+        with patch.object(connect, "connect_all", connect_all):
             yield
     finally:
         process.terminate()

@@ -1,1 +1,1 @@
-"""Backups: take, list, verify, prune, open, rehearse and restore them."""
+"""Read backups: list, open, serve and rehearse them."""

@@ -1,15 +1,14 @@
 """The hosts that take backups."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.operation.request import Needs
 
 
 def require_configured(cluster: Cluster) -> None:
@@ -40,10 +39,3 @@ def reachable_members(
             raise failure
         emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
     return members
-
-
-def backup_needs(cluster: Cluster, hosts: Sequence[Host], *, lock: bool = False) -> Needs:
-    """Return the needs of an operation that works with those of the hosts that respond, even in maintenance."""
-    require_configured(cluster)
-    names, everyone = tuple(host.name for host in hosts), [host.name for host in cluster.hosts]
-    return Needs(names, optional=names, including=everyone, if_lost=None, lock=lock)

@@ -13,11 +13,11 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges, unbroken_chains
+from kbootstrap.health.status.backups import Overview, summarize
+from kbootstrap.hosts.backup_program import BACKUPS, CHANGES, refresh
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.backup_program import BACKUPS, CHANGES, refresh
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.status.backups import Overview, summarize
+from kbootstrap.transport.parallel import on_all
 
 
 def list_backups(cluster: Cluster, emit: Sink) -> Overview:

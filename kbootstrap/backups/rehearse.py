@@ -34,14 +34,13 @@ from kbootstrap.backups.volumes.checks import rehearse_volumes
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.etcd.client import client_on
-from kbootstrap.events import Event, Note, PhaseFinished, Sink
+from kbootstrap.events import Event, Note, PhaseFinished, Sink, reported_phase
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.formats import to_value
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,24 +1,32 @@
-"""Installs jobs of the agent: the zipapp, and each job's configuration, commands and unit."""
+"""Packs the agent into a reproducible zipapp, and installs its jobs with their configuration, commands and units."""
 
+import io
 import json
+import re
 import shlex
 from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import cache
 from math import ceil
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import NamedTuple
+from zipfile import ZipFile, ZipInfo
 
-from kbootstrap.components.agent_archive import archive, code_digest
+from kbootstrap import agent
 from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
 from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PYTHON, REINSTALL, ZIPAPP
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, SharedFile
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step, fingerprint, quote
 
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
+
+
+_MAIN = "__main__.py"
+_IMPORT = re.compile(r"^ *from kbootstrap\.agent\.([\w.]+) import ", re.MULTILINE)
 
 
 def _python_check(refusal: str) -> str:
@@ -90,3 +98,38 @@ class Job:
                 **options,
             },
         )
+
+
+@cache
+def sources() -> Mapping[str, str]:
+    """Return the text of the agent's modules by their paths in its package, sorted."""
+    root = Path(agent.__file__).parent
+    return {path.relative_to(root).as_posix(): path.read_text("utf-8") for path in sorted(root.rglob("[!.]*.py"))}
+
+
+@cache
+def archive(job: str = "") -> bytes:
+    """Return the zipapp, or one for a single job. It is not compressed, because implementations of zlib differ."""
+    wanted = modules_of(job) if job else sources()
+    buffer = io.BytesIO()
+    with ZipFile(buffer, "w") as zipapp:
+        zipapp.writestr(ZipInfo("kbootstrap/__init__.py"), "")
+        for name, text in sources().items():
+            if name in wanted or name.endswith("__init__.py"):
+                zipapp.writestr(ZipInfo(name if name == _MAIN else f"kbootstrap/agent/{name}"), text)
+    return buffer.getvalue()
+
+
+def modules_of(job: str) -> list[str]:
+    """Return the paths of the modules that a job runs."""
+    names = [_MAIN, f"{job}/main.py"]
+    for name in names:
+        imported = {f"{module.replace('.', '/')}.py" for module in _IMPORT.findall(sources()[name])}
+        names += sorted(imported.difference(names))
+    return names
+
+
+@cache
+def code_digest(job: str) -> str:
+    """Return a digest of the code that a job runs."""
+    return fingerprint(*(sources()[name] for name in modules_of(job)))

@@ -16,16 +16,10 @@ from kbootstrap.components.cluster.renewal import certificate_renewal
 from kbootstrap.components.cluster.service_cidrs import service_cidrs
 from kbootstrap.components.cluster.volume_backup import volume_backup
 from kbootstrap.components.context import Component
-from kbootstrap.components.control_plane.alarms import disarm_alarms
-from kbootstrap.components.control_plane.backup import backup
-from kbootstrap.components.control_plane.defrag import scheduled_defrag
-from kbootstrap.components.control_plane.joining import member
 from kbootstrap.components.control_plane.kube_apiserver import kube_apiserver, token_issuer
 from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager, node_monitor
 from kbootstrap.components.control_plane.kube_scheduler import kube_scheduler
-from kbootstrap.components.control_plane.leaving import failed_member, former_member
 from kbootstrap.components.control_plane.pki import key_files
-from kbootstrap.components.control_plane.snapshot import snapshot
 from kbootstrap.components.disks import disks, etcd_disk, node_disks
 from kbootstrap.components.endpoint.edge import edge
 from kbootstrap.components.endpoint.health import node_watch
@@ -33,6 +27,12 @@ from kbootstrap.components.endpoint.keepalived import keepalived
 from kbootstrap.components.endpoint.lvs import lvs, vip_cleanup
 from kbootstrap.components.endpoint.nginx import nginx
 from kbootstrap.components.endpoint.upstreams import apiserver_upstreams
+from kbootstrap.components.etcd.alarms import disarm_alarms
+from kbootstrap.components.etcd.backup import backup
+from kbootstrap.components.etcd.defrag import scheduled_defrag
+from kbootstrap.components.etcd.joining import member
+from kbootstrap.components.etcd.leaving import failed_member, former_member
+from kbootstrap.components.etcd.snapshot import snapshot
 from kbootstrap.components.footprint import ALL_UNITS, cleanup
 from kbootstrap.components.host.firewall import firewall, firewall_cleanup
 from kbootstrap.components.host.needrestart import exempt_services

@@ -14,10 +14,11 @@ from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster import renewal, volume_backup
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
-from kbootstrap.components.control_plane import authorization, backup, defrag, etcd, kube_apiserver, kube_scheduler
+from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver, kube_scheduler
 from kbootstrap.components.control_plane import kube_controller_manager as manager
 from kbootstrap.components.endpoint import edge, fitness, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
+from kbootstrap.components.etcd import backup, defrag
 from kbootstrap.components.monitoring import logs, metrics, watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
 from kbootstrap.components.registry import registry, replication

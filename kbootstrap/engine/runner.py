@@ -12,16 +12,17 @@ from graphlib import TopologicalSorter
 from queue import SimpleQueue
 
 from kbootstrap.checks.check import Check
-from kbootstrap.engine.boot import read_boot_id, wait_for_reboot
 from kbootstrap.engine.conditions import wait_for_condition
 from kbootstrap.engine.graph import Milestone, TaskId, task_graph
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.script import parse_message, parse_progress, task_script
-from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, KbootstrapError
+from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, KbootstrapError, Unreachable
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.steps.reboot import NO_REBOOT
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
+from kbootstrap.waiting import poll
 
 TASK_TIMEOUT = 900.0
 """Timeout in seconds for all changes of one phase on one host, before the timeout scale is applied."""
@@ -45,6 +46,11 @@ Guards = Callable[[Task], Sequence[AbstractContextManager[None]]]
 
 A guard sees any failure inside it and decides what then happens to the host.
 """
+
+
+READ_TIMEOUT = 10.0
+POLL_SECONDS = 0.5
+"""Polling interval. A host does not announce that it is going down."""
 
 
 @dataclass(slots=True)
@@ -217,3 +223,34 @@ def wait_for_check(check: Check, host: str, connections: Mapping[str, Connection
 
 def _without_markers(text: str, marker: str) -> str:
     return "\n".join(line for line in text.splitlines() if not line.startswith(marker)).strip()
+
+
+def read_boot_id(connection: Connection) -> str:
+    """Read the host's boot ID."""
+    result = connection.run(f"cat {BOOT_ID}", timeout=READ_TIMEOUT)
+    return result.require("cannot read the host's boot ID").text
+
+
+def wait_for_reboot(connection: Connection, before: str, timeout: float) -> None:
+    """Wait until the host's boot ID differs from `before`, reconnecting as needed. Raises CheckFailed."""
+    deadline = time.monotonic() + timeout
+
+    def has_rebooted() -> bool:
+        try:
+            return read_boot_id(connection) != before
+        except KbootstrapError:
+            connection.reconnect(timeout=max(1.0, deadline - time.monotonic()))
+            return read_boot_id(connection) != before
+
+    last: KbootstrapError | None = None
+    try:
+        if poll(has_rebooted, timeout, POLL_SECONDS, ignoring=(Unreachable, CommandFailed)):
+            return
+    except (Unreachable, CommandFailed) as error:
+        last = error
+    raise CheckFailed(
+        f"did not come back from the reboot within {timeout:.0f} s",
+        host=connection.name,
+        output=str(last) if last else "the host responds, but has not rebooted",
+        hint="check its console; once it is reachable, run the same command again",
+    ) from last

@@ -1,1 +1,1 @@
-"""The work of single commands, built on `workflows` and `backups`."""
+"""One module or package for each command that changes a cluster, and the `runner` that they share."""

@@ -6,30 +6,30 @@ from dataclasses import dataclass
 
 from kbootstrap.checks.catalogue import CheckContext, etcd_replicating
 from kbootstrap.checks.check import Check
-from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.etcd import backup, defrag
+from kbootstrap.components.etcd.alarms import NOSPACE_THRESHOLD
+from kbootstrap.components.etcd.members import RETRY_HINT
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import Advice, CheckFailed, PreflightFailed, Problem
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, EtcdStatus, MemberStatus
+from kbootstrap.guards.balancers import out_of_balancers
+from kbootstrap.guards.context import GuardContext
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import script_stage
+from kbootstrap.records.maintenance import maintenance_error
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 from kbootstrap.transport.log import log_as
-from kbootstrap.workflows.converge.alarms import NOSPACE_THRESHOLD
-from kbootstrap.workflows.converge.apply import script_stage
-from kbootstrap.workflows.converge.away import maintenance_error
-from kbootstrap.workflows.guards.balancers import out_of_balancers
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.etcd import RETRY_HINT
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.proposal import Proposal, Stage
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 CATCH_UP_SECONDS = 15
 """The age of the revision at which history is cut. Watches and paginated lists fail if they are further behind."""

@@ -3,14 +3,14 @@
 from dataclasses import dataclass
 
 from kbootstrap.errors import PreflightFailed
+from kbootstrap.hosts.connect import require_all
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.access import require_all
-from kbootstrap.workflows.operation.admission import way_on
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal
-from kbootstrap.workflows.operation.record import RECORD, Unfinished, holds_record
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.operation.unfinished import committed_operations, is_same_work
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.admission import way_on
+from kbootstrap.records.record import RECORD, Unfinished, holds_record
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.records.unfinished import committed_operations, is_same_work
 
 
 @dataclass(slots=True)

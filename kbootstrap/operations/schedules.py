@@ -10,11 +10,11 @@ from ipaddress import IPv4Address
 from pathlib import PurePath
 
 from kbootstrap.errors import InvalidInput
+from kbootstrap.hosts.passwords import sudo_passwords
 from kbootstrap.model.cluster import Cluster, Host, Sudo
+from kbootstrap.operations.timers import LocalSystemd, RemoteSystemd, Systemd, inherited_environment
 from kbootstrap.transport.ssh import connect
 from kbootstrap.transport.timeouts import Timeouts
-from kbootstrap.workflows.hosts.passwords import sudo_passwords
-from kbootstrap.workflows.timers import LocalSystemd, RemoteSystemd, Systemd, inherited_environment
 
 STOP_LIKE_CTRL_C = ("KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=15min")
 """Lines of a service unit, with which stopping it lets the command finish or undo what it has begun."""

@@ -1,5 +1,6 @@
 """Selects the test files in `suites` to run for each host, for the cluster, and as live checks with test pods."""
 
+from kbootstrap.health.status.balancing import is_director
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import (
     address_pools,
@@ -8,7 +9,6 @@ from kbootstrap.model.sections.addons import (
     issuers,
     storage_classes,
 )
-from kbootstrap.workflows.status.balancing import is_director
 
 _COMMON_HOST_SUITES = ("system", "files", "binaries", "certificates", "units", "sockets")
 _CLUSTER_SUITES = ("api", "hosts", "endpoint", "etcd", "leaders", "nodes")

@@ -15,14 +15,14 @@ from kbootstrap.components.node.kubelet import taints
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import Advice, ArtifactError, CheckFailed, Unreachable
 from kbootstrap.events import Note, Progress, Sink
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.model.cluster import Cluster, Taint
 from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.planning.artifacts import release_of
+from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
 from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason, Report
 from kbootstrap.verify.support.api import USER, ApiAccess, open_api
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.planning.local_commands import local_binary
 
 NAMESPACE = "kbootstrap-conformance"
 CONFORMANCE = r"\[Conformance\]"

@@ -11,6 +11,7 @@ from ipaddress import IPv4Address
 from kbootstrap.components.daemons import credentials, daemons
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.facts.system import python
+from kbootstrap.health.status.balancing import is_director
 from kbootstrap.model.cluster import (
     Cluster,
     Host,
@@ -25,7 +26,6 @@ from kbootstrap.model.reference.ports import KUBECONFIG_WEBHOOK, PROXY_FOR_DIREC
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.model.values.families import IpAddress
 from kbootstrap.pki import paths
-from kbootstrap.workflows.status.balancing import is_director
 
 ETCD_PKI = paths.ETCD_CA_CERTIFICATE.parent
 KUBELET_PKI = "/var/lib/kubelet/pki"

@@ -13,19 +13,19 @@ from threading import Lock
 from kbootstrap.engine.selectors import SELECTORS, apply_limit
 from kbootstrap.errors import ArtifactError, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
+from kbootstrap.health.ready import persistent_failures
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.local_checks import check_tests
+from kbootstrap.probes.cluster.image import Image, serve_image
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import on_all
 from kbootstrap.verify.catalogue import cluster_suites, host_suites, live_suites
 from kbootstrap.verify.reports.report import CLUSTER, LIVE, USER, Outcome, OutcomeStatus, Reason, Report, failed
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import CLEANUP_SECONDS, SessionPool, prepare
 from kbootstrap.verify.support.api import open_api
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.probing.image import Image, serve_image
-from kbootstrap.workflows.status.ready import persistent_failures
 
 __all__ = ["Scope", "prepare", "scope", "verify", "verify_cluster"]
 

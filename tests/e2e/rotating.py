@@ -13,11 +13,11 @@ from pathlib import Path
 
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.events import ignore
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.model.load import load_inventory
 from kbootstrap.pki.encryption import parse_encryption
 from kbootstrap.pki.kubeconfig import parse_credentials
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.probing.image import serve_image
+from kbootstrap.probes.cluster.image import serve_image
 from tests.e2e.probe import InTurn, Probe, probing
 from tests.e2e.testbed import Testbed
 

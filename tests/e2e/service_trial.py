@@ -21,7 +21,7 @@ from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrS
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
-from kbootstrap.workflows.converge.service_cidr import stranded_services
+from kbootstrap.planning.transitions.services import stranded_services
 from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.e2e.versions import lab_release
 from tests.golden import contexts

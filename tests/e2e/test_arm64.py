@@ -6,10 +6,10 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.events import ignore
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.lab.spec import Hardware, standard
 from kbootstrap.model.load import load_inventory
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.probing.image import serve_image
+from kbootstrap.probes.cluster.image import serve_image
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.testbed import Testbed
 from tests.e2e.versions import DEFAULT, NEWER

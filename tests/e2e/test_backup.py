@@ -11,7 +11,7 @@ from typing import Any
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.components.control_plane.backup import JOB
+from kbootstrap.components.etcd.backup import JOB
 from kbootstrap.lab.spec import standard
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.damage import follow_advice

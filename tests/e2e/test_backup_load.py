@@ -20,14 +20,14 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 import yaml
 
-from kbootstrap.backups.operations import take_backups as make_backup
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.events import Sink, ignore
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.lab.spec import standard
+from kbootstrap.operations.backup.operations import take_backups as make_backup
+from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.kinds import API_WRITES
 from kbootstrap.probes.recording import Observation
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
 from tests.e2e.object_store import ObjectStore, bucket_target
 from tests.e2e.testbed import Testbed

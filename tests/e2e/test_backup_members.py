@@ -21,7 +21,7 @@ from tests.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.75.0/24")
 STAGGER = 30
-"""Seconds from one host's backup to the next one's (components/control_plane/backup.py)."""
+"""Seconds from one host's backup to the next one's (components/etcd/backup.py)."""
 
 
 @pytest.fixture(scope="module")

@@ -9,10 +9,10 @@ import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.cli.arguments.options import load
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.observe import running_units
 from tests.e2e.testbed import Outcome, Testbed
 

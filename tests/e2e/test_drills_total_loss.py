@@ -11,9 +11,9 @@ from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.model.drill import Evidence
 from kbootstrap.drills.model.lost_writes import RATE_SECONDS
 from kbootstrap.drills.results.result import EventKind, TimelineEvent
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.lab.lab import Lab
 from kbootstrap.model.load import load_inventory
-from kbootstrap.workflows.hosts.access import connect_hosts
 from tests.e2e.conftest import wait_until
 from tests.e2e.continuous import Continuous
 from tests.e2e.drilling import FAILED, MARK, drilled

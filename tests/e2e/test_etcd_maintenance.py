@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.components.control_plane.backup import RECORDER_STATE
-from kbootstrap.components.control_plane.defrag import JOB, SERVICE, TIMER
+from kbootstrap.components.etcd.backup import RECORDER_STATE
+from kbootstrap.components.etcd.defrag import JOB, SERVICE, TIMER
 from tests.e2e import damage
 from tests.e2e.conftest import wait_until
 from tests.e2e.test_etcd_moves import under_probes

@@ -9,7 +9,7 @@ import pytest
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.formats import to_value
-from kbootstrap.workflows.history import DRILL_PREFIX
+from kbootstrap.records.history import DRILL_PREFIX
 from tests.e2e.conftest import wait_until
 from tests.e2e.testbed import Testbed
 

@@ -13,7 +13,7 @@ from shlex import quote
 import pytest
 
 from kbootstrap.artifacts.store.cache import default_cache
-from kbootstrap.components.control_plane.backup import SCRIPT
+from kbootstrap.components.etcd.backup import SCRIPT
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by
 from kbootstrap.pki.issue import create_ca

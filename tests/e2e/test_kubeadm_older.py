@@ -6,7 +6,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from kbootstrap.components.control_plane.backup import DIRECTORY, SERVICE
+from kbootstrap.components.etcd.backup import DIRECTORY, SERVICE
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import standard
 from tests.e2e import foreign

@@ -7,10 +7,10 @@ import pytest
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
+from kbootstrap.hosts.connect import connect_hosts
+from kbootstrap.hosts.leaders import leads_etcd
+from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.hosts.leaders import leads_etcd
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.observe import vip_holders
 from tests.e2e.testbed import Testbed
 

@@ -15,7 +15,7 @@ from platform import freedesktop_os_release
 
 import pytest
 
-from kbootstrap.workflows.guards.turns import UNFINISHED
+from kbootstrap.guards.turns import UNFINISHED
 from tests.e2e.applications import NAMES, AtNodes
 from tests.e2e.conftest import wait_until
 from tests.e2e.observe import vip_holders

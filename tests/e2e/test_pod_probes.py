@@ -7,11 +7,11 @@ import pytest
 from benchmarks import failover
 from kbootstrap.drills.run.pod_view import STAY_READY, TITLES
 from kbootstrap.events import ignore
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.load import load_inventory
+from kbootstrap.probes.cluster.pod import PodPace
+from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.kinds import POD_DNS
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.pod import PodPace
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import wait_until
 from tests.e2e.drilling import drilled
 from tests.e2e.testbed import Testbed

@@ -5,7 +5,7 @@ import secrets
 
 import pytest
 
-from kbootstrap.workflows.converge.member_hints import SET_DATA_ASIDE
+from kbootstrap.components.etcd.unknown_hosts import SET_DATA_ASIDE
 from tests.e2e.conftest import wait_until, wait_until_healthy
 from tests.e2e.drilling import require_passed
 from tests.e2e.journey import IDENTITY

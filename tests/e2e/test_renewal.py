@@ -22,11 +22,11 @@ from kbootstrap.facts.system.units import STAMPS, inputs_digest
 from kbootstrap.lab.spec import standard
 from kbootstrap.model.load import load_inventory
 from kbootstrap.operations.certificates.renew import Renew
+from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
-from kbootstrap.workflows.runner import Operator, run_operation
 from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
 from tests.e2e.observe import running_units
 from tests.e2e.operations import install_kbootstrap

@@ -10,7 +10,7 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.lab.spec import standard
-from kbootstrap.workflows.planning.artifacts import TEST_IMAGE
+from kbootstrap.planning.artifacts import TEST_IMAGE
 from tests.e2e.conftest import DRILLS_SUBNET, PREFIX, TestbedFactory, wait_until
 from tests.e2e.journey import DRILL_SETTINGS, IDENTITY, KEY
 from tests.e2e.operations import COMMAND, install_kbootstrap

@@ -8,7 +8,7 @@ import pytest
 
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrState
-from kbootstrap.workflows.converge.service_cidr import stranded_services
+from kbootstrap.planning.transitions.services import stranded_services
 from tests.e2e.service_trial import NEW, OLD, Trial, trial_of
 from tests.golden import contexts
 

@@ -9,12 +9,12 @@ import pytest
 
 from kbootstrap.cli.arguments.options import load
 from kbootstrap.components.control_plane.kube_apiserver import EXTENSION_FLAG
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.lab.spec import standard
+from kbootstrap.probes.cluster.pod import PodPace
+from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.kinds import POD_DNS
 from kbootstrap.probes.reports.report import Report
-from kbootstrap.workflows.hosts.access import connect_hosts
-from kbootstrap.workflows.probing.pod import PodPace
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
 from tests.e2e.conftest import PREFIX, TestbedFactory
 from tests.e2e.releases import FIRST, FROM_SOURCE, RELEASE_HOSTS, RELEASES, with_release
 from tests.e2e.testbed import Testbed

@@ -28,8 +28,8 @@ from kbootstrap.pki.create import KUBERNETES_CA, create_pki
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, secretbox
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.pki.keys import private_pem
+from kbootstrap.planning.artifacts import wanted_artifacts
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.planning.artifacts import wanted_artifacts
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 KUBERNETES = Version(1, 36, 4)

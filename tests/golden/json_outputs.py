@@ -12,7 +12,7 @@ from unittest.mock import Mock, patch
 
 from kbootstrap import events
 from kbootstrap.artifacts.store import index
-from kbootstrap.backups import listing, operations
+from kbootstrap.backups import listing
 from kbootstrap.backups.rehearse import Rehearsal
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.commands import access, backup, bundle, certs, etcd, history, lab, preflight, status, up
@@ -21,17 +21,18 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.drills.results import serialization as drill_results
 from kbootstrap.engine import journal, lock
 from kbootstrap.errors import CommandFailed, HostsFailed, InvalidInput, Problem
+from kbootstrap.health.preflight import report
+from kbootstrap.health.status import certificates as check
+from kbootstrap.health.status import status as cluster_status
 from kbootstrap.lab.lab import Lab
+from kbootstrap.operations.backup import operations
+from kbootstrap.planning import saved_plan
 from kbootstrap.probes.reports import report as probe_report
-from kbootstrap.workflows import history as run_history
-from kbootstrap.workflows.access import operations as access_operations
-from kbootstrap.workflows.converge import saved_plan
-from kbootstrap.workflows.preflight import report
-from kbootstrap.workflows.status import certificates as check
-from kbootstrap.workflows.status import status as cluster_status
+from kbootstrap.records import history as run_history
+from kbootstrap.records.access import listing as access_operations
 from tests.golden.screens import SCREENS
 from tests.unit.drills.reports import examples
-from tests.unit.workflows.status.test_status import CLUSTER
+from tests.unit.health.status.test_status import CLUSTER
 
 RUN, TIME, USER = "20261121-034641-ab12", "2026-11-21T03:46:41+00:00", "root@operations"
 

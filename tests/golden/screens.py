@@ -11,7 +11,6 @@ from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.store.cache import CachedFile
-from kbootstrap.backups.operations import CopyCheck
 from kbootstrap.cli.commands import (
     access,
     artifacts,
@@ -35,24 +34,25 @@ from kbootstrap.drills.results.history import Rates, histories
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.health.preflight.report import HostReport, PreflightReport
+from kbootstrap.health.rules.diagnosis import diagnose
+from kbootstrap.health.status.backups import summarize
+from kbootstrap.health.status.certificates import Certificates
+from kbootstrap.hosts.gather import ReadFailure
+from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.lab.lab import HostStatus
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.backup.operations import CopyCheck
 from kbootstrap.operations.upgrade.upgrade import Rollout
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.planning.versions import UpgradePath, rollout_stages
+from kbootstrap.records.access.store import Binding, Records
+from kbootstrap.records.history import PastRun
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.access.store import Binding, Records
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
-from kbootstrap.workflows.history import PastRun
-from kbootstrap.workflows.hosts.gather import ReadFailure
-from kbootstrap.workflows.hosts.lost import lost_host_advice
-from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
-from kbootstrap.workflows.status.backups import summarize
-from kbootstrap.workflows.status.certificates import Certificates
-from kbootstrap.workflows.status.diagnosis import diagnose
 from tests.unit.drills.reports.examples import suite
+from tests.unit.health.status import test_certificates, test_status
+from tests.unit.records.access.world import EXAMPLE
 from tests.unit.workflows import preflight_facts, rollouts
-from tests.unit.workflows.access.world import EXAMPLE
-from tests.unit.workflows.status import test_certificates, test_status
 
 DOMAIN = "k8s-production.example.net"
 NOW = test_status.NOW

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.components.control_plane import backup
+from kbootstrap.components.etcd import backup
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File

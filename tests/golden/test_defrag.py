@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from kbootstrap.components.control_plane import defrag
+from kbootstrap.components.etcd import defrag
 from tests.golden import contexts
 from tests.golden.text import host_text
 

@@ -25,8 +25,8 @@ from kbootstrap.events import Event
 from kbootstrap.formats import JSON_FIELDS, TEMPLATE_ALIASES, TYPE_NAMES, json_fields, type_name
 from kbootstrap.lab.lab import _State
 from kbootstrap.model.cluster import PasswordSource, Ssh, Taint
+from kbootstrap.records.restore_record import RestoreRecord
 from kbootstrap.render.renderer import render_text
-from kbootstrap.workflows.hosts.restore_record import RestoreRecord
 from tests.golden.json_outputs import OUTPUTS
 from tests.unit.workflows import preflight_facts
 

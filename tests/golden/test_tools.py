@@ -11,20 +11,21 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
-from kbootstrap.components.control_plane import etcd, joining, leaving
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.components.endpoint import health as endpoint
+from kbootstrap.components.etcd import joining, leaving
 from kbootstrap.components.node import flannel
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.components.shell import scripts as shell_scripts
 from kbootstrap.drills.faults.members import rejoin_script
 from kbootstrap.facts.fact import Facts, group_by_class
+from kbootstrap.health.preflight.checks import preflight_facts
+from kbootstrap.health.status.status import all_facts
+from kbootstrap.operations.runner.stages import applicable_checks
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.converge.apply import applicable_checks
-from kbootstrap.workflows.preflight.checks import preflight_facts
-from kbootstrap.workflows.status.status import all_facts
 from tests.golden.bare import bare
 from tests.golden.contexts import NOW, SHOWN, TOPOLOGIES, pki, steps
 

@@ -9,9 +9,9 @@ from kbootstrap.components.binaries import RESTIC
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.sections.backup import Backup
+from kbootstrap.planning.binaries import binaries_of
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.planning.binaries import binaries_of
 from tests.golden import contexts
 from tests.golden.test_backup import SECTION
 from tests.golden.test_tools import needs, place, run

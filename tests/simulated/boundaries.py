@@ -24,10 +24,11 @@ from kbootstrap.engine.delivery import ArtifactDelivery
 from kbootstrap.errors import Unreachable
 from kbootstrap.events import ChangeMade, PhaseFinished
 from kbootstrap.facts import fact
+from kbootstrap.hosts import connect as access
+from kbootstrap.hosts import power
 from kbootstrap.kube.client import Client
 from kbootstrap.probes import application, process
 from kbootstrap.transport import ssh
-from kbootstrap.workflows.hosts import access, power
 from tests.simulated.connection import FactBatch, SimulatedConnection
 from tests.simulated.world import network
 from tests.simulated.world.host import binary

@@ -5,7 +5,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from queue import SimpleQueue
 
 from kbootstrap.engine import runner
-from kbootstrap.workflows.operation import recorder
+from kbootstrap.operations.runner import recorder
 
 
 class Scheduler:

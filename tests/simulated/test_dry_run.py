@@ -5,11 +5,11 @@ from functools import cache
 
 import pytest
 
-from kbootstrap.backups.operations import PruneBackups
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.facts.installed.runs import OWNER_FILE
 from kbootstrap.formats import to_value
-from kbootstrap.workflows.operation.proposal import Proposal
+from kbootstrap.operations.backup.operations import PruneBackups
+from kbootstrap.operations.runner.proposal import Proposal
 from tests.simulated.clusters import KEY_FILE, NEW, running
 
 UPGRADE = f"upgrade --to {NEW} --no-probes"

@@ -8,8 +8,8 @@ import os
 
 import pytest
 
-from kbootstrap.workflows import runner
-from kbootstrap.workflows.operation import admission, identity
+from kbootstrap.operations.runner import identity, runner
+from kbootstrap.records import admission
 from tests.simulated.matrix.cells import (
     FOREIGN,
     OPERATIONS,

@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from kbootstrap.workflows.planning import planner
+from kbootstrap.planning import planner
 from tests.simulated.clusters import HOSTS, NEW, bare, running, secrets
 
 pytestmark = pytest.mark.long

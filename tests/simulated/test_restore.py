@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from kbootstrap.backups.serving import placement
-from kbootstrap.workflows.hosts.restore_record import DONE, IN_PROGRESS
-from kbootstrap.workflows.operation.record import RECORD
+from kbootstrap.records.record import RECORD
+from kbootstrap.records.restore_record import DONE, IN_PROGRESS
 from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets
 from tests.simulated.connection import SimulatedConnection
 from tests.simulated.test_operations import CONTROL_PLANES, RESTORE

@@ -7,7 +7,7 @@ from functools import cache
 import pytest
 
 from kbootstrap.cli.commands.screen import Screen
-from kbootstrap.workflows.guards import pods
+from kbootstrap.guards import pods
 from tests.simulated import boundaries
 from tests.simulated.clusters import HOSTS, NEW, OLD, address, running
 

@@ -9,11 +9,11 @@ import pytest
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
+from kbootstrap.operations.runner.proposal import Proposal, action
+from kbootstrap.operations.runner.stages import script_stage
+from kbootstrap.operations.up import Converge
+from kbootstrap.records.record import RECORD
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.apply import script_stage
-from kbootstrap.workflows.converge.operation import Converge
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.record import RECORD
 from tests.simulated.clusters import running
 
 HOSTS = ("cp1", "w1", "w2")

@@ -20,7 +20,7 @@ from kbootstrap.masking.text import _known
 from kbootstrap.model.load import load_inventory
 from kbootstrap.model.reference.schema import inventory_schema, is_override, resolve_ref, value_schemas
 from kbootstrap.operations.support import hosts
-from kbootstrap.workflows.planning.helm import Helm
+from kbootstrap.planning.helm import Helm
 from tests.simulated.boundaries import workspace
 from tests.simulated.clusters import KEY_FILE, inventory, running
 from tests.simulated.shell.programs import PROGRAMS, options

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from kbootstrap.workflows.timers import LocalSystemd
+from kbootstrap.operations.timers import LocalSystemd
 from tests import any_machine
 from tests.unit.cost import Clock
 from tests.unit.workflows.systemd import systemd_in

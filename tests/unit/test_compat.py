@@ -20,6 +20,7 @@ from kbootstrap.compat import raise_file_limit, set_ack_timeout, verifying_conte
 from kbootstrap.errors import CommandFailed, LabError
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import standard
+from kbootstrap.operations.timers import LocalSystemd, TimerJob, install_timer
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.keys import new_key, private_pem
@@ -27,7 +28,6 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.transport.failure import translate_error
 from kbootstrap.transport.forward import forward
 from kbootstrap.transport.timeouts import Timeouts
-from kbootstrap.workflows.timers import LocalSystemd, TimerJob, install_timer
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ from kbootstrap.backups.archives.errors import (
     WrongKey,
 )
 from kbootstrap.backups.archives.manifest import Listing, Manifest, parse_manifest
-from kbootstrap.components.control_plane.backup import SEALED_KEYS
+from kbootstrap.components.etcd.backup import SEALED_KEYS
 from kbootstrap.components.node.markers import DNS_PORT, KUBEADM_DEFAULTS, MARKERS
 from kbootstrap.errors import CommandFailed
 from kbootstrap.layouts.catalogue import OWN, layout_in

@@ -22,7 +22,7 @@ from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.backups import BackupCopy, Location
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, Segment, parse_segment
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 
 _MAX_LAG = timedelta(seconds=MAX_LAG_SECONDS)
 """How much older than the newest recorded change the chain for `latest` may be."""

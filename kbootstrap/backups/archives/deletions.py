@@ -17,9 +17,8 @@ from kbootstrap.backups.archives.moments import REVISION
 from kbootstrap.backups.archives.protobuf import stored_field
 from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import Sink, ignore
+from kbootstrap.events import Sink, ignore, reported_phase
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 SEARCH_SECONDS = 60.0
 """After this time, no earlier chain is fetched."""

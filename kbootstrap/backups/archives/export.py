@@ -21,18 +21,18 @@ from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki
+from kbootstrap.hosts.connect import connect_reachable, require_all
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import ClusterKey
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
+from kbootstrap.planning.artifacts import read_inventory_files
+from kbootstrap.planning.initial_facts import gather_initial_facts
 from kbootstrap.private import private_dir
 from kbootstrap.steps.sealed import seal
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.planning.artifacts import read_inventory_files
-from kbootstrap.workflows.planning.planner import gather_initial_facts
+from kbootstrap.transport.parallel import on_all
 
 KIND = "kbootstrap-keys/v1"
 METADATA = "export.json"

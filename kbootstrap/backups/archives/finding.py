@@ -20,10 +20,9 @@ from kbootstrap.backups.archives.sources import (
     open_sources,
 )
 from kbootstrap.backups.archives.targets import TargetDirectory
-from kbootstrap.events import Sink, ignore
+from kbootstrap.events import Sink, ignore, reported_phase
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 
 @dataclass(frozen=True, slots=True)

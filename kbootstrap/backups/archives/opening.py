@@ -14,9 +14,8 @@ from kbootstrap.backups.archives.finding import BackupSelection, FoundBackup, fi
 from kbootstrap.backups.archives.moments import Moment, describe_time, refuse_time_of_day
 from kbootstrap.backups.archives.replay_cache import CacheEntry
 from kbootstrap.backups.archives.sources import LATEST
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,15 +15,15 @@ from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.backups.archives.archive import read_listing
 from kbootstrap.backups.archives.errors import BackupMissing
 from kbootstrap.backups.archives.manifest import Listing
-from kbootstrap.components.control_plane.backup import DIRECTORY, SCRIPT
+from kbootstrap.components.etcd.backup import DIRECTORY, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.hosts.connect import connect_reachable
+from kbootstrap.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.hosts.download import CHUNK, CHUNK_SECONDS, download
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 
 LATEST = "latest"
 RECORDS = "*Z-*.json"

@@ -6,28 +6,33 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from urllib.parse import quote
 
 from kbootstrap.agent.storage.names import CHANGES
-from kbootstrap.backups.archives.host_keys import known_hosts
 from kbootstrap.backups.archives.sources import RECORDS
-from kbootstrap.components.control_plane.backup import rclone_config, remote_path
+from kbootstrap.components.etcd.backup import rclone_config, remote_path
+from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.installed.backups import Location
 from kbootstrap.facts.installed.changes import parse_segment
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.backup import Target
+from kbootstrap.planning.artifacts import LocalFiles, release_of
+from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.planning.artifacts import LocalFiles, release_of
-from kbootstrap.workflows.planning.local_commands import local_binary
 
 LIST_SECONDS = 60.0
 COPY_SECONDS = 3600.0
 _OPTIONS = ("--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
 _NO_SUCH_DIRECTORY = 3
 """rclone's exit code for a missing directory, and also for a missing bucket."""
+
+
+SCAN_SECONDS = 10
 
 
 def rclone_environment() -> dict[str, str]:
@@ -211,3 +216,35 @@ def target_sources(
             )
             for name, target in remote.items()
         )
+
+
+def known_hosts(cluster: str, name: str, target: Target, emit: Sink) -> Path:
+    """Return the file with an SFTP target's host keys: the inventory's, else those seen at the first contact.
+
+    The file is empty until the server responds, so that rclone accepts no key. Raises CommandFailed.
+    """
+    if target.known_hosts:
+        return target.known_hosts
+    host, port = target.options.get("host", ""), target.options.get("port", "22")
+    file = state_dir(cluster) / "known_hosts" / quote(f"{host}_{port}", safe="")
+    try:
+        if file.is_file() and file.stat().st_size:
+            return file
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_bytes(keys := _scan(host, port))
+    except OSError as error:
+        raise CommandFailed(
+            f"the host key of the backup target {name} cannot be recorded: {error}",
+            hint="set the target's `known_hosts` in the inventory",
+        ) from error
+    if keys:
+        message = f"first contact with the target {name}: its host key is now trusted, and recorded in {file}"
+        emit(Note(message, level="warning"))
+    return file
+
+
+def _scan(host: str, port: str) -> bytes:
+    command = ["ssh-keyscan", "-T", str(SCAN_SECONDS), "-p", port, "--", host]
+    with suppress(subprocess.TimeoutExpired):
+        return subprocess.run(command, capture_output=True, timeout=3 * SCAN_SECONDS, check=False).stdout
+    return b""

@@ -7,10 +7,10 @@ from dataclasses import replace
 from ipaddress import IPv4Address
 
 from kbootstrap.errors import InvalidInput, KbootstrapError
+from kbootstrap.hosts.passwords import sudo_passwords
 from kbootstrap.model.cluster import Host, Ssh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.ssh import connect
-from kbootstrap.workflows.hosts.passwords import sudo_passwords
 
 _DESTINATION = re.compile(r"(?:(?P<user>\w[^\s:]*)@)?(?P<host>\w[\w.-]*)(?::(?P<port>\d{1,5}))?")
 _SSH_KEYS = re.compile(r"`(user|identity_file|known_hosts|host_keys|config_file|sudo|sudo_password)(?::( [\w-]+))?`")

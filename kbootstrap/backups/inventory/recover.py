@@ -13,7 +13,7 @@ from kbootstrap.backups.archives.archive import INVENTORY, MANIFEST
 from kbootstrap.backups.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
 from kbootstrap.backups.archives.export import METADATA
 from kbootstrap.backups.inventory.login import log_in
-from kbootstrap.components.control_plane.backup import DIRECTORY
+from kbootstrap.components.etcd.backup import DIRECTORY
 from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Note, Sink

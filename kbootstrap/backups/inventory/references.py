@@ -12,8 +12,9 @@ from pydantic import ValidationError
 from kbootstrap.backups.archives.export import TARGETS
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.components.cluster.inventory_objects import RECORD_LABEL, RECORD_NAMESPACE
-from kbootstrap.components.control_plane import backup, kube_apiserver
+from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import edge
+from kbootstrap.components.etcd import backup
 from kbootstrap.components.node import containerd
 from kbootstrap.components.node.registries import CERTS, TOML
 from kbootstrap.errors import InvalidInput

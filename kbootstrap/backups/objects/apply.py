@@ -22,9 +22,8 @@ from kbootstrap.backups.objects.plan import (
     owner_keys,
 )
 from kbootstrap.backups.objects.rollouts import has_first_manifest
-from kbootstrap.events import ChangeMade, Note, Sink
+from kbootstrap.events import HERE, ChangeMade, Note, Sink
 from kbootstrap.kube.client import ApiError, Object
-from kbootstrap.workflows.hosts.phases import HERE
 
 PHASE = "objects"
 

@@ -19,15 +19,14 @@ from kbootstrap.backups.serving.scratch import LOOPBACK, LocalScratch
 from kbootstrap.backups.serving.serve import scratch_apiserver, scratch_etcd
 from kbootstrap.errors import InvalidInput
 from kbootstrap.etcd.client import EtcdClient
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
 from kbootstrap.kube.client import ApiError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
+from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.planning.local_commands import local_binary
 
 _OTHER_SERVER = re.compile(r"--(kubeconfig|server|context|cluster)(=|$)|-s")
 _SIGNAL_EXIT = 128

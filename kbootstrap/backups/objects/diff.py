@@ -15,12 +15,11 @@ from kbootstrap.backups.objects.api import Key, Listing, cluster_api
 from kbootstrap.backups.objects.backup import describe_unreadable, read_backup
 from kbootstrap.backups.objects.manifests import comparable
 from kbootstrap.backups.objects.scope import Scope, require_namespaces, select, with_dependents
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.kube.client import Object
 from kbootstrap.masking.data import mask_versions
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.access import connect_reachable
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 
 @dataclass(frozen=True, slots=True)

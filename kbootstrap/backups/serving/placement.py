@@ -21,9 +21,9 @@ from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.binaries import DeliveredState
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.planning.artifacts import fetch_local_binaries, source_settings, with_artifact_settings
 from kbootstrap.private import private_dir
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.planning.artifacts import fetch_local_binaries, source_settings, with_artifact_settings
 
 Equipped = tuple[ScratchEnvironment, Mapping[str, Path]]
 """A scratch environment, and the paths of its binaries by name. One of them is etcdutl."""

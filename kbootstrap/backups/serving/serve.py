@@ -28,8 +28,9 @@ from kbootstrap.backups.serving.placement import Equipped, NotRunnableHere, scra
 from kbootstrap.backups.serving.replay import replay
 from kbootstrap.backups.serving.scratch import ScratchEnvironment
 from kbootstrap.errors import CommandFailed, InvalidInput
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.installed.kms import KmsFailures, failure_of
+from kbootstrap.hosts.connect import connect_hosts, connect_reachable
 from kbootstrap.kube.client import Client
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
@@ -37,8 +38,6 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.kms import for_reading
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.access import connect_hosts, connect_reachable
-from kbootstrap.workflows.hosts.phases import reported_phase
 
 APISERVER = "kube-apiserver"
 SPARE_BYTES = 256 * 2**20

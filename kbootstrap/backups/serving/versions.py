@@ -6,11 +6,11 @@ from kbootstrap.backups.archives.errors import WrongVersion
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.errors import Advice
 from kbootstrap.events import Note, Sink
+from kbootstrap.hosts.foreign_daemons import with_running_versions
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.hosts.foreign_daemons import with_running_versions
-from kbootstrap.workflows.planning.artifacts import release_of
+from kbootstrap.planning.artifacts import release_of
 
 REBUILD = (
     "on new hosts, install kubeadm's packages of the backup's version, unpack its `keys.tar`, and restore with"

@@ -14,13 +14,12 @@ from kbootstrap.backups.volumes.finding import VolumeBackup, backup_finder
 from kbootstrap.backups.volumes.runs import run_on_nodes
 from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, SUBDIRECTORY
 from kbootstrap.errors import ArtifactError, CommandFailed
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.planning.artifacts import release_of
+from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.planning.local_commands import local_binary
 
 
 def verify_volumes(cluster: Cluster, emit: Sink, *, everything: bool) -> list[tuple[str, str, bool, str]]:

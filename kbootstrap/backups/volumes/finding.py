@@ -13,7 +13,7 @@ from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
 from kbootstrap.backups.volumes.index import Repository, Snapshot, parse_indexes
 from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY
-from kbootstrap.components.control_plane.backup import remote_path
+from kbootstrap.components.etcd.backup import remote_path
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote

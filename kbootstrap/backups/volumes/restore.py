@@ -12,21 +12,18 @@ from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.volumes.finding import VolumeBackup, backup_finder
 from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, RCLONE, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection, Result
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.proposal import Stage, action
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 PROVISIONER = ("pv.kubernetes.io/provisioned-by", LOCAL_PATH)
 """The annotation of the PersistentVolumes that local-path has created."""
 _SELECTED_NODE = "local.path.provisioner/selected-node"
-_OTHER_BACKUP = "--from selects another target, and --volumes-at another time"
+OTHER_BACKUP = "--from selects another target, and --volumes-at another time"
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,30 +148,11 @@ def restore_volumes(
                     failures[claim] = f"{restore.volume.path}: {result.errors}"
             if failures:
                 message = f"the volume of claim {named(failures)} was not restored"
-                hint = f"repeat the restore; {_OTHER_BACKUP}; to go on without the data, create the directory"
+                hint = f"repeat the restore; {OTHER_BACKUP}; to go on without the data, create the directory"
                 raise CommandFailed(message, host=host, output="\n".join(failures.values()), hint=hint)
 
     on_all(grouped((one for one in restores if not one.exists), lambda one: one.host), restore_on)
     return damage
-
-
-def volume_stage(run: Run, restores: Sequence[VolumeRestore], selection: BackupSelection) -> Stage:
-    """Return the stage that creates the missing directories. Damaged files fail the run only when all else is done."""
-
-    def work() -> None:
-        damage = restore_volumes(run.cluster, run.connections, restores, selection, run.emit)
-
-        def report(failure: object, *_: object) -> None:
-            if damage and failure is None:
-                raise CommandFailed(
-                    "everything was restored except for damaged files; any readable parts are in FILE.damaged",
-                    output="\n".join(damage),
-                    hint=f"to try another backup, delete the claim and restore its namespace; {_OTHER_BACKUP}",
-                )
-
-        run.resources.push(report)
-
-    return action(run, "volume-data", "restore the data of missing volumes", work, reported=False)
 
 
 def is_set_up(host: Connection) -> bool:

@@ -6,15 +6,14 @@ from typing import TypeVar
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.cluster.volume_backup import RUN_SECONDS, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, Locked
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
+from kbootstrap.hosts.connect import connect_reachable, require_all
+from kbootstrap.hosts.connected import Hosts
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection, Result
-from kbootstrap.workflows.hosts.access import connect_reachable, require_all
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 R = TypeVar("R")
 
@@ -23,11 +22,11 @@ _WARNING = "warning: "
 _LOG_PREFIX = "volume-backup: "
 
 
-def back_up_volumes(run: Run, hosts: Sequence[str]) -> None:
+def back_up_volumes(hosts: Hosts, names: Sequence[str], emit: Sink) -> None:
     """Back up the volumes of these hosts in parallel. Raises an error afterward if a host or a volume has failed."""
-    reached = {name: run.connections[name] for name in hosts if name in run.connections}
-    on_all(reached, lambda _name, connection: _back_up(connection, run.emit))
-    unreachable = {name: run.unreachable[name] for name in hosts if name not in reached}
+    reached = {name: hosts.connections[name] for name in names if name in hosts.connections}
+    on_all(reached, lambda _name, connection: _back_up(connection, emit))
+    unreachable = {name: hosts.unreachable[name] for name in names if name not in reached}
     require_all(unreachable, "their volumes were not backed up: fix access to them")
 
 

@@ -16,8 +16,8 @@ from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.access.store import Records
-    from kbootstrap.workflows.operation.proposal import Operation
+    from kbootstrap.operations.runner.proposal import Operation
+    from kbootstrap.records.access.store import Records
 
 STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable": "yellow"}
 
@@ -36,7 +36,7 @@ def list_(
 
     Lists the unexpired kubeconfigs. Exits with 7 if a revoked one may still work.
     """
-    from kbootstrap.workflows.access.operations import UNRECORDED, list_kubeconfigs
+    from kbootstrap.records.access.listing import UNRECORDED, list_kubeconfigs
 
     cluster = options.load(inventory)
     with show_progress(Output(stderr=True), f"access list {cluster.name}"):
@@ -115,8 +115,8 @@ def revoke(
 
 def change_access(command: str, cluster: "Cluster", operation: "Operation") -> None:
     """Run an operation on kubeconfigs, with progress on standard error. Dead hosts are given up on quickly."""
-    from kbootstrap.workflows.hosts.gather import with_short_timeout
-    from kbootstrap.workflows.runner import Operator, run_operation
+    from kbootstrap.hosts.gather import with_short_timeout
+    from kbootstrap.operations.runner.runner import Operator, run_operation
 
     with show_progress(Output(stderr=True), f"{command} {cluster.name}") as emit:
         run_operation(with_short_timeout(cluster), operation, Operator(emit))

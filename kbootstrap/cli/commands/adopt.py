@@ -15,7 +15,7 @@ from kbootstrap.private import private_dir
 
 if TYPE_CHECKING:
     from kbootstrap.operations.adoption.adopt import Adopt
-    from kbootstrap.workflows.operation.proposal import Outcome, Proposal
+    from kbootstrap.operations.runner.proposal import Outcome, Proposal
 
 LAST_STEP = (
     "Last step, which cannot be undone: the inventory is replaced, kube-proxy becomes a systemd unit, CoreDNS is rolled"

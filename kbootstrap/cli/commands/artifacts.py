@@ -117,7 +117,7 @@ def _defaults(
         release = _release(kubernetes)
         return release, release.refs(), SourceSettings()
     from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.workflows.planning import artifacts
+    from kbootstrap.planning import artifacts
 
     cluster = load(inventory, local=False, files=False, foreign=True)
     cluster = replace(cluster, kubernetes=parse_version(kubernetes)) if kubernetes else cluster
@@ -125,7 +125,7 @@ def _defaults(
     if settings.origin is Origin.CACHE:  # this command fills that cache
         settings = replace(settings, origin=Origin.AUTO)
     if not layout_of(cluster).converges:
-        from kbootstrap.backups.install import foreign_artifacts
+        from kbootstrap.operations.backup.install import foreign_artifacts
 
         return (*foreign_artifacts(cluster, asks_hosts=not kubernetes), settings)
     return artifacts.release_of(cluster), tuple(dict.fromkeys(artifacts.wanted_artifacts(cluster))), settings

@@ -11,7 +11,6 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
-from kbootstrap.cli.commands.backup_volumes import show_volumes
 from kbootstrap.cli.commands.schedule import Off, When, one_schedule
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
@@ -25,8 +24,8 @@ from kbootstrap.table import Cell, Column, Table
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from kbootstrap.backups.operations import CopyCheck
-    from kbootstrap.workflows.status.backups import Overview, StoredBackup
+    from kbootstrap.health.status.backups import Overview, StoredBackup
+    from kbootstrap.operations.backup.operations import CopyCheck
 
 
 def register(app: typer.Typer) -> None:
@@ -56,11 +55,11 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.backups.install import InstallBackups
-    from kbootstrap.backups.operations import TakeBackups
     from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.model.sections.kms import backup_notice
-    from kbootstrap.workflows.operation.request import Kind, Request
+    from kbootstrap.operations.backup.install import InstallBackups
+    from kbootstrap.operations.backup.operations import TakeBackups
+    from kbootstrap.records.request import Kind, Request
 
     cluster = options.load(inventory, foreign=True)
     screen, title, operation = _screen(stderr=json_), f"backup run {cluster.name}", TakeBackups(tuple(limit or ()))
@@ -187,7 +186,7 @@ def verify(
 
     Without an ID, the nodes also read back their volumes' backups. Exits with 7 if a copy is damaged.
     """
-    from kbootstrap.backups.operations import verify_backups
+    from kbootstrap.operations.backup.operations import verify_backups
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
@@ -222,7 +221,7 @@ def prune(
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     Append-only targets are pruned from this machine, with their `prune_account`.
     """
-    from kbootstrap.backups.operations import PruneBackups
+    from kbootstrap.operations.backup.operations import PruneBackups
 
     cluster = options.load(inventory, foreign=True)
     operation = PruneBackups()
@@ -251,7 +250,7 @@ def schedule(
     A change is written to the inventory and applied to the hosts.
     """
     from kbootstrap.backups.listing import next_backup_times
-    from kbootstrap.backups.schedule import ScheduleBackups
+    from kbootstrap.operations.backup.schedule import ScheduleBackups
 
     when, off = one_schedule(when, off=off)
     if when is not None or off:
@@ -271,3 +270,21 @@ def schedule(
     for host, moment in next_runs.items():
         table.row(host, moment or "no timer")
     console.print(table)
+
+
+def show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
+    """Print a table of the volumes in each host's last volume backup, and the warnings and failures."""
+    table = Table("", "volume of claim", Column("host", drop=1), "restorable from", "last good backup", wide=wide)
+    volumes = [(host, volume) for host, run in found.volumes.items() for volume in run.volumes]
+    for host, volume in volumes:
+        mark = ("✗", "red") if volume.error else ("✓", "green")
+        table.row(
+            mark, f"{volume.namespace}/{volume.claim}", host, volume.since or "-", volume.last_good or ("none", "red")
+        )
+    if volumes:
+        console.print(table)
+    for volume in (volume for _, volume in volumes if volume.warning):
+        console.print(f"[yellow]![/] {escape(f'{volume.namespace}/{volume.claim}: {volume.warning}')}")
+    for host, run in found.volumes.items():
+        for failure in run.failures:
+            console.print(f"[red]✗[/] [bold]{escape(host)}[/]: the last volume backup failed: {escape(failure)}")

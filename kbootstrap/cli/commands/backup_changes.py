@@ -9,7 +9,7 @@ from rich.markup import escape
 from kbootstrap.cli.terminal.formatting import format_duration
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.status.backups import Overview
+    from kbootstrap.health.status.backups import Overview
 
 GAP_SHOWN_SECONDS = 24 * 3600
 WINDOWS_SHOWN = 12

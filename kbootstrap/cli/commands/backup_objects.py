@@ -22,8 +22,8 @@ from kbootstrap.table import Column, Table
 if TYPE_CHECKING:
     from kbootstrap.backups.objects.api import Key
     from kbootstrap.backups.objects.readiness import Workload
-    from kbootstrap.backups.objects.restore import ObjectRestore
     from kbootstrap.model.cluster import Cluster
+    from kbootstrap.operations.restore.objects import ObjectRestore
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")

@@ -89,7 +89,7 @@ def rehearse(
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
-        from kbootstrap.backups import rehearsal_schedule as timers
+        from kbootstrap.operations.backup import rehearsal_schedule as timers
 
         paths = inventory.absolute(), key, origin, keys.absolute() if keys else None
         console.print(
@@ -128,7 +128,7 @@ def runbook(
 
     The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
-    from kbootstrap.backups.restore.runbook import runbook as workflow
+    from kbootstrap.operations.restore.runbook import runbook as workflow
 
     options.require_file(inventory)
     text = workflow(options.load(inventory, foreign=True), inventory.absolute())
@@ -150,8 +150,8 @@ def export_keys(
     are printed. With --identity, checks that this key decrypts the file.
     """
     from kbootstrap.backups.archives.export import export_keys, read_exported_keys
-    from kbootstrap.backups.restore.runbook import runbook as render_runbook
     from kbootstrap.model.sections.kms import backup_notice
+    from kbootstrap.operations.restore.runbook import runbook as render_runbook
 
     options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -30,7 +30,7 @@ from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.status.certificates import Certificates
+    from kbootstrap.health.status.certificates import Certificates
 
 
 def register(app: typer.Typer) -> None:
@@ -60,7 +60,7 @@ def check(
 
     Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
     """
-    from kbootstrap.workflows.status.certificates import check_certificates
+    from kbootstrap.health.status.certificates import check_certificates
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):

@@ -16,8 +16,8 @@ from kbootstrap.formats import problems_value, to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
+    from kbootstrap.health.status.status import Status
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.status.status import Status
 
 Force = Annotated[
     bool, typer.Option("--allow-gap", "--force", help="Compact even what continuous backups have not recorded.")
@@ -35,8 +35,8 @@ def register(app: typer.Typer) -> None:
 def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: options.Json = False) -> int:
     """Show the members, the size of their databases, and alarms."""
     from kbootstrap.components.control_plane.etcd import quota_bytes
-    from kbootstrap.workflows.status.diagnosis import etcd_problems
-    from kbootstrap.workflows.status.status import read_status
+    from kbootstrap.health.rules.diagnosis import etcd_problems
+    from kbootstrap.health.status.status import read_status
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):

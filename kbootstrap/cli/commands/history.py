@@ -16,7 +16,7 @@ from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.history import PastRun
+    from kbootstrap.records.history import PastRun
 
 STYLES = {"ok": "green", "failed": "red", "interrupted": "yellow", "cut short": "yellow"}
 
@@ -36,7 +36,7 @@ def history(
 
     Every host records them in its journal.
     """
-    from kbootstrap.workflows.history import read_history
+    from kbootstrap.records.history import read_history
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"history {cluster.name}"):
@@ -88,8 +88,8 @@ def unlock(
 
     This does not stop the run. If it is still alive, stop it first.
     """
-    from kbootstrap.workflows.history import format_lock_age, lock_owners, release_locks
-    from kbootstrap.workflows.hosts.access import connect_reachable
+    from kbootstrap.hosts.connect import connect_reachable
+    from kbootstrap.records.history import format_lock_age, lock_owners, release_locks
 
     cluster = options.load(inventory, prompts=not yes, foreign=True)
     console = Output(stderr=json_)

@@ -1,7 +1,8 @@
-"""`init`, `validate`, `schema` and `inventory import`: inventory commands that contact no host."""
+"""`init`, `validate`, `schema`, `inventory import` and `inventory discover`: write and check inventories."""
 
 import json
 import os
+import shlex
 from pathlib import Path
 from textwrap import shorten
 from typing import TYPE_CHECKING, Annotated
@@ -11,9 +12,9 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.new_inventory import Force, write_inventory
+from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import add_command
-from kbootstrap.cli.commands.inventory_discover import discover
-from kbootstrap.cli.commands.inventory_recover import recover
+from kbootstrap.cli.commands.inventory_recover import SshOptions, read_existing, recover
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
@@ -237,3 +238,37 @@ def _as_value(cluster: "Cluster") -> dict[str, object]:
             {"name": host.name, "address": str(host.address), "roles": sorted(host.roles)} for host in cluster.hosts
         ],
     }
+
+
+@expand_options
+def discover(
+    host: Annotated[str, typer.Argument(metavar="[USER@]HOST[:PORT]", help="A control-plane host.")],
+    ssh: SshOptions,
+    inventory: options.NewInventory = options.DEFAULT_INVENTORY,
+    name: Annotated[str | None, typer.Option(help="Cluster name. Default: the one that kubeadm has.")] = None,
+    force: Force = False,
+) -> None:
+    """Write the inventory of a kubeadm or kubespray cluster.
+
+    Logs in to one control-plane host, and only reads.
+    """
+    from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.model.load import load_document
+    from kbootstrap.model.yaml.document import parse_document
+    from kbootstrap.operations.adoption import discover as workflow
+
+    to_stdout = inventory == options.STDIO
+    if not to_stdout:
+        read_existing(inventory)
+    text = workflow.discover(host, ssh.resolve(), name, options.print_note)
+    write_inventory(inventory, text, force=force)
+    try:
+        document = parse_document(text, inventory)
+        cluster = load_document(document, environ={}, known=None, local=False, emit=options.print_note)
+    except InvalidInput as error:
+        error.hint = "it was written as the cluster describes itself: correct these lines, then run `kbootstrap status`"
+        raise
+    option = "" if inventory in (options.DEFAULT_INVENTORY, options.STDIO) else f" -i {shlex.quote(str(inventory))}"
+    hosts, members = pluralize(len(cluster.hosts), "host"), pluralize(len(cluster.etcd_members), "etcd member")
+    found = f"{cluster.name}: Kubernetes {cluster.kubernetes} by {layout_of(cluster).tool}, {hosts}, {members}"
+    Output(stderr=to_stdout).print(f"{found}\nnext: kbootstrap status{option}", markup=False)

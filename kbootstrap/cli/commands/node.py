@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.operations.nodes.assessment import NodeAssessment
     from kbootstrap.operations.nodes.departure import Departure
-    from kbootstrap.workflows.operation.proposal import Proposal
+    from kbootstrap.operations.runner.proposal import Proposal
 
 Names = Annotated[
     list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.", autocompletion=completion.hosts)
@@ -56,8 +56,8 @@ def drain(
 
     Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
     """
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.drain import Drain
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -83,8 +83,8 @@ def fence(
 
     Once the host is confirmed to be off, its node has the out-of-service taint until `node resume`.
     """
+    from kbootstrap.hosts.gather import with_short_timeout
     from kbootstrap.operations.nodes.fence import Fence
-    from kbootstrap.workflows.hosts.gather import with_short_timeout
 
     cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
     screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
@@ -144,9 +144,9 @@ def replace(
 
     The host's etcd member is also replaced. After a failure, run it again to resume.
     """
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.assessment import NodeRequest
     from kbootstrap.operations.nodes.departure import Departure
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     request = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
@@ -175,9 +175,9 @@ def remove(
 
     The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
     """
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.assessment import NodeRequest
     from kbootstrap.operations.nodes.departure import Departure
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)

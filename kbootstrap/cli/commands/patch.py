@@ -41,9 +41,9 @@ def patch(
     Exits with 7 if a URL in the inventory's `drills.urls` failed for longer than its budget.
     """
     from kbootstrap.engine.journal import state_dir
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.upgrade.patch import Patch
     from kbootstrap.probes.reports.report import Report
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation = Patch(tuple(limit or ()), security_only, reboot, probes=probes)

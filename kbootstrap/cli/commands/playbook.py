@@ -29,10 +29,10 @@ def plan(
     limit: options.Limit = None,
 ) -> int:
     """Show what a playbook would change."""
-    from kbootstrap.workflows.converge import converge as workflow
-    from kbootstrap.workflows.converge.operation import Converge
-    from kbootstrap.workflows.converge.playbooks import load_playbook
-    from kbootstrap.workflows.operation.request import Kind, Request
+    from kbootstrap.operations.runner import converge as workflow
+    from kbootstrap.operations.up import Converge
+    from kbootstrap.planning.playbooks import load_playbook
+    from kbootstrap.records.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
@@ -55,11 +55,11 @@ def run(
     json_: options.Json = False,
 ) -> int:
     """Run a playbook."""
-    from kbootstrap.workflows.converge import converge as workflow
-    from kbootstrap.workflows.converge.operation import Converge
-    from kbootstrap.workflows.converge.playbooks import load_playbook
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.operation.request import Kind, Request
+    from kbootstrap.guards.blockers import AllowedLosses
+    from kbootstrap.operations.runner import converge as workflow
+    from kbootstrap.operations.up import Converge
+    from kbootstrap.planning.playbooks import load_playbook
+    from kbootstrap.records.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory, strict=True))
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))

@@ -19,7 +19,7 @@ from kbootstrap.grouping import MOST_LINES, grouped, named
 from kbootstrap.table import Cell, Column, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.preflight.report import HostReport, PreflightReport
+    from kbootstrap.health.preflight.report import HostReport, PreflightReport
 
 
 def register(app: typer.Typer) -> None:
@@ -36,7 +36,7 @@ def preflight(
 
     Checks the OS, clock, disks, ports and network, and changes nothing. Exits with 5 if a check fails.
     """
-    from kbootstrap.workflows.preflight.report import run_preflight
+    from kbootstrap.health.preflight.report import run_preflight
 
     cluster = replace(options.load(inventory, strict=True), all_pairs=all_pairs)
     with show_progress(Output(stderr=True), f"preflight {cluster.name}") as emit:

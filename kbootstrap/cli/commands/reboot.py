@@ -31,8 +31,8 @@ def reboot(
 
     Each host is drained first. After a failure, `resume` reboots the hosts that are left.
     """
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.upgrade.reboot import RollingReboot
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation, allowed = RollingReboot(tuple(limit or ()), only_needed), AllowedLosses(force, delete_emptydir_data)

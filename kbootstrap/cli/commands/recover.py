@@ -14,7 +14,7 @@ from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
 
 if TYPE_CHECKING:
-    from kbootstrap.backups.restore.recover import Recover
+    from kbootstrap.operations.restore.recover import Recover
 
 
 def register(app: typer.Typer) -> None:
@@ -53,8 +53,8 @@ def recover(
     Starts a new etcd cluster from the newest data on any member. Refuses while there is a quorum, or a lost host
     responds. Runs all checks and asks for confirmation first.
     """
-    from kbootstrap.backups.restore.recover import Recover
     from kbootstrap.layouts.catalogue import layout_of
+    from kbootstrap.operations.restore.recover import Recover
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
     screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)

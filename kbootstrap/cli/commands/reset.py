@@ -16,8 +16,8 @@ from kbootstrap.grouping import grouped
 
 if TYPE_CHECKING:
     from kbootstrap.operations.reset.reset import Reset
-    from kbootstrap.workflows.operation.proposal import Proposal
-    from kbootstrap.workflows.operation.run import Run
+    from kbootstrap.operations.runner.proposal import Proposal
+    from kbootstrap.operations.runner.run import Run
 
 
 def register(app: typer.Typer) -> None:

@@ -31,11 +31,11 @@ from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note
 
 if TYPE_CHECKING:
-    from kbootstrap.backups.restore.restore import Restore
-    from kbootstrap.backups.restore.undo import Undo
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
-    from kbootstrap.workflows.operation.run import Run
+    from kbootstrap.operations.restore.restore import Restore
+    from kbootstrap.operations.restore.undo import Undo
+    from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
+    from kbootstrap.operations.runner.run import Run
 
 
 def register(app: typer.Typer) -> None:
@@ -102,11 +102,11 @@ def restore(
     --object, recreates only those objects, in the running cluster.
     """
     from kbootstrap.backups.archives.finding import BackupSelection
-    from kbootstrap.backups.objects.restore import ObjectRestore
     from kbootstrap.backups.objects.scope import Scope
-    from kbootstrap.backups.restore.restore import Restore
-    from kbootstrap.backups.restore.snapshots import snapshot_name
-    from kbootstrap.backups.restore.undo import Undo
+    from kbootstrap.operations.restore.objects import ObjectRestore
+    from kbootstrap.operations.restore.restore import Restore
+    from kbootstrap.operations.restore.snapshots import snapshot_name
+    from kbootstrap.operations.restore.undo import Undo
 
     if (snapshot := snapshot_name(backup)) and any((namespaces, objects, origin, to, keys)):
         raise InvalidInput(
@@ -155,7 +155,7 @@ def restore(
 
 def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
-    from kbootstrap.backups.restore.workloads import restored_workloads
+    from kbootstrap.operations.restore.workloads import restored_workloads
 
     cluster = screen.run.cluster
     if result:
@@ -189,8 +189,8 @@ class RestoreScreen(Screen):
         self, cluster: "Cluster", operation: "Operation", show: Callable[[], None], *, yes: bool
     ) -> "Outcome":
         """Run an operation that replaces etcd's data. `show` says what it does."""
-        from kbootstrap.backups.restore.stages import drained_hosts
-        from kbootstrap.workflows.operation.proposal import Prompt
+        from kbootstrap.operations.restore.stages import drained_hosts
+        from kbootstrap.operations.runner.proposal import Prompt
 
         def review(run: "Run", proposal: "Proposal") -> None:
             show()

@@ -16,7 +16,7 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, Command, InvalidInput, PreflightFailed, advised_commands
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.operation.record import Unfinished
+    from kbootstrap.records.record import Unfinished
 
 _UNDO = ("restore", "--undo")
 _ABANDON = Advice("{} gives the operation up", "resume --abandon")
@@ -54,9 +54,9 @@ def resume(
     Runs the command that the hosts have recorded, with all its options. Of several operations, it takes the newest.
     """
     from kbootstrap.operations.resumption import Resumption
-    from kbootstrap.workflows.operation.admission import way_on
-    from kbootstrap.workflows.operation.run import Mode
-    from kbootstrap.workflows.runner import Operator, run_operation
+    from kbootstrap.operations.runner.run import Mode
+    from kbootstrap.operations.runner.runner import Operator, run_operation
+    from kbootstrap.records.admission import way_on
 
     more = [*(more or ()), *(word for name in without or () for word in ("--without", name))]
     if abandon and (rollback or more):

@@ -81,8 +81,7 @@ class Schedule:
         only_print: bool = False,
     ) -> str:
         """Install the timer and return its next run time, or with `only_print` return its units."""
-        from kbootstrap.operations import schedules
-        from kbootstrap.workflows import timers
+        from kbootstrap.operations import schedules, timers
 
         with schedules.operations_host(self.cluster, None if only_print else self.host) as systemd:
             there = schedules.find_installation(PurePosixPath(remote_inventory or inventory.absolute()), systemd)
@@ -102,8 +101,7 @@ class Schedule:
 
     def next_time(self, *, remove: bool = False) -> str:
         """Return the timer's next run time, after removing the timer if `remove`; empty if there is none."""
-        from kbootstrap.operations import schedules
-        from kbootstrap.workflows import timers
+        from kbootstrap.operations import schedules, timers
 
         with schedules.operations_host(self.cluster, self.host) as systemd:
             if remove:

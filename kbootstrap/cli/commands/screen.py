@@ -42,12 +42,12 @@ def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callabl
 
 if TYPE_CHECKING:
     from kbootstrap.engine.plan import Plan
+    from kbootstrap.guards.blockers import AllowedLosses
+    from kbootstrap.guards.drain_checks import Evictions
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.converge.losses import Confirm
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.guards.drain_checks import Evictions
-    from kbootstrap.workflows.operation.proposal import Operation, Outcome, Proposal
-    from kbootstrap.workflows.operation.run import Run
+    from kbootstrap.operations.runner.losses import Confirm
+    from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
+    from kbootstrap.operations.runner.run import Run
 
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 LOSES_DATA = "Loses data; applied only if confirmed at the prompt or with --allow-data-loss:"
@@ -99,10 +99,10 @@ class Screen:
         allowed: "AllowedLosses | None" = None,
     ) -> "Outcome":
         """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
-        from kbootstrap.workflows.guards.blockers import NO_LOSSES
-        from kbootstrap.workflows.operation.proposal import Prompt
-        from kbootstrap.workflows.operation.run import Mode
-        from kbootstrap.workflows.runner import Operator, run_operation
+        from kbootstrap.guards.blockers import NO_LOSSES
+        from kbootstrap.operations.runner.proposal import Prompt
+        from kbootstrap.operations.runner.run import Mode
+        from kbootstrap.operations.runner.runner import Operator, run_operation
 
         began, resumed = time.monotonic(), RESUMED.get()
         RESUMED.set("")
@@ -184,9 +184,9 @@ class Screen:
 
 def plan_operation(cluster: "Cluster", operation: "Operation", allowed: "AllowedLosses | None" = None) -> "Outcome":
     """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
-    from kbootstrap.workflows.guards.blockers import NO_LOSSES
-    from kbootstrap.workflows.operation.run import Mode
-    from kbootstrap.workflows.runner import Operator, run_operation
+    from kbootstrap.guards.blockers import NO_LOSSES
+    from kbootstrap.operations.runner.run import Mode
+    from kbootstrap.operations.runner.runner import Operator, run_operation
 
     with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
         return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed or NO_LOSSES))

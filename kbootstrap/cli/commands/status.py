@@ -27,7 +27,7 @@ from kbootstrap.grouping import grouped, named
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
     from kbootstrap.facts.system.updates import Updates
-    from kbootstrap.workflows.status.status import DaemonStatus, Status
+    from kbootstrap.health.status.status import DaemonStatus, Status
 
 INDENT = 15
 _WORD = re.compile(r"([✓✗?!] )?\S+")
@@ -43,10 +43,10 @@ def status(
     json_: options.Json = False,
 ) -> int:
     """Show cluster health and suggested next steps."""
-    from kbootstrap.workflows.status.diagnosis import diagnose
-    from kbootstrap.workflows.status.status import read_status
-    from kbootstrap.workflows.status.volume_diagnosis import claims_without_backup
-    from kbootstrap.workflows.status.weak_points import weak_points
+    from kbootstrap.health.rules.diagnosis import diagnose
+    from kbootstrap.health.rules.volumes import claims_without_backup
+    from kbootstrap.health.rules.weak_points import weak_points
+    from kbootstrap.health.status.status import read_status
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
@@ -79,7 +79,7 @@ def status(
 
 
 def _newest_drills(found: "Status") -> "Sequence[DrillResult]":
-    from kbootstrap.workflows.hosts.local_state import own_drills_dir
+    from kbootstrap.records.local_state import own_drills_dir
 
     directory = own_drills_dir(found.identity)
     if not directory.is_dir():
@@ -356,7 +356,7 @@ def _remote_drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterato
 
     Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
     """
-    from kbootstrap.workflows.history import CUT_SHORT
+    from kbootstrap.records.history import CUT_SHORT
 
     known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
     ours = {result.run for result in drilled}

@@ -14,7 +14,7 @@ from kbootstrap.grouping import MOST_LINES, grouped, named
 
 if TYPE_CHECKING:
     from kbootstrap.facts.kubernetes.nodes import NodeState
-    from kbootstrap.workflows.status.status import Status
+    from kbootstrap.health.status.status import Status
 
 
 def is_large(found: "Status") -> bool:

@@ -22,8 +22,8 @@ from kbootstrap.formats import problems_value, to_value
 from kbootstrap.masking.text import mask
 
 if TYPE_CHECKING:
+    from kbootstrap.health.status.status import Status
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.workflows.status.status import Status
 
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _JSON_STRING = r'"(?:\\.|[^"\\])*"'
@@ -73,7 +73,7 @@ def support_bundle(
 
 def _status_files(cluster: "Cluster", status: "Status") -> dict[str, str]:
     """Return the output of `status` with secrets masked, as text and as JSON, by file name."""
-    from kbootstrap.workflows.status.diagnosis import diagnose
+    from kbootstrap.health.rules.diagnosis import diagnose
 
     problems, text = diagnose(status, cluster.settings), io.StringIO()
     show_status(status, Output(text), wide=True)

@@ -17,7 +17,7 @@ from kbootstrap.cli.commands.status import show_weak_points
 from kbootstrap.cli.terminal.output import Output
 
 if TYPE_CHECKING:
-    from kbootstrap.workflows.status.status import Status
+    from kbootstrap.health.status.status import Status
 
 RenameFrom = Annotated[
     str,
@@ -46,11 +46,11 @@ def plan(
     json_: options.Json = False,
 ) -> int:
     """Show what `up` would change on each host (dry run)."""
-    from kbootstrap.workflows.converge import converge as workflow
-    from kbootstrap.workflows.converge.operation import Converge
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook
-    from kbootstrap.workflows.converge.saved_plan import to_saved_plan
-    from kbootstrap.workflows.operation.request import Kind, Request
+    from kbootstrap.operations.runner import converge as workflow
+    from kbootstrap.operations.up import Converge
+    from kbootstrap.planning.playbooks import builtin_playbook
+    from kbootstrap.planning.saved_plan import to_saved_plan
+    from kbootstrap.records.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory))
     playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
@@ -86,14 +86,14 @@ def up(
 
     Installs a new cluster, resumes a partial installation, or corrects drift.
     """
-    from kbootstrap.workflows.converge import converge as workflow
-    from kbootstrap.workflows.converge.operation import Converge
-    from kbootstrap.workflows.converge.playbooks import builtin_playbook
-    from kbootstrap.workflows.converge.saved_plan import load_saved_plan
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
-    from kbootstrap.workflows.operation.request import Kind, Request
-    from kbootstrap.workflows.status.ready import require_healthy_after
-    from kbootstrap.workflows.status.weak_points import unprotected
+    from kbootstrap.guards.blockers import AllowedLosses
+    from kbootstrap.health.ready import require_healthy_after
+    from kbootstrap.health.rules.weak_points import unprotected
+    from kbootstrap.operations.runner import converge as workflow
+    from kbootstrap.operations.up import Converge
+    from kbootstrap.planning.playbooks import builtin_playbook
+    from kbootstrap.planning.saved_plan import load_saved_plan
+    from kbootstrap.records.request import Kind, Request
 
     cluster = source.apply_to(options.load(inventory))
     approved = load_saved_plan(saved_plan) if saved_plan else None

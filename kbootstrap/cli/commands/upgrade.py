@@ -29,11 +29,11 @@ from kbootstrap.table import Column, Table
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.model.versions import Version
+    from kbootstrap.operations.runner.proposal import Proposal
+    from kbootstrap.operations.runner.run import Run
     from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade
     from kbootstrap.probes.recording import Observation
     from kbootstrap.probes.reports.report import Report
-    from kbootstrap.workflows.operation.proposal import Proposal
-    from kbootstrap.workflows.operation.run import Run
 
 
 def register(app: typer.Typer) -> None:
@@ -85,8 +85,8 @@ def upgrade(
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
     from kbootstrap.engine.journal import state_dir
+    from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.upgrade import upgrade as workflow
-    from kbootstrap.workflows.guards.blockers import AllowedLosses
 
     if not (only_plan or keep_inventory):
         options.require_file(inventory, options.KEEP_HINT)

@@ -15,8 +15,8 @@ from kbootstrap.errors import CheckFailed, InvalidInput
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
+    from kbootstrap.operations.runner.run import Run
     from kbootstrap.verify.reports.report import Report
-    from kbootstrap.workflows.operation.run import Run
 
 
 def register(app: typer.Typer) -> None:
@@ -74,7 +74,7 @@ def verify(
 def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
     """Verify the cluster after a repair, unless what that had to leave alone would fail it. Return the exit code."""
     from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.workflows.operation.request import Kind
+    from kbootstrap.records.request import Kind
 
     if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
         reason = f"without {', '.join(skipped)}"

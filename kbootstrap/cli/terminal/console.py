@@ -1,19 +1,21 @@
-"""Event sinks: live progress on a terminal, plain lines without one, or JSON lines."""
+"""Event sinks: live progress with expected durations on a terminal, plain lines without one, or JSON lines."""
 
 import json
 import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from functools import cache
 from itertools import chain, repeat
+from pathlib import Path
+from statistics import median
 
 from rich.console import Group, RenderableType
 from rich.live import Live
 from rich.markup import escape
 from rich.text import Text
 
-from kbootstrap.cli.terminal.durations import expected_duration, record_duration
 from kbootstrap.cli.terminal.formatting import format_duration, phase_label, pluralize
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted, Progress, Sink
@@ -23,6 +25,13 @@ from kbootstrap.table import Column, Table
 REFRESH_PER_SECOND = 8
 INTERVALS = (2, 15, 30, 60)
 """Seconds between progress lines when there is no terminal. The last interval repeats."""
+
+
+MIN_SECONDS = 2.0
+"""Minimum duration worth recording, in seconds."""
+NO_OP_FRACTION = 0.1
+"""Runs shorter than this fraction of the usual time are not recorded: a no-op `up` does not predict a real one."""
+MAX_SAMPLES = 5
 
 
 def as_json(event: Event) -> str:
@@ -190,3 +199,38 @@ def _amount(progress: Progress) -> str:
         return f"{progress.done / 1e6:,.0f}{total}"
     total = f" / {progress.total:.0f}" if progress.total else ""
     return f"{progress.done:.0f}{total}{' packages' if progress.activity == 'building' else ''}"
+
+
+def expected_duration(name: str) -> float | None:
+    """Return how many seconds the operation `name` usually takes on this machine, or None if unknown."""
+    past = _recorded(_file()).get(name)
+    return median(past) if past else None
+
+
+def record_duration(name: str, seconds: float) -> None:
+    """Record the duration of a successful operation. Write errors are ignored."""
+    if seconds < max(MIN_SECONDS, NO_OP_FRACTION * (expected_duration(name) or 0)):
+        return
+    file = _file()
+    recorded = {**_recorded(file), name: [*_recorded(file).get(name, [])[1 - MAX_SAMPLES :], round(seconds, 1)]}
+    with suppress(OSError):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        new = file.with_suffix(".new")
+        new.write_text(json.dumps(recorded, indent=1), encoding="utf-8")
+        new.replace(file)
+    _recorded.cache_clear()
+
+
+@cache
+def _recorded(file: Path) -> Mapping[str, list[float]]:
+    """Read the recorded durations. Cached, because the progress display asks several times per second."""
+    with suppress(OSError, ValueError, AttributeError, TypeError):
+        found = json.loads(file.read_text(encoding="utf-8"))
+        return {str(name): [float(one) for one in seconds] for name, seconds in found.items()}
+    return {}
+
+
+def _file() -> Path:
+    from kbootstrap.engine.journal import state_dir
+
+    return state_dir("") / "durations.json"

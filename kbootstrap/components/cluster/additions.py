@@ -1,12 +1,12 @@
 """Add-ons, tenants and user manifests of the inventory, applied from the first control-plane host."""
 
+import re
 from collections.abc import Iterator, Mapping
 
-from kbootstrap.components.cluster import addon_files, admin_groups, runtime_classes
+from kbootstrap.components.cluster import addon_files, runtime_classes
 from kbootstrap.components.cluster.changes import NAMESPACE
 from kbootstrap.components.cluster.charts import deployed_revisions, release_steps
 from kbootstrap.components.cluster.core_addons import coredns, is_first_control_plane, rbac
-from kbootstrap.components.cluster.gateway_api import outdated_crds
 from kbootstrap.components.cluster.inventory_objects import SYSTEM_NAMESPACES, InventoryObjects, LastApplied
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.cluster.namespaces import (
@@ -19,13 +19,26 @@ from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.context import HostContext
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.facts.kubernetes.api import is_builtin
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import ManifestReader, Object, ObjectKey, ObjectOrigins
-from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.model.sections.addons import enabled_addons, serve_gateways
 from kbootstrap.model.sections.tenants import ENTRY as TENANTS
+from kbootstrap.model.versions import Version
 from kbootstrap.steps.step import Step
 
 MAX_SECRET_BYTES = 2**20
 """The size limit of a Secret (Kubernetes' MaxSecretSize). The CRDs of a large operator take a third of it."""
+
+
+ADMINS_ENTRY = "authentication.admins"
+"""The entry name among the objects that the inventory adds to the cluster. No entry of `manifests` has a dot."""
+_RBAC = "rbac.authorization.k8s.io"
+
+
+_CRD = "gateways.gateway.networking.k8s.io"
+_BUNDLE_VERSION = "gateway.networking.k8s.io/bundle-version"
+_REQUIRED = {(3, 7): (1, 5), (3, 8): (1, 7)}
+"""The Gateway API release that Traefik needs from a minor version on (its docs/content/migrate/v3.md)."""
 
 
 def pod_network(ctx: HostContext) -> list[Step]:
@@ -69,14 +82,14 @@ def _entries(ctx: HostContext) -> dict[str, tuple[Object, ...]]:
     addons = _addon_objects(ctx, known)
     tenants = tenant_objects(ctx.cluster, [item for objects in ctx.manifests.values() for item in objects])
     known |= {ObjectKey.of(item): "the inventory's tenants" for item in tenants}
-    admins = admin_groups.admin_objects(ctx.cluster)
-    known |= {ObjectKey.of(item): admin_groups.ENTRY for item in admins}
+    admins = admin_objects(ctx.cluster)
+    known |= {ObjectKey.of(item): ADMINS_ENTRY for item in admins}
     classes = runtime_classes.runtime_classes(ctx.cluster)
     known |= {ObjectKey.of(item): runtime_classes.ENTRY for item in classes}
     problems = [*_problems(ctx, known), *outdated_crds(ctx)]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
-    own = {TENANTS: tenants, admin_groups.ENTRY: admins, runtime_classes.ENTRY: classes}
+    own = {TENANTS: tenants, ADMINS_ENTRY: admins, runtime_classes.ENTRY: classes}
     return {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
 
 
@@ -150,3 +163,32 @@ def _problems(ctx: HostContext, known: ObjectOrigins) -> Iterator[Problem]:
                 " a Secret, which holds 1 MiB)",
                 hint="split it into several entries under `manifests` in the inventory",
             )
+
+
+def admin_objects(cluster: Cluster) -> tuple[Object, ...]:
+    """The ClusterRoleBinding that makes the groups cluster-admin; none without groups."""
+    groups = dict.fromkeys(cluster.settings.authentication.admins)
+    binding = {
+        "apiVersion": f"{_RBAC}/v1",
+        "kind": "ClusterRoleBinding",
+        "metadata": {"name": "kbootstrap:admin-groups"},
+        "roleRef": {"apiGroup": _RBAC, "kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"apiGroup": _RBAC, "kind": "Group", "name": group} for group in groups],
+    }
+    return (binding,) if groups else ()
+
+
+def outdated_crds(ctx: HostContext) -> Iterator[Problem]:
+    """Report Gateway API CRDs too old for Traefik, which would serve Ingresses but wait forever for missing kinds."""
+    if not serve_gateways(ctx.cluster.settings.addons):
+        return
+    traefik = Version.parse(ctx.release.versions["traefik"])
+    needed = max((api for since, api in _REQUIRED.items() if since <= (traefik.major, traefik.minor)), default=(0, 0))
+    for name, objects in ctx.manifests.items():
+        for metadata in (item["metadata"] for item in objects if item["metadata"]["name"] == _CRD):
+            found = re.match(r"v(\d+)\.(\d+)", (metadata.get("annotations") or {}).get(_BUNDLE_VERSION, ""))
+            if found and (int(found[1]), int(found[2])) < needed:
+                yield Problem(
+                    f"manifests.{name}: Traefik {traefik} cannot work with the CRDs of Gateway API {found[0]}",
+                    hint="use standard-install.yaml of Gateway API v{}.{} or later".format(*needed),
+                )

@@ -1,8 +1,10 @@
 """The core objects of every cluster: RBAC for its components, and DNS. Applied from the first control-plane host."""
 
-from collections.abc import Mapping
+import json
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
+from http import HTTPStatus
 from ipaddress import IPv4Address, IPv6Address
 from typing import Any
 
@@ -10,23 +12,30 @@ import yaml
 
 from kbootstrap.components.cluster.corefile import METRICS_PORT, corefile
 from kbootstrap.components.cluster.kubeadm_objects import RELEASE_COREDNS, remove_kube_proxy
+from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import Manifests
-from kbootstrap.components.cluster.retired_cas import RetiredCas
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api_requests import Request
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS, UNINITIALIZED
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.model.sections.dns import FORMER_PORT, PORT
+from kbootstrap.pki.ca import Pki
 from kbootstrap.render.renderer import render, render_file
-from kbootstrap.steps.step import Step
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 DNS_REPLICAS = 2
 DNS_WORKLOADS = "deployment,daemonset --selector=k8s-app=kube-dns"
 """kubectl's arguments for all of CoreDNS in kube-system."""
+
+
+_NAME = "extension-apiserver-authentication"
+_CONFIG_MAP = Request(f"/api/v1/namespaces/kube-system/configmaps/{_NAME}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,3 +155,32 @@ def _coredns(ctx: HostContext) -> Manifests:
         local=LOCAL_DNS if ctx.fast_failover and len(cluster.nodes) > 1 else "",
     )
     return Manifests.from_yaml("coredns", render("addons/coredns.yaml.j2", context))
+
+
+@dataclass(frozen=True, slots=True)
+class RetiredCas:
+    """A step that resets the ConfigMap to the cluster's CAs if it has a retired one, or cannot be read.
+
+    The apiservers add their CAs to it, but remove one only when it expires (k8s.io/kubernetes,
+    clusterauthenticationtrust). A restore brings back the CAs of its backup.
+    """
+
+    pki: Pki
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (_CONFIG_MAP,)
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        cas = {"client-ca-file": self.pki.kubernetes, "requestheader-client-ca-file": self.pki.front_proxy}
+        response = seen[_CONFIG_MAP]
+        found = "".join((response.body.get("data") or {}).get(key, "") for key in cas)
+        if response.status == HTTPStatus.OK and not self.pki.rotation.is_retired(found.encode()):
+            return None
+        patch = json.dumps({"data": {key: ca.certificate.decode(errors="replace") for key, ca in cas.items()}})
+        target = f"--namespace=kube-system configmap/{_NAME}"
+        return Change(
+            title=f"remove retired CAs from ConfigMap kube-system/{_NAME}",
+            script=f"{kubectl(f'wait --for=create {target}')} >/dev/null\n"
+            + kubectl(f"patch {target} --type=merge --patch={quote(patch)} >/dev/null"),
+            fingerprint=fingerprint("retired-cas"),
+        )

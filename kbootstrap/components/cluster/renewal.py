@@ -1,6 +1,6 @@
 """Automatic renewal of certificates: the agent's job and its timer, on every host.
 
-Control-plane hosts sign, and publish the other hosts' certificates in the API. workflows/converge/renewal.py tells the
+Control-plane hosts sign, and publish the other hosts' certificates in the API. operations/runner/renewal.py tells the
 job which certificates there are. docs/how-to/certificates.md gives the reasons for the design.
 """
 

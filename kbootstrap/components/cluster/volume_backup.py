@@ -8,7 +8,7 @@ from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import CRICTL, LIBEXEC, RESTIC
 from kbootstrap.components.cluster.kubectl import ADMIN_KUBECTL
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane.backup import (
+from kbootstrap.components.etcd.backup import (
     SEARCH_PATH,
     backup_command,
     install_binaries,

@@ -11,7 +11,7 @@ from typing import Any
 from kbootstrap.components.binaries import LIBEXEC, NODE_EXPORTER, VMAGENT
 from kbootstrap.components.certificates import local_apiserver
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane import backup
+from kbootstrap.components.etcd import backup
 from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, storage_pod_paths

@@ -1,5 +1,7 @@
 """kubelet: on every control-plane host and worker."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -15,19 +17,21 @@ from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_server
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.components.node.pods import KUBELET_UNIT
 from kbootstrap.components.node.reservations import cpu_weight, reservations
-from kbootstrap.components.node.tokens import refreshing_tokens
 from kbootstrap.components.objects import deep_merge, yaml_file
 from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, Service, flags, unit_path
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
-from kbootstrap.facts.installed.tokens import PodTokens
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.tokens import PodTokens, pods_signed_by
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
 from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
+from kbootstrap.pki.replacement import replaced_ids
+from kbootstrap.pki.rotation_record import Key, RotationRecord, Stage
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Directory, File
-from kbootstrap.steps.step import Step
+from kbootstrap.steps.step import Change, Paths, Step
 from kbootstrap.steps.unit import Unit
 
 UNIT = KUBELET_UNIT
@@ -151,3 +155,26 @@ def _config(ctx: HostContext) -> dict[str, Any]:
 
 def _taint(taint: Taint) -> dict[str, str]:
     return {"key": taint.key, **({"value": taint.value} if taint.value else {}), "effect": taint.effect}
+
+
+def refreshing_tokens(kubelet: Unit, tokens: PodTokens, rotation: RotationRecord) -> Unit:
+    """Return the step of the kubelet's unit. Once the apiservers sign with a new key, it also replaces old tokens."""
+    pair = rotation.pairs.get(Key.SERVICE_ACCOUNT)
+    if pair is None or rotation.stage != Stage.SWITCH:
+        return kubelet
+    return _TokenRefresh(kubelet.name, kubelet.inputs, tokens=tokens, old_keys=tuple(replaced_ids(pair)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _TokenRefresh(Unit):
+    """A kubelet that restarts while pods have old tokens. It caches them in memory only, so it requests new ones."""
+
+    tokens: PodTokens
+    old_keys: tuple[str, ...]
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (*Unit.needs(self), self.tokens)
+
+    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+        stale = ("pods have tokens from the old key",) if pods_signed_by(seen[self.tokens], self.old_keys) else ()
+        return Unit.diff(replace(self, faults=(*self.faults, *stale)), seen, touched)

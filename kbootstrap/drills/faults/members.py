@@ -7,11 +7,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.backups.archives.finding import BackupSelection
-from kbootstrap.backups.restore.recover import Recover
-from kbootstrap.backups.restore.restore import Restore
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.control_plane.joining import joining_member
 from kbootstrap.components.endpoint import health as endpoint
+from kbootstrap.components.etcd.joining import joining_member
+from kbootstrap.components.etcd.member_setup import member_setups
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
@@ -19,12 +18,13 @@ from kbootstrap.drills.model.measure import APPLICATION, EDGE, READS, WRITES, no
 from kbootstrap.drills.model.prerequisites import own_cluster, quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.arm import arm, drill_marker
+from kbootstrap.hosts import backup_program
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
-from kbootstrap.workflows.hosts import backup_program
-from kbootstrap.workflows.hosts.member_setup import member_setups
-from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.runner import Operator, run_operation
+from kbootstrap.operations.restore.recover import Recover
+from kbootstrap.operations.restore.restore import Restore
+from kbootstrap.operations.runner.runner import Operator, run_operation
+from kbootstrap.records.restore_record import IN_PROGRESS
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
 UNDRAIN_SECONDS = 90

@@ -9,7 +9,7 @@ from kbootstrap.drills.model.prerequisites import real_servers
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.network.ipvs import VirtualServers
-from kbootstrap.workflows.status.balancing import ipvs_entries, unused_by_directors
+from kbootstrap.health.status.balancing import ipvs_entries, unused_by_directors
 
 REMOVED = "no load balancer forwards to it"
 REMOVAL_SECONDS = 5.0

@@ -13,8 +13,8 @@ from pathlib import Path
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.opening import open_backup
 from kbootstrap.backups.archives.targets import target_sources
-from kbootstrap.backups.restore.restore import Restore
-from kbootstrap.components.control_plane import backup, etcd
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd import backup
 from kbootstrap.drills.faults.members import BACKUP_SECONDS, RESTORE_SECONDS
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
@@ -26,9 +26,10 @@ from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.restore.restore import Restore
+from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.probes.throttle import IDLE_RATE
-from kbootstrap.workflows.hosts.restore_record import IN_PROGRESS
-from kbootstrap.workflows.runner import Operator, run_operation
+from kbootstrap.records.restore_record import IN_PROGRESS
 
 WRITE_RATE = 50.0
 

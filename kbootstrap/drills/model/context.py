@@ -12,14 +12,14 @@ from kbootstrap.drills.power.power import Power
 from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.facts.kubernetes.api import all_items, request_script
+from kbootstrap.guards.vips import any_can_take_vip
+from kbootstrap.health.status.status import Status
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.guards.vips import any_can_take_vip
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.status.status import Status
+from kbootstrap.transport.parallel import on_all
 
 R = TypeVar("R")
 

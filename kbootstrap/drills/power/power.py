@@ -12,8 +12,8 @@ from pathlib import Path
 
 from kbootstrap.drills.power.watchdog import DISARM, READY, SWITCH_SECONDS
 from kbootstrap.errors import CommandFailed
+from kbootstrap.hosts.power import expand_command, run_power_command
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.hosts.power import expand_command, run_power_command
 
 WATCHDOG = (sys.executable, "-P", "-m", "kbootstrap.drills.power.watchdog")
 

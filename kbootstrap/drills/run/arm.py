@@ -13,7 +13,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.drills import DIRECTORY, MARKER_FILE, REVERTED_FILE, DrillMarker, DrillMarkerFile
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 
 UNIT = "kbootstrap-drill-undo"
 UNDO = DIRECTORY / "undo.sh"

@@ -1,10 +1,10 @@
 """Run one drill: check the steady state, arm the undo, inject the fault, observe, always undo, and evaluate."""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from kbootstrap.drills.model.context import DrillContext
@@ -20,14 +20,23 @@ from kbootstrap.drills.run.injection import inject_and_undo, max_fault_seconds
 from kbootstrap.drills.run.interrupts import interruptible
 from kbootstrap.drills.run.monitor import EventParser, monitoring
 from kbootstrap.drills.run.pod_view import pod_view
-from kbootstrap.drills.run.readers import member_readers
 from kbootstrap.drills.run.state import DrillState, describe_settings, evaluate
 from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, wait_until_no_failures, wait_until_steady
 from kbootstrap.engine.journal import JournalEntry, append_to_journals, current_time
 from kbootstrap.engine.lock import new_owner
-from kbootstrap.errors import KbootstrapError, PreflightFailed, Problem
+from kbootstrap.errors import CommandFailed, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Sink, ignore
+from kbootstrap.health.status.status import Status
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Mode, Run
+from kbootstrap.operations.runner.runner import Operator, run_operation
+from kbootstrap.probes.application import ProbeNamespace
+from kbootstrap.probes.cluster import etcd_writes
+from kbootstrap.probes.cluster.cleanup import etcd_prefix
+from kbootstrap.probes.cluster.pod import PodPace
+from kbootstrap.probes.cluster.probing import ProbeSettings, Reader, probe_cluster
 from kbootstrap.probes.pace import (
     BASELINE_SECONDS,
     BASELINE_TIMEOUT,
@@ -36,14 +45,9 @@ from kbootstrap.probes.pace import (
     wait_until_fast,
 )
 from kbootstrap.probes.recording import Recording
-from kbootstrap.workflows.history import DRILL_PREFIX
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Mode, Run
-from kbootstrap.workflows.probing.pod import PodPace
-from kbootstrap.workflows.probing.probing import ProbeSettings, probe_cluster
-from kbootstrap.workflows.runner import Operator, run_operation
-from kbootstrap.workflows.status.status import Status
+from kbootstrap.records.history import DRILL_PREFIX
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.transport.connection import Connection
 
 GRACE_SECONDS = 6.0
 """Grace period for transient problems at the start, such as a proxy that waits for three successful checks."""
@@ -56,6 +60,9 @@ POD_TIMEOUT = 2.0
 
 REQUESTS_PER_BUDGET = 5
 """How many requests of a probe should fit into the shortest outage that a drill allows."""
+
+
+READ_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -288,3 +295,23 @@ def _record_in_journals(ctx: DrillContext, state: DrillState) -> Iterator[None]:
         append_to_journals(
             ctx.connections, replace(entry, at=current_time(), outcome=outcome, seconds=seconds, error=error)
         )
+
+
+def member_readers(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, Reader]:
+    """Return a function for each connected etcd member that lists the probes' writes in it, keyed by `etcd on HOST`."""
+    return {
+        f"etcd on {member.name}": partial(_read_names, connections[member.name], layout_of(cluster).etcdctl)
+        for member in cluster.etcd_members
+        if member.name in connections
+    }
+
+
+def _read_names(connection: Connection, etcdctl: str, stage: ProbeNamespace) -> Iterator[str]:
+    """Yield the names of the objects and keys that the probes wrote, from one etcd member's local data."""
+    for prefix in (etcd_prefix(stage), etcd_writes.prefix_of(stage)):
+        command = f"{etcdctl} --command-timeout={READ_SECONDS:.0f}s get {prefix} --prefix --keys-only"
+        result = connection.run(f"{command} --consistency=s", timeout=READ_SECONDS + 10)
+        result.require("cannot read the etcd member's local data to check for lost writes")
+        if result.truncated:
+            raise CommandFailed("cannot check for lost writes: etcdctl's key list is too long", host=connection.name)
+        yield from (line.removeprefix(prefix) for line in result.text.splitlines() if line.startswith(prefix))

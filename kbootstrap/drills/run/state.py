@@ -18,12 +18,12 @@ from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.results.result import DrillResult, EventKind, Measurement, Verdict
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.errors import HostsFailed, KbootstrapError
+from kbootstrap.health.status.status import Status
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.pace import BASELINE_SECONDS, PROBER_DELAYED, Jitter, jitter, local_load, was_delayed
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.reports.summary import resolution
-from kbootstrap.workflows.status.status import Status
 
 
 @dataclass(slots=True)

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.drills.model.measure import failed_since
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.health.rules.diagnosis import degraded
+from kbootstrap.health.status.status import Status, read_basic_status
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import CILIUM
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import MAX_PARALLEL, on_all
 from kbootstrap.waiting import poll_until_empty
-from kbootstrap.workflows.hosts.parallel import MAX_PARALLEL, on_all
-from kbootstrap.workflows.status.diagnosis import degraded
-from kbootstrap.workflows.status.status import Status, read_basic_status
 
 CHECKED = ("etcd-in-sync", "nodes-ready", "dns-ready")
 """The cluster-wide checks. The rest of the steady state is what `status` reads from each host."""

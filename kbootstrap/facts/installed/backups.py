@@ -1,4 +1,4 @@
-"""Backups on an etcd host, and its record of the backups at the targets (see components/control_plane/backup.py)."""
+"""Backups on an etcd host, and its record of the backups at the targets (see components/etcd/backup.py)."""
 
 import re
 from collections.abc import Mapping, Sequence

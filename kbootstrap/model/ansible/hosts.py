@@ -1,18 +1,23 @@
 """The hosts of an Ansible inventory, with their addresses, SSH settings, labels and taints."""
 
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from ipaddress import AddressValueError, IPv4Address
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.ansible.login import Entry, import_login, note_jump_key
-from kbootstrap.model.ansible.names import host_names, is_address
 from kbootstrap.model.ansible.roles import BASTIONS, LOAD_BALANCER, members
 from kbootstrap.model.ansible.variables import ImportState, Variables, as_text
+from kbootstrap.model.cluster import MAX_NODE_NAME
 
 _NAMES = ("k8s_nodename", "node_name")
 _INTERNAL_ADDRESSES = ("ip", "access_ip", "private_ip", "internal_ip", "node_ip")
 _SSH_ADDRESSES = ("ansible_host", "ansible_ssh_host")
 """The variables with the address that other hosts use (internal) and the one that Ansible uses for SSH."""
+
+
+_INVALID = re.compile(r"[^a-z0-9]+")
 
 
 @dataclass(slots=True)
@@ -100,3 +105,38 @@ def _add_jump_host(hosts: Iterable[Host], state: ImportState) -> None:
         if "jump" not in host.login and host.ssh_address != ssh_address:
             host.login["jump"] = [f"{user}{ssh_address}{port}"]
             note_jump_key(login.get("identity_file"), host.login, state.notes)
+
+
+def is_address(text: str) -> bool:
+    """Whether this is an IPv4 address."""
+    try:
+        IPv4Address(text)
+    except AddressValueError:
+        return False
+    return True
+
+
+def host_names(names: Mapping[str, str]) -> dict[str, str]:
+    """Derive a unique valid name from each host's name. A name keeps its domain, unless it is too long with it."""
+    wanted = {host: _valid_name(name) for host, name in names.items()}
+    used: set[str] = set()
+    found = {}
+    for host in sorted(names, key=lambda host: names[host] != wanted[host]):  # unchanged names take precedence
+        label, number = wanted[host], 2
+        while label in used:
+            label, number = f"{_label(wanted[host][: MAX_NODE_NAME - 5])}-{number}", number + 1
+        used.add(label)
+        found[host] = label
+    return {host: found[host] for host in names}
+
+
+def _valid_name(name: str) -> str:
+    parts = name.strip(".").split(".")
+    if parts[-1].isdigit():  # such as an address
+        return _label(name)
+    full = ".".join(map(_label, parts))
+    return full if len(full) <= MAX_NODE_NAME else _label(parts[0])
+
+
+def _label(name: str) -> str:
+    return _INVALID.sub("-", name.lower()).strip("-")[:MAX_NODE_NAME].strip("-") or "host"

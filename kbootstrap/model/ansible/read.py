@@ -1,23 +1,30 @@
 """Import of an Ansible inventory as kbootstrap inventory text."""
 
 import os
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import yaml
+from pydantic import ValidationError
 
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import ignore
 from kbootstrap.model.ansible.convert import convert
 from kbootstrap.model.ansible.login import Entry
 from kbootstrap.model.ansible.settings import Versions
 from kbootstrap.model.ansible.source import Source
-from kbootstrap.model.ansible.validate import drop_invalid
 from kbootstrap.model.ansible.variables import ImportState, Notes
+from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.load import load_document
 from kbootstrap.model.yaml.document import parse_document
 
 _MAX_LINE_WIDTH = 10_000
+
+
+_OPTIONAL = frozenset(("network", "proxy", "kube_proxy", "kube_apiserver", "labels", "taints"))
+"""Sections and host keys that an inventory remains correct without."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,3 +69,39 @@ def _line(value: Entry) -> str:
     [(key, inner)] = value.items()
     flow = yaml.safe_dump(inner, default_flow_style=True, sort_keys=False, width=_MAX_LINE_WIDTH, allow_unicode=True)
     return f"{key}: {flow.removesuffix(chr(10)).removesuffix('...').strip()}\n"
+
+
+def drop_invalid(value: dict[str, Any], notes: Notes) -> list[Problem]:
+    """Remove invalid optional parts from `value`, with a note for each; return the remaining problems."""
+    try:
+        Inventory.model_validate(value)
+    except ValidationError as error:
+        details = error.errors(include_url=False, include_input=False)
+    else:
+        return []
+    problems, removed = [], False
+    for detail in reversed(details):  # last list items first, so that the other indices stay valid
+        location = [step for step in detail["loc"] if step != "[key]"]
+        reason = f"{'.'.join(map(str, location))}: {detail.get('ctx', {}).get('error', detail['msg'])}"
+        if not _OPTIONAL.isdisjoint(location[::2]):
+            notes.urgent[f"left out: {reason}"] += 1
+            with suppress(LookupError):  # already removed with its parent
+                _remove(value, location)
+                removed = True
+        elif detail["type"] != "missing":  # a missing address is already reported
+            problems.append(Problem(reason))
+    return drop_invalid(value, notes) if removed else problems[::-1]
+
+
+def _remove(value: dict[str, Any], location: list[str | int]) -> None:
+    """Remove the value at `location`, and any parents that become empty."""
+    *parents, last = location
+    inner: Any = value
+    for step in parents:
+        if not isinstance(inner[step], dict | list):  # a list written as one string
+            last = step
+            break
+        inner = inner[step]
+    inner.pop(last)
+    if not inner:
+        _remove(value, parents)

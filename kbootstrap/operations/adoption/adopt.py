@@ -12,7 +12,6 @@ from functools import partial
 from pathlib import Path
 
 from kbootstrap.backups.listing import list_backups
-from kbootstrap.backups.operations import TakeBackups
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.node import containerd, kubelet
 from kbootstrap.engine.plan import Plan
@@ -25,6 +24,8 @@ from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.unit_overrides import CommandOverrides
 from kbootstrap.grouping import named
+from kbootstrap.health.preflight.software import IS_MANAGED, RUNNING
+from kbootstrap.health.ready import require_healthy_after
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.setup import ARCHIVE, IN_ADOPTION, IS_FOREIGN
 from kbootstrap.model.cluster import Cluster
@@ -35,19 +36,19 @@ from kbootstrap.operations.adoption.health import require_healthy, require_reach
 from kbootstrap.operations.adoption.local_files import replace_inventory, require_writable
 from kbootstrap.operations.adoption.survey import IS_DONE, Survey, survey
 from kbootstrap.operations.adoption.undo import require_before_last_step
+from kbootstrap.operations.backup.operations import TakeBackups
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.inventory_copy import storing_inventory
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import apply_late_plan, playbook_stage
 from kbootstrap.pki.ca import Pki
+from kbootstrap.planning.initial_facts import InitialFacts, gather_initial_facts
+from kbootstrap.planning.planner import PlanContext, build_plan
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import apply_late_plan, playbook_stage
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.inventory_copy import storing_inventory
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext, build_plan, gather_initial_facts
-from kbootstrap.workflows.preflight.software import IS_MANAGED, RUNNING
-from kbootstrap.workflows.status.ready import require_healthy_after
+from kbootstrap.transport.parallel import on_all
 
 BACKUP_AGE = timedelta(days=1)
 _LACKS_UP = Succeeds(f"[ -d {ARCHIVE} ] && [ ! -e {BASELINE} ]")

@@ -26,12 +26,12 @@ from kbootstrap.operations.adoption.coredns import parse_corefile
 from kbootstrap.operations.adoption.findings import Findings
 from kbootstrap.operations.adoption.flags import daemons_of
 from kbootstrap.operations.adoption.translation import kubelet_config, proxy_config
+from kbootstrap.planning.planner import COREDNS, PlanContext
 from kbootstrap.steps.file import File
 from kbootstrap.steps.host_files import AcquiredFile
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.planning.planner import COREDNS, PlanContext
+from kbootstrap.transport.parallel import on_all
 
 Flat = Iterable[tuple[str, str]]
 Files = Mapping[PurePosixPath, File]

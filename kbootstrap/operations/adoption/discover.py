@@ -21,6 +21,7 @@ from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.etcd import ListedMember
 from kbootstrap.facts.kubernetes.nodes import node_ips
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.health.status.foreign import Addresses, is_loopback
 from kbootstrap.layouts.kubeadm import KUBEADM, MANIFESTS
 from kbootstrap.layouts.objects import KubeadmObjects, Object, SystemObjects
 from kbootstrap.layouts.setup import HostSetup, Setup
@@ -33,7 +34,6 @@ from kbootstrap.model.values.section import Section
 from kbootstrap.model.versions import API_VERSION
 from kbootstrap.model.yaml.nodes import Plain
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.status.foreign import Addresses, is_loopback
 
 HEADER = """\
 # Written by `kbootstrap inventory discover`; see `kbootstrap manual kubeadm`. `managed_by` keeps kbootstrap from

@@ -4,16 +4,15 @@ import time
 from collections.abc import Collection, Mapping
 
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem, Unhealthy
-from kbootstrap.events import Sink
+from kbootstrap.events import Sink, reported_phase
+from kbootstrap.health.rules.diagnosis import degraded
+from kbootstrap.health.status.status import read_basic_status
+from kbootstrap.hosts.connect import require_all
+from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import poll_until_empty
-from kbootstrap.workflows.hosts.access import require_all
-from kbootstrap.workflows.hosts.lost import lost_host_advice
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.status.diagnosis import degraded
-from kbootstrap.workflows.status.status import read_basic_status
 
 HEALTHY_SECONDS = 180
 """Timeout for the cluster to be healthy after a host's turn, before scaling."""

@@ -8,7 +8,8 @@ from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster.core_addons import kubeadm_proxy
 from kbootstrap.components.context import Component, HostContext
-from kbootstrap.components.control_plane import authorization, etcd, etcd_tools
+from kbootstrap.components.control_plane import authorization, etcd
+from kbootstrap.components.etcd import etcd_tools
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.components.node import cni_plugins, containerd, kube_proxy, kubelet
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX

@@ -16,6 +16,7 @@ from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.grouping import grouped, named
+from kbootstrap.health.status.foreign import is_unencrypted
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBEADM, ClusterKey
 from kbootstrap.layouts.objects import KubeadmObjects
@@ -41,9 +42,8 @@ from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.pki.rotation import parse_valid
+from kbootstrap.planning.initial_facts import InitialFacts, gather_initial_facts
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.planning.planner import InitialFacts, gather_initial_facts
-from kbootstrap.workflows.status.foreign import is_unencrypted
 
 HEADER = (
     "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see `kbootstrap manual kubeadm adoption`.\n"

@@ -8,6 +8,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.health.status.status import read_basic_status
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.setup import IN_ADOPTION
 from kbootstrap.model.cluster import Cluster, Host
@@ -15,14 +16,13 @@ from kbootstrap.model.policy.membership import quorum
 from kbootstrap.operations.adoption import steps
 from kbootstrap.operations.adoption.health import require_reachable, wait_until_healthy
 from kbootstrap.operations.adoption.survey import IS_DONE
+from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import script_stage
+from kbootstrap.records.inventory_history import recover_command
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import Change, fingerprint
-from kbootstrap.workflows.converge.apply import script_stage
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.inventory_history import recover_command
-from kbootstrap.workflows.operation.proposal import Proposal, Stage
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.status.status import read_basic_status
+from kbootstrap.transport.parallel import on_all
 
 _PLAYBOOK = Playbook(name="adopt", phases=(Phase(phase="undo"),))
 

@@ -28,22 +28,14 @@ from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.bundles.builder import BundleBuilder
-from kbootstrap.workflows.planning.addon_images import addon_images
-from kbootstrap.workflows.planning.artifacts import (
-    cluster_proxy,
-    fetch_artifacts,
-    release_of,
-    source_settings,
-    wanted_artifacts,
-)
-from kbootstrap.workflows.planning.charts import ChartPlanner
-from kbootstrap.workflows.planning.helm import local_helm
-from kbootstrap.workflows.planning.images import fetch_image
-from kbootstrap.workflows.planning.local_commands import local_binary
-from kbootstrap.workflows.planning.manifests import load_user_objects
-from kbootstrap.workflows.planning.registry_images import user_images
-from kbootstrap.workflows.planning.remote_charts import fetch_chart
-from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
+from kbootstrap.planning.artifacts import cluster_proxy, fetch_artifacts, release_of, source_settings, wanted_artifacts
+from kbootstrap.planning.charts import ChartPlanner, addon_images
+from kbootstrap.planning.helm import local_helm
+from kbootstrap.planning.images import fetch_image
+from kbootstrap.planning.local_commands import local_binary
+from kbootstrap.planning.manifests import fetch_manifest, load_user_objects
+from kbootstrap.planning.registry_images import user_images
+from kbootstrap.planning.remote_charts import fetch_chart
 
 CONTROL_MACHINE = ("python3-venv", "openssh-client")
 """The OS packages that kbootstrap itself needs."""

@@ -13,7 +13,7 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts, wanted_artifacts, with_artifact_settings
+from kbootstrap.planning.artifacts import fetch_artifacts, wanted_artifacts, with_artifact_settings
 
 
 def open_verified(path: Path, trusted: Sequence[str], emit: Sink) -> Bundle:

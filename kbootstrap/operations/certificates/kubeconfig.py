@@ -14,6 +14,8 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.digests import key_ids
@@ -22,13 +24,11 @@ from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.records.access.issued import COMMON_NAME_BYTES, ID_BYTES, IssuedKubeconfig
+from kbootstrap.records.access.listing import record_in_history
+from kbootstrap.records.access.store import Records, read_records, write_bindings, write_to_hosts
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.access.issued import COMMON_NAME_BYTES, ID_BYTES, IssuedKubeconfig
-from kbootstrap.workflows.access.operations import record_in_history
-from kbootstrap.workflows.access.store import Records, read_records, write_bindings, write_to_hosts
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 
 @dataclass(frozen=True, slots=True)

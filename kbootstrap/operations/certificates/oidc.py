@@ -12,8 +12,8 @@ from kbootstrap.model.sections.authentication import Issuer
 from kbootstrap.model.validation.server_certificates import certificates_only
 from kbootstrap.operations.certificates.kubeconfig import find_ca
 from kbootstrap.pki.kubeconfig import kubeconfig_text
-from kbootstrap.workflows.access.operations import connect_control_planes
-from kbootstrap.workflows.planning.local_files import require_files
+from kbootstrap.planning.local_files import require_files
+from kbootstrap.records.access.listing import connect_control_planes
 
 
 def choose_issuer(cluster: Cluster, name: str | None) -> str:

@@ -6,13 +6,13 @@ from datetime import timedelta
 from kbootstrap.engine.lock import run_start_time
 from kbootstrap.events import Note
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.converge.converge import PlaybookRequest
-from kbootstrap.workflows.converge.operation import Converge
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.operation.proposal import Proposal
-from kbootstrap.workflows.operation.record import Unfinished
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner.converge import PlaybookRequest
+from kbootstrap.operations.runner.proposal import Needs, Proposal
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.up import Converge
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.request import Kind, Request
 
 RESUME_WINDOW = timedelta(hours=6)
 """How long the same command resumes an interrupted run. After that, it reissues all; only `resume` continues."""

@@ -7,14 +7,14 @@ from kbootstrap.errors import Advice, CheckFailed, InvalidInput, KbootstrapError
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.validation.schema_errors import did_you_mean
 from kbootstrap.operations.certificates.kubeconfig import access_needs, control_planes
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.access.enforcement import still_allowed
+from kbootstrap.records.access.issued import IssuedKubeconfig
+from kbootstrap.records.access.listing import UNRECORDED, record_in_history, require_records
+from kbootstrap.records.access.store import Records, write_bindings, write_locally, write_to_hosts
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.waiting import retry
-from kbootstrap.workflows.access.enforcement import still_allowed
-from kbootstrap.workflows.access.issued import IssuedKubeconfig
-from kbootstrap.workflows.access.operations import UNRECORDED, record_in_history, require_records
-from kbootstrap.workflows.access.store import Records, write_bindings, write_locally, write_to_hosts
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 PROPAGATION_SECONDS = 5
 """The timeout for all apiservers to learn of a revocation, before scaling."""

@@ -14,6 +14,7 @@ from kbootstrap.checks.catalogue import CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.daemons import issuer
+from kbootstrap.components.etcd.unknown_hosts import api_nodes
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import HostSteps, Plan, Task, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
@@ -34,29 +35,28 @@ from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
 from kbootstrap.facts.installed.pki import gather_pki, pki_facts
 from kbootstrap.facts.installed.renewal import LAST_RENEWAL, LONGEST_INTERVAL, RecordedCredentials, Renewal
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.health.status.certificates import validate_certificates
+from kbootstrap.hosts.gather import GatheredFacts, gather_facts, gather_facts_over, query_hosts
+from kbootstrap.hosts.leaders import leaders_last
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.certificates.kubeconfig import control_planes
 from kbootstrap.operations.certificates.unlisted import membership_facts, unlisted_hosts
+from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import applicable_checks, script_stage
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import CLOCK_SKEW
 from kbootstrap.pki.rotation_record import PAIRS
+from kbootstrap.planning.order import batch_groups, with_batch_settings
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.renewal import ReloadedCredentials, RenewedCertificate, RestartForCredentials
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import applicable_checks, script_stage
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.unknown_hosts import api_nodes
-from kbootstrap.workflows.guards.catalogue import GUARDS
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.gather import GatheredFacts, gather_facts, gather_facts_over, query_hosts
-from kbootstrap.workflows.hosts.leaders import leaders_last
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Proposal, Stage
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.rollouts import batch_groups, with_batch_settings
-from kbootstrap.workflows.status.certificates import validate_certificates
+from kbootstrap.transport.parallel import on_all
 
 COMMAND = "certs renew --scheduled"
 LOCK_WAIT = timedelta(hours=1)

@@ -3,12 +3,12 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from kbootstrap.components.etcd.members import MEMBER_FACTS, members
+from kbootstrap.components.etcd.unknown_hosts import NODES, api_nodes
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.workflows.converge.unknown_hosts import NODES, api_nodes
-from kbootstrap.workflows.hosts.etcd import MEMBER_FACTS, members
-from kbootstrap.workflows.operation.record import holds_record
+from kbootstrap.records.record import holds_record
 
 
 def membership_facts(host: Host) -> Sequence[Fact[Any]]:

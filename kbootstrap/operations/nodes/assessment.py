@@ -3,34 +3,28 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from kbootstrap.components.etcd.alarms import NO_TRUSTED_MEMBER, corrupt_members, divergence_problem, has_corrupt_alarm
+from kbootstrap.components.etcd.members import HAS_DATA, members, read_members
+from kbootstrap.components.etcd.unknown_hosts import address_problem, moved_members, removal_hint, unknown_members
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem, Unreachable
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.pki import ClusterRemnants
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
+from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
+from kbootstrap.guards.drain_checks import Drains, drain_blockers
+from kbootstrap.health.rules.diagnosis import degraded
+from kbootstrap.health.status.status import Status, read_basic_status
+from kbootstrap.hosts.lost import is_removable, lost_host_advice
+from kbootstrap.hosts.remaining import cluster_without, with_stacked_etcd
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, removal_order
 from kbootstrap.operations.nodes.volumes import LostClaim, lost_claims
 from kbootstrap.operations.reset.steps import ResetOptions, managed_host_guard
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.alarms import (
-    NO_TRUSTED_MEMBER,
-    corrupt_members,
-    divergence_problem,
-    has_corrupt_alarm,
-)
-from kbootstrap.workflows.converge.member_hints import removal_hint, unknown_members
-from kbootstrap.workflows.converge.unknown_hosts import address_problem, moved_members
-from kbootstrap.workflows.guards.blockers import NO_LOSSES, AllowedLosses
-from kbootstrap.workflows.guards.drain_checks import Drains, drain_blockers
-from kbootstrap.workflows.hosts.etcd import HAS_DATA, members, read_members
-from kbootstrap.workflows.hosts.lost import is_removable, lost_host_advice
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.remaining import cluster_without, with_stacked_etcd
-from kbootstrap.workflows.operation.request import Kind
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.status.diagnosis import degraded
-from kbootstrap.workflows.status.status import Status, read_basic_status
+from kbootstrap.transport.parallel import on_all
 
 _REMAINS = ClusterRemnants()
 _IS_MANAGED = managed_host_guard(ResetOptions())

@@ -1,25 +1,27 @@
-"""Remove a running host from its cluster without disruption: move its clients and pods first, reset it last."""
+"""Take a host out of its cluster without disruption: move its clients and pods first, and reset it last."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import ExitStack, suppress
 
 from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.etcd.alarms import DISARM
+from kbootstrap.components.etcd.members import HAS_DATA, RETRY_HINT, query_members, remove_members
 from kbootstrap.errors import Advice, PreflightFailed, Problem
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.context import GuardContext
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.reset.reset import plan_reset
 from kbootstrap.operations.reset.steps import ResetOptions
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation import exclusive_keys, parse_valid
+from kbootstrap.records.request import Kind
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import script_stage
-from kbootstrap.workflows.guards.catalogue import GUARDS
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.etcd import HAS_DATA, remove_members
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.request import Kind
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 
 class _SkipCleanup(Exception):
@@ -71,3 +73,31 @@ def _has_node(ctx: GuardContext) -> bool:
         return False
     result = ctx.api.run(kubectl(f"get node {ctx.host.name} --ignore-not-found --output=name"))
     return bool(result.require("the node cannot be read from the API").text.strip())
+
+
+def disarm(cluster: Cluster, connections: Mapping[str, Connection], corrupt: Collection[str], emit: Sink) -> None:
+    """Remove the diverged members of the `corrupt` hosts, and disarm the alarm. Draining a node needs writes."""
+    remove_members(cluster, connections, corrupt, emit)
+    host = next(member.host for member in query_members(cluster, connections) if member.is_healthy_voter)
+    connections[host].run(DISARM).require("could not disarm etcd's CORRUPT alarm", hint=RETRY_HINT)
+    emit(Note("etcd's CORRUPT alarm is disarmed"))
+
+
+def lost_keys_warning(host: Host | None) -> str:
+    """Return the warning for a host; None stands for one whose roles are unknown."""
+    held, ending = [], []
+    if host is None or host.is_control_plane:
+        keys = "the keys of all CAs, of service account tokens and of the Secrets' encryption"
+        held, ending = [keys if host else f"its certificates and, on a control-plane host, {keys}"], ["all"]
+    elif host.is_node:
+        held, ending = ["the certificates of its kubelet and its network daemons"], ["ca"]
+    if host and host.is_etcd:
+        held.append("etcd's data, and a certificate with full access to etcd")
+        ending.append("etcd-ca")
+    others = "the passwords and TLS keys that the inventory gives this host"
+    if not held:
+        return f"its disk, unless it was wiped, holds {others}: change them"
+    return Advice(
+        f"its disk, unless it was wiped, holds {'; '.join(held)}. {{}} ends their use; also change {others}",
+        ("rotate", ending[0] if len(ending) == 1 else "all"),
+    )

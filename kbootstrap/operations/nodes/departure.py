@@ -8,33 +8,31 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from kbootstrap.components.etcd.members import HAS_DATA, INSTALLED, MEMBER_LIST, STATUS, remove_members
+from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Event, Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.etcd import AlarmKind
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.drain_checks import drained_nodes
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.nodes.assessment import NodeAssessment, NodeRequest, assess_request, wipe_key
-from kbootstrap.operations.nodes.corruption import disarm
-from kbootstrap.operations.nodes.decommissioning import decommission, require_keys_elsewhere
-from kbootstrap.operations.nodes.lost_keys import lost_keys_warning
+from kbootstrap.operations.nodes.decommissioning import decommission, disarm, lost_keys_warning, require_keys_elsewhere
+from kbootstrap.operations.nodes.deletion import delete_nodes, refuse_nodes
 from kbootstrap.operations.nodes.volumes import recreate_claims
 from kbootstrap.operations.reset.reset import plan_reset
 from kbootstrap.operations.reset.steps import ResetOptions
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_ahead, check_and_plan
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import apply_late_plan
+from kbootstrap.planning.local_files import require_kubelet_files
+from kbootstrap.planning.planner import PlanContext
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.maintenance import end_maintenance, read_record
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.effects import RemovesMember, Wipes
-from kbootstrap.workflows.converge.apply import apply_late_plan
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_ahead, check_and_plan
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.unknown_hosts import NODES
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.guards.drain_checks import drained_nodes
-from kbootstrap.workflows.hosts.etcd import HAS_DATA, INSTALLED, MEMBER_LIST, STATUS, remove_members
-from kbootstrap.workflows.hosts.maintenance import end_maintenance, read_record
-from kbootstrap.workflows.hosts.node_deletion import delete_nodes, refuse_nodes
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal, Stage, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.local_files import require_kubelet_files
-from kbootstrap.workflows.planning.planner import PlanContext
 
 PHASE = "leave"
 

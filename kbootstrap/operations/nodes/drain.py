@@ -13,31 +13,30 @@ from kbootstrap.checks.catalogue import CheckContext, leaders_elected
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.endpoint import keepalived, nginx
+from kbootstrap.components.etcd.members import members, query_members, read_members
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import Advice, InvalidInput, KbootstrapError, PreflightFailed, Problem
-from kbootstrap.events import ChangeMade, Note
+from kbootstrap.events import ChangeMade, Note, reported_phase
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.renewal import pause_timer
+from kbootstrap.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.drain import drained
+from kbootstrap.guards.lvs import out_of_lvs
+from kbootstrap.guards.vips import any_can_take_vip, vips_moved
+from kbootstrap.health.preflight.software import IS_MANAGED
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
+from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.maintenance import record_maintenance
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.guards.drain import drained
-from kbootstrap.workflows.guards.lvs import out_of_lvs
-from kbootstrap.workflows.guards.vips import any_can_take_vip, vips_moved
-from kbootstrap.workflows.hosts.etcd import members, query_members, read_members
-from kbootstrap.workflows.hosts.maintenance import record_maintenance
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.proposal import Proposal, Stage
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.preflight.software import IS_MANAGED
+from kbootstrap.transport.parallel import on_all
 
 PHASE = "drain"
 

@@ -1,9 +1,11 @@
 """`node fence`: cut a host's power, confirm that it is off, and only then let its pods start elsewhere.
 
 Three things can confirm it: `power.status`; a host that responded until its power was cut; or the operator. Any
-evidence that the host is on overrules each of them.
+evidence that the host is on overrules each of them. The absence of such evidence proves nothing: behind a network
+partition, a host shows none either.
 """
 
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
@@ -16,18 +18,21 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.fencing import BoundPod
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
 from kbootstrap.facts.kubernetes.volumes import LocalVolumes
+from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.hosts.connect import connect_unidentified
+from kbootstrap.hosts.gather import gather_facts_over
+from kbootstrap.hosts.power import expand_command, means_off, run_power_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.reference.ports import KUBELET
 from kbootstrap.operations.nodes.drain import named_host, require_redundancy, warn_of_absence
 from kbootstrap.operations.nodes.out_of_service import PAUSE_SECONDS, read_node, set_taint, wait_for_pods
-from kbootstrap.operations.nodes.power_state import activity_evidence, network_evidence, power_evidence
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import retry
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.power import expand_command, run_power_command
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 COMMAND_SECONDS = 120.0
 """The timeout of `power.turn_off`."""
@@ -36,6 +41,12 @@ OFF_SECONDS = 20.0
 
 _Step = tuple[str, str, Callable[[], object]]
 """A phase, its title and its work."""
+
+
+STATUS_SECONDS = 20.0
+"""The timeout of `power.status`."""
+RENEWAL_FRACTION = 0.3
+"""The part of its lease's duration in which a kubelet renews it: a quarter, plus jitter and the request."""
 
 
 @dataclass(slots=True)
@@ -178,3 +189,40 @@ def _pod_warnings(api: Connection, node: str, pods: list[BoundPod]) -> Iterator[
             yield f"{pod} is deleted for good: it has no controller"
         elif pod.controller == "StatefulSet" and pod.finalizers:
             yield f"{pod} is replaced only when its finalizers are removed: {', '.join(pod.finalizers)}"
+
+
+def power_evidence(ctx: GuardContext) -> Iterator[str]:
+    """Yield what `power.status` reports, unless that is "off" or the key is not set. Raises CommandFailed."""
+    if template := ctx.cluster.settings.power.status:
+        output = run_power_command(expand_command(template, ctx.host), STATUS_SECONDS * ctx.scale)
+        if not means_off(output):
+            yield f"`power.status` prints {output!r}"
+
+
+def network_evidence(ctx: GuardContext) -> Iterator[str]:
+    """Yield which control-plane hosts get a response from the kubelet's port; a refusal is one. Raises CheckFailed."""
+    port = PeerPort(ctx.host.address, KUBELET)
+    fact = PeerPorts((port,))
+    seen = gather_facts_over(ctx.cluster, ctx.connections_to(ctx.cluster.control_planes), lambda _host: (fact,)).seen
+    if not seen:
+        raise CheckFailed(f"no control-plane host could test {port}", hint="check SSH access to them")
+    if witnesses := [name for name, facts in seen.items() if facts[fact][port] != "blocked"]:
+        yield f"{port} responds to {', '.join(witnesses)}"
+
+
+def activity_evidence(ctx: GuardContext, *, login: bool) -> Iterator[str]:
+    """Yield evidence from the network, from SSH if `login` is set, and last from the node's lease, which takes time."""
+    _, before = read_node(ctx)
+    due = time.monotonic() + before.lease_seconds * RENEWAL_FRACTION
+    yield from network_evidence(ctx)
+    if login and _can_log_in(ctx):
+        yield "this machine can log in"
+    if before.node and before.node.ready != "Unknown":
+        time.sleep(max(0.0, due - time.monotonic()))
+    if read_node(ctx)[1].renewed != before.renewed:
+        yield "its kubelet renews the node's lease"
+
+
+def _can_log_in(ctx: GuardContext) -> bool:
+    with connect_unidentified(ctx.cluster, (ctx.host,)) as (connections, _):
+        return bool(connections)

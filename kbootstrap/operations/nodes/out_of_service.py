@@ -10,12 +10,12 @@ from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.kubernetes.api import with_credentials
 from kbootstrap.facts.kubernetes.fencing import BoundPod, NodeDetail, NodeDetails
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import retry
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.hosts.gather import gather_facts_over
 
 API_SECONDS = 90.0
 """The timeout for each step. etcd and the controller-manager may first have to elect new leaders."""

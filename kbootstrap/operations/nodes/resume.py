@@ -12,22 +12,22 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
+from kbootstrap.guards.balancers import return_to_proxies
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.drain import uncordon_drained
+from kbootstrap.guards.lvs import return_to_lvs
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.nodes.drain import named_host, steps_stage
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, remove_taint
-from kbootstrap.workflows.converge.apply import playbook_stage
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.guards.balancers import return_to_proxies
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.guards.drain import uncordon_drained
-from kbootstrap.workflows.guards.lvs import return_to_lvs
-from kbootstrap.workflows.hosts.maintenance import end_maintenance, record_maintenance
-from kbootstrap.workflows.operation.admission import way_on
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import playbook_stage
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.admission import way_on
+from kbootstrap.records.maintenance import end_maintenance, record_maintenance
+from kbootstrap.records.request import Kind, Request
 
 PHASE = "resume"
 

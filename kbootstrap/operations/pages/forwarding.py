@@ -10,13 +10,13 @@ from typing import NoReturn
 
 from kbootstrap.errors import CheckFailed, HostsFailed, InvalidInput, KbootstrapError, Unreachable
 from kbootstrap.events import Note, Sink
+from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.pages.catalogue import AddonPage
 from kbootstrap.operations.pages.login import create_token
 from kbootstrap.operations.pages.service import Service, find_service
 from kbootstrap.transport.connection import Connection, DialFailed
 from kbootstrap.transport.forward import LOOPBACK, close_stream, forward, listen
-from kbootstrap.workflows.hosts.access import connect_reachable
 
 NODES_AT_ONCE = 5
 """Number of nodes connected to in parallel, so that dead hosts share one SSH timeout."""

@@ -5,7 +5,7 @@ it runs. Its deletions on one host are replicated to the others.
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -16,15 +16,14 @@ from kbootstrap.components.registry import registry, replication
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.curl import CURL
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.registry.manifests import LISTING, parse_listing, untagged_images
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.maintenance import maintenance_error
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import poll
-from kbootstrap.workflows.converge.away import maintenance_error
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 COLLECT_SECONDS = 3600.0
 """Enough for a terabyte of images on a slow disk."""
@@ -39,6 +38,21 @@ _BLOCK_PUSHES = (
     f"trap 'rm -f {registry.READ_ONLY_MARKER}' EXIT; touch {registry.READ_ONLY_MARKER} && echo closed && cat"
 )
 """Blocks pushes. Exits if this machine or the connection is lost, which allows pushes again."""
+
+
+LISTING = f"""\
+cd {REGISTRY_STORAGE}/docker/registry/v2 2>/dev/null || exit 0
+find repositories -path '*/_manifests/tags/*/current/link' | while read -r link; do
+  printf 'tag %s %s\\n' "$link" "$(cat "$link")"
+done
+find repositories -path '*/_manifests/revisions/sha256/*/link' -printf 'image %p %Ts\\n'
+find repositories -path '*/_manifests/revisions/sha256/*/link' | sed 's|.*/\\([0-9a-f]*\\)/link|\\1|' | sort -u |
+  while read -r digest; do
+    data=blobs/sha256/$(printf %.2s "$digest")/$digest/data
+    ! grep -qs '"manifests"' "$data" || echo "index $digest $(grep -o 'sha256:[0-9a-f]*' "$data" | tr '\\n' ' ')"
+  done
+"""
+"""Lists tags, images and indexes, following the storage layout of Docker's registry (registry/storage/paths.go)."""
 
 
 @dataclass(slots=True)
@@ -110,3 +124,38 @@ def _delete_untagged(connection: Connection, before: datetime) -> None:
         for repository, digest in _list_untagged(connection, before)
     ]
     connection.run_script("\n".join(["set -e", *lines]), timeout=COLLECT_SECONDS).require()
+
+
+@dataclass(slots=True)
+class Manifests:
+    """Tagged digests and image push times, by repository; and the members of each index, by digest."""
+
+    tagged: dict[str, set[str]] = field(default_factory=dict)
+    images: dict[str, dict[str, float]] = field(default_factory=dict)
+    listed: dict[str, set[str]] = field(default_factory=dict)
+
+
+def parse_listing(listing: str) -> Manifests:
+    """Parse the tags, images and indexes that the LISTING script found in the registry's storage."""
+    found = Manifests()
+    for line in listing.splitlines():
+        kind, *words = line.split()
+        if kind == "index":
+            found.listed[f"sha256:{words[0]}"] = set(words[1:])
+            continue
+        repository, _, rest = words[0].removeprefix("repositories/").partition("/_manifests/")
+        if kind == "tag":
+            found.tagged.setdefault(repository, set()).add(words[1])
+        else:
+            found.images.setdefault(repository, {})[f"sha256:{rest.split('/')[-2]}"] = float(words[1])
+    return found
+
+
+def untagged_images(found: Manifests, before: float) -> Iterator[tuple[str, str]]:
+    """Yield repository and digest of the images older than `before` that no tag or tagged index references."""
+    for repository, images in found.images.items():
+        kept, new = set(), found.tagged.get(repository, set())
+        while new:
+            kept |= new
+            new = {child for digest in new for child in found.listed.get(digest, ())} - kept
+        yield from ((repository, digest) for digest, pushed in images.items() if digest not in kept and pushed < before)

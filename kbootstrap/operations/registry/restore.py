@@ -2,14 +2,14 @@
 
 from dataclasses import dataclass
 
-from kbootstrap.components.control_plane.backup import SCRIPT
+from kbootstrap.components.etcd.backup import SCRIPT
 from kbootstrap.errors import InvalidInput
+from kbootstrap.hosts.connect import require_all
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
-from kbootstrap.workflows.hosts.access import require_all
-from kbootstrap.workflows.operation.proposal import Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 SECONDS = 12 * 3600.0
 """Enough for half a terabyte at 12 MB/s."""

@@ -10,6 +10,7 @@ from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
+from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.reset.steps import (
@@ -21,16 +22,15 @@ from kbootstrap.operations.reset.steps import (
     managed_host_guard,
     volumes_dir,
 )
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import script_stage
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.apply import script_stage
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.lost import lost_host_advice
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 _LEFTOVERS = {
     "/var/log/kbootstrap (the journal)": "[ -d /var/log/kbootstrap ]",

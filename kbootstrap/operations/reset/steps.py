@@ -13,12 +13,12 @@ from kbootstrap.agent.endpoint.config import TABLE as SERVICE_TABLE
 from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_BIN, OPT
 from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver
-from kbootstrap.components.control_plane.backup import DIRECTORY as BACKUPS
 from kbootstrap.components.credentials import UNPACKED
 from kbootstrap.components.endpoint import edge, fitness, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.endpoint.handover import TABLE as HANDOVER_TABLE
 from kbootstrap.components.endpoint.keepalived import MASQUERADE_TABLE
+from kbootstrap.components.etcd.backup import DIRECTORY as BACKUPS
 from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.components.host import needrestart
 from kbootstrap.components.host import system as host_files
@@ -57,6 +57,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.operations.reset.adopted import RESTORE_FORMER_FILES
 from kbootstrap.pki import paths
+from kbootstrap.records.record import RECORD
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.effects import Wipes
 from kbootstrap.steps.file import Absent
@@ -64,7 +65,6 @@ from kbootstrap.steps.firewall import REMOVE_RULES
 from kbootstrap.steps.host_files import ReleasedFiles
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import REPLACED, Change, Step, fingerprint, quote
-from kbootstrap.workflows.operation.record import RECORD
 
 KEEP_DATA_PATH = PurePosixPath("/var/backups/kbootstrap")
 """Where --keep-data moves etcd's data, the registry's images, the keys and the host's backups."""

@@ -18,9 +18,9 @@ from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.pem import certificates, is_signed_by
 from kbootstrap.pki.replacement import replaced_ids, stranded_before
 from kbootstrap.pki.rotation_record import Key, RotationRecord
+from kbootstrap.records.access.store import describe, valid_kubeconfigs
 from kbootstrap.steps.step import quote
-from kbootstrap.workflows.access.store import describe, valid_kubeconfigs
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.transport.parallel import on_all
 
 _TOKEN_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - a type of Secret
 _OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"

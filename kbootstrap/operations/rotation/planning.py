@@ -13,6 +13,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.rotation.api import Hosts
 from kbootstrap.operations.rotation.dependents import clients, stranded_pods
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
@@ -20,9 +21,8 @@ from kbootstrap.pki.kms import configured_encryption, former_plugins
 from kbootstrap.pki.replacement import begin_rotation, keys_named
 from kbootstrap.pki.rotation_record import RotationRecord
 from kbootstrap.pki.supplied import replacement_cas
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.parallel import on_all
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.transport.parallel import on_all
 
 _SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network", "node-disks")
 """The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""

@@ -10,37 +10,37 @@ from datetime import UTC, datetime
 from functools import partial
 
 from kbootstrap.components.control_plane.pki import SECRET_MODE
+from kbootstrap.components.etcd.snapshot import DIRECTORY, snapshot_script
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, CheckFailed, Command, KbootstrapError, PreflightFailed
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.grouping import named
+from kbootstrap.hosts.backup_program import RUN_SECONDS
+from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.backup.operations import take_backups
 from kbootstrap.operations.certificates.unlisted import membership_facts, unlisted_hosts
 from kbootstrap.operations.etcd_maintenance import Maintenance, maintenance_stage
 from kbootstrap.operations.rotation import dependents
 from kbootstrap.operations.rotation.api import Hosts
-from kbootstrap.operations.rotation.backups import back_up
-from kbootstrap.operations.rotation.old_keys import delete_old_keys
 from kbootstrap.operations.rotation.planning import PlannedRotation, plan_rotation, read_pki, rotation_playbook
 from kbootstrap.operations.rotation.reencryption import reencrypt, refresh_kms_values
+from kbootstrap.operations.runner.converge import PlaybookRequest
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.up import converge_now
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import SECRETS, secretbox
 from kbootstrap.pki.kms import former_plugins, without_plugins
 from kbootstrap.pki.replacement import next_stage, retire_encryption
 from kbootstrap.pki.rotation import with_new_key
-from kbootstrap.pki.rotation_record import Key, RotationRecord, Stage
-from kbootstrap.steps.step import write_file
+from kbootstrap.pki.rotation_record import PAIRS, Key, RotationRecord, Stage
+from kbootstrap.records.maintenance import maintenance_error
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.steps.step import REPLACED, write_file
+from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import poll_until_empty
-from kbootstrap.workflows.converge.away import maintenance_error
-from kbootstrap.workflows.converge.converge import PlaybookRequest
-from kbootstrap.workflows.converge.operation import converge_now
-from kbootstrap.workflows.hosts.gather import gather_facts_over
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.hosts.phases import reported_phase
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal, action
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
 
 TOKEN_SECONDS = 150
 """Timeout for restarted kubelets to mount new tokens. They sync each pod at least every 90 s."""
@@ -273,3 +273,29 @@ def _purge_history(run: Run) -> None:
         reasons = "; ".join(problem.message for problem in error.problems)
         text = f"etcd's files keep values that the old key can read, until `kbootstrap {wanted.command}`: {reasons}"
         run.emit(Note(text, level="warning"))
+
+
+def back_up(hosts: Hosts, name: str, emit: Sink) -> str:
+    """Take a backup, or a local snapshot with this name if the inventory has no backups. Return where it is."""
+    if hosts.cluster.settings.backup.on:
+        return f"backup {', '.join(take_backups(hosts.cluster, (), emit).values())}"
+    for member in hosts.cluster.etcd_members:
+        with reported_phase(emit, "backup", member.name):
+            script = f"set -eu\n{snapshot_script(name)}"
+            hosts.connections[member.name].run_script(script, timeout=RUN_SECONDS).require("the snapshot failed")
+    return f"{DIRECTORY}/{name}-* on the etcd hosts"
+
+
+def delete_old_keys(hosts: Hosts, record: RotationRecord) -> None:
+    """Delete the earlier versions of the rotated keys on the control-plane hosts. Raises CommandFailed.
+
+    Those of the rotation's record go too: each has the keys that were new at its time.
+
+    A CA from the user's own PKI stays valid outside the cluster, and restoring an earlier backup revives any old key.
+    """
+    if not record.pairs:
+        return
+    files = (*(PAIRS[key][1] for key in record.pairs), paths.ROTATION)
+    copies = " ".join(f"{file.parent / REPLACED / file.name}.*" for file in files)
+    holders = {host.name: hosts.connections[host.name] for host in hosts.cluster.control_planes}
+    on_all(holders, lambda _name, host: host.run(f"rm -f {copies}").require("the old keys cannot be deleted"))

@@ -16,17 +16,17 @@ import yaml
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
+from kbootstrap.health.status.status import Status, all_facts, build_full_status
+from kbootstrap.hosts.connect import connect_unidentified, log_directory
+from kbootstrap.hosts.gather import gather_facts_over, without_mismatches
+from kbootstrap.hosts.identity import as_failure
 from kbootstrap.masking.data import mask_data
 from kbootstrap.masking.text import MASK, mask
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.yaml.document import is_secret, parse_document
 from kbootstrap.operations.support.hosts import FILE_BYTES, collect_host
 from kbootstrap.transport.log import newest_files
-from kbootstrap.workflows.hosts.access import connect_unidentified, log_directory
-from kbootstrap.workflows.hosts.gather import gather_facts_over, without_mismatches
-from kbootstrap.workflows.hosts.identity import as_failure
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.status.status import Status, all_facts, build_full_status
+from kbootstrap.transport.parallel import on_all
 
 ALL_HOSTS_BYTES = 16 * 2**20
 """The size limit for one file, such as a unit's journal, summed over all hosts."""

@@ -5,23 +5,16 @@ from dataclasses import replace
 
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed, PreflightFailed, Problem
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.drain_checks import plan_batches
+from kbootstrap.guards.pods import BASELINE, NO_NEW_FAILURES, ROLLOUT, broken_nodes, open_gates, wait_for_open_gates
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.converge.apply import playbook_stage
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.guards.drain_checks import plan_batches
-from kbootstrap.workflows.guards.pods import (
-    BASELINE,
-    NO_NEW_FAILURES,
-    ROLLOUT,
-    broken_nodes,
-    open_gates,
-    wait_for_open_gates,
-)
-from kbootstrap.workflows.operation.proposal import Stage
-from kbootstrap.workflows.operation.record import Unfinished
-from kbootstrap.workflows.operation.request import Kind
-from kbootstrap.workflows.operation.run import Mode, Run
-from kbootstrap.workflows.planning.planner import PlanContext
+from kbootstrap.operations.runner.proposal import Stage
+from kbootstrap.operations.runner.run import Mode, Run
+from kbootstrap.operations.runner.stages import playbook_stage
+from kbootstrap.planning.planner import PlanContext
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.request import Kind
 
 
 def rollout_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext, earlier: Sequence[Unfinished]) -> Stage:

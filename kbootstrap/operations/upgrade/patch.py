@@ -5,28 +5,28 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.control_plane.backup import RECORDER
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
+from kbootstrap.components.etcd.backup import RECORDER
 from kbootstrap.components.monitoring.watchdog import AGENT_UNITS
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.system.boot import runs_replaced_code
 from kbootstrap.facts.system.updates import Updates
+from kbootstrap.guards.turns import UNFINISHED
+from kbootstrap.guards.vips import ACTIVE
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.proposal import Needs, Proposal
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade.gates import rollout_stage
 from kbootstrap.operations.upgrade.reboot import rolling_playbook
 from kbootstrap.operations.upgrade.updates import UpdateFinder
+from kbootstrap.probes.cluster.reboots import probe_across_reboots
 from kbootstrap.probes.recording import Recording
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.guards.turns import UNFINISHED
-from kbootstrap.workflows.guards.vips import ACTIVE
-from kbootstrap.workflows.operation.proposal import Proposal
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.probing.reboots import probe_across_reboots
 
 _RESUME_KEEPALIVED = Command(
     f"start {KEEPALIVED}, which an interrupted run stopped",

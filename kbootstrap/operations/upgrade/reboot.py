@@ -15,15 +15,15 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.boot import REBOOT_MARKER, RebootDue
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.proposal import Needs, Proposal
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade.gates import rollout_stage
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.reboot import Reboot
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.converge.converge import PlaybookRequest, check_and_plan
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Proposal
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.transport.parallel import on_all
 
 _UNMARKED = "unmarked"
 """In the memory of a run that has not marked all its hosts, so that the markers do not say what is left."""

@@ -9,12 +9,12 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, LastLines
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.converge.versions import UpgradePath, previous_version
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.admission import way_on
-from kbootstrap.workflows.operation.record import Unfinished
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.planning.versions import UpgradePath, previous_version
+from kbootstrap.records.admission import way_on
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.transport.parallel import on_all
 
 JOURNAL = LastLines(HOST_JOURNAL, 200)
 

@@ -25,13 +25,13 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.updates import Updates, parse_updates
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.planning.artifacts import cluster_proxy, hosts_supplied_from_here
+from kbootstrap.planning.local_commands import run_local
 from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.planning.artifacts import cluster_proxy, hosts_supplied_from_here
-from kbootstrap.workflows.planning.local_commands import run_local
+from kbootstrap.transport.parallel import on_all
 
 SCRIPT_SECONDS = 1800
 """The timeout for a refresh or a download, including the wait for another package manager."""

@@ -7,33 +7,33 @@ from pathlib import Path
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.etcd.leaving import require_no_move
+from kbootstrap.components.etcd.unknown_hosts import api_nodes
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
 from kbootstrap.grouping import named
+from kbootstrap.guards.drain_checks import DRAINED, Evictions, drained_nodes, plan_batches
+from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import minors, skew
 from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
+from kbootstrap.operations.runner.converge import gather_and_preflight
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade.flags import flag_trials
 from kbootstrap.operations.upgrade.gates import rollout_stage
 from kbootstrap.operations.upgrade.target import default_target, request_for, reverts, unfinished_path
-from kbootstrap.probes.recording import Recording
-from kbootstrap.probes.spec import RATE
-from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.converge.away import (
-    require_in_service,
-)
-from kbootstrap.workflows.converge.converge import gather_and_preflight
-from kbootstrap.workflows.converge.etcd_move import require_no_move
-from kbootstrap.workflows.converge.immutable import require_immutable_unchanged
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.service_cidr import require_dns_moved
-from kbootstrap.workflows.converge.unknown_hosts import api_nodes
-from kbootstrap.workflows.converge.versions import (
+from kbootstrap.planning.artifacts import release_of
+from kbootstrap.planning.planner import PlanContext, build_plan
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.planning.transitions.immutable import require_immutable_unchanged
+from kbootstrap.planning.transitions.services import require_dns_moved
+from kbootstrap.planning.versions import (
     Stage,
     UpgradePath,
     absent_versions,
@@ -43,22 +43,15 @@ from kbootstrap.workflows.converge.versions import (
     rollout_stages,
     upgrade_path,
 )
-from kbootstrap.workflows.guards.drain_checks import (
-    DRAINED,
-    Evictions,
-    drained_nodes,
-    plan_batches,
-)
-from kbootstrap.workflows.hosts.lost import lost_host_advice
-from kbootstrap.workflows.hosts.parallel import on_all
-from kbootstrap.workflows.operation.proposal import Prompt, Proposal
-from kbootstrap.workflows.operation.request import Kind, Needs, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.artifacts import release_of
-from kbootstrap.workflows.planning.planner import PlanContext, build_plan
-from kbootstrap.workflows.probing.paced import probe_paced
-from kbootstrap.workflows.probing.pod import PodPace
-from kbootstrap.workflows.probing.probing import ProbeSettings
+from kbootstrap.probes.cluster.paced import probe_paced
+from kbootstrap.probes.cluster.pod import PodPace
+from kbootstrap.probes.cluster.probing import ProbeSettings
+from kbootstrap.probes.recording import Recording
+from kbootstrap.probes.spec import RATE
+from kbootstrap.records.maintenance import require_in_service
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import on_all
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
 """The guards that `--no-drain` skips."""

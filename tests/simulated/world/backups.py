@@ -5,7 +5,7 @@ import re
 
 import pyrage
 
-from kbootstrap.components.control_plane.backup import JOB, LAST_RESULT
+from kbootstrap.components.etcd.backup import JOB, LAST_RESULT
 from kbootstrap.layouts.kubeadm import FUNCTIONS
 from tests.simulated.shell.disk import Entry, to_bytes, to_text
 from tests.simulated.shell.files import archive

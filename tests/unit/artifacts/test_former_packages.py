@@ -14,7 +14,7 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, bundled_key
-from kbootstrap.components.control_plane.backup import install_binaries
+from kbootstrap.components.etcd.backup import install_binaries
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import ignore
 from tests.golden import contexts

@@ -4,7 +4,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
-from kbootstrap.workflows.status.backups import summarize
+from kbootstrap.health.status.backups import summarize
 
 NOW = datetime(2026, 11, 21, 12, 0, tzinfo=UTC)
 GOOD = BackupCopy("demo-20261121T060000Z-cp1", "cp1", NOW - timedelta(hours=6), 40, 7, 4096, 100, complete=True)

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbootstrap.cli.terminal import console, durations
+from kbootstrap.cli.terminal import console
+from kbootstrap.cli.terminal import console as durations
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import PhaseFinished, PhaseStarted, Progress

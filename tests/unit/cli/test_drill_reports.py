@@ -13,7 +13,7 @@ from kbootstrap.drills.results.store import drills_dir, save_result
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Sudo
 from kbootstrap.operations.schedules import find_installation, host_of
-from kbootstrap.workflows.timers import RemoteSystemd
+from kbootstrap.operations.timers import RemoteSystemd
 from tests.fakes import FakeConnection
 from tests.unit.drills.reports.examples import suite
 from tests.unit.workflows.preflight_facts import cluster

@@ -8,7 +8,7 @@ from pathlib import Path
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.cli.commands import drill_verify
+from kbootstrap.cli.commands import drill as drill_verify
 from kbootstrap.cli.main import run
 from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.results.result import DrillResult, Verdict

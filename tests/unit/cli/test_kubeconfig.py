@@ -11,8 +11,8 @@ from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.certificates import kubeconfig as workflow
+from kbootstrap.operations.runner import runner
 from kbootstrap.pki.issue import create_ca
-from kbootstrap.workflows import runner
 
 NOW = datetime.now(UTC)
 CA = create_ca("kubernetes-ca", "demo", NOW, 400)

@@ -12,8 +12,8 @@ from kbootstrap.drills.results.result import DrillResult
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.drills import DrillMarker
-from kbootstrap.workflows.history import PastRun
-from kbootstrap.workflows.status.status import Status, build_status
+from kbootstrap.health.status.status import Status, build_status
+from kbootstrap.records.history import PastRun
 from tests.unit.drills.reports.examples import BEGAN, refused, result
 from tests.unit.workflows.preflight_facts import cluster
 

@@ -8,15 +8,15 @@ import pytest
 from kbootstrap.cli.main import run
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed
+from kbootstrap.guards.blockers import AllowedLosses
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.runner import runner
+from kbootstrap.operations.runner.proposal import Outcome
 from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions
-from kbootstrap.workflows import runner
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.versions import UpgradePath, rollout_stages
-from kbootstrap.workflows.guards.blockers import AllowedLosses
-from kbootstrap.workflows.operation.proposal import Outcome
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.planning.versions import UpgradePath, rollout_stages
 from tests.unit.model.inventories import BASE
 from tests.unit.workflows.rollouts import ctx, everywhere, rollout, tasks_of
 

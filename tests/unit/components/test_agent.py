@@ -8,7 +8,7 @@ from zipfile import ZipFile
 
 import pytest
 
-from kbootstrap.components.agent_archive import archive, modules_of, sources
+from kbootstrap.components.agent import archive, modules_of, sources
 from kbootstrap.components.control_plane import authorization, kube_apiserver, kube_controller_manager
 from kbootstrap.components.endpoint import fitness, health, keepalived
 from kbootstrap.components.monitoring import watchdog

@@ -6,15 +6,15 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from kbootstrap.backups.restore.steps import STOPPED_UNITS
 from kbootstrap.components.binaries import OPT
-from kbootstrap.components.control_plane.backup import FAILURE_SERVICE, SERVICE, TIMER
 from kbootstrap.components.daemons import credentials, issuer
 from kbootstrap.components.endpoint.health import NODE_UNIT
+from kbootstrap.components.etcd.backup import FAILURE_SERVICE, SERVICE, TIMER
 from kbootstrap.components.footprint import ALL_UNITS, expected_units
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.reference.ports import listening_ports
 from kbootstrap.model.validation.network_checks import check_node_ports, taken_ports
+from kbootstrap.operations.restore.steps import STOPPED_UNITS
 from kbootstrap.pki import paths
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.file import File, Link

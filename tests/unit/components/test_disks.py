@@ -15,10 +15,10 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.disks import DataPlacement, Placement
 from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.health.preflight.disks import check_disks
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.host import Disks, HostPreparation
 from kbootstrap.steps.command import Command
-from kbootstrap.workflows.preflight.disks import check_disks
 from tests.local_host import standalone
 from tests.unit.workflows import preflight_facts
 

@@ -20,11 +20,11 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.pki import ClusterRemnants
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
+from kbootstrap.health.preflight.software import check_runtimes, runtime_facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.overrides import Override
 from kbootstrap.model.sections.settings import Containerd, Settings
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.preflight.runtimes import check_runtimes, runtime_facts
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.contracts.cached import program
 

@@ -19,12 +19,12 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.script import task_script
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.operations.runner.losses import confirm_losses
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.planning.planner import _gather_step_facts
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.workflows.converge.losses import confirm_losses
-from kbootstrap.workflows.planning.planner import _gather_step_facts
 from tests.e2e.small_cluster import SmallCluster, small_cluster
 from tests.golden.bare import bare
 from tests.local_host import LocalConnection

@@ -18,10 +18,10 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.operations.bundles import create
-from kbootstrap.workflows.planning.addon_images import addon_images
-from kbootstrap.workflows.planning.helm import Helm
-from kbootstrap.workflows.planning.images import ImageChooser
-from kbootstrap.workflows.planning.installed import InstalledArtifacts
+from kbootstrap.planning.charts import addon_images
+from kbootstrap.planning.helm import Helm
+from kbootstrap.planning.images import ImageChooser
+from kbootstrap.planning.installed import InstalledArtifacts
 from tests.golden import contexts
 from tests.image_registry import ImageRegistry
 from tests.local_host import LocalConnection
@@ -49,7 +49,7 @@ def helm(tmp_path: Path) -> Helm:
 @pytest.fixture
 def registry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ImageRegistry]:
     crane = program("crane")
-    monkeypatch.setattr("kbootstrap.workflows.planning.images.local_crane", lambda *_: crane)
+    monkeypatch.setattr("kbootstrap.planning.images.local_crane", lambda *_: crane)
     (tmp_path / "binary").write_text("binary")
     archive = tmp_path / "image.tar"
     write_image(archive, tmp_path / "binary", "any:1", Image(repository="any"), name="any", arch="amd64")

@@ -13,7 +13,7 @@ from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.facts.installed.backups import Location
 from kbootstrap.model.sections.backup import Keep
 from tests.golden.contexts import cluster
-from tests.unit.components.control_plane.test_backup_segments import OTHER, OWN, History
+from tests.unit.components.etcd.test_backup_segments import OTHER, OWN, History
 from tests.unit.contracts.seaweed import seaweed_server
 from tests.unit.contracts.test_rclone import RECIPIENT, backed_up
 

@@ -34,7 +34,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
 from tests.e2e.conftest import wait_until
-from tests.unit.components.control_plane.backup_world import World, make_world, target
+from tests.unit.components.etcd.backup_world import World, make_world, target
 from tests.unit.contracts.cached import program
 
 pytestmark = pytest.mark.long

@@ -16,7 +16,7 @@ from kbootstrap.components.node.markers import DNS_PORT
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.facts.network.dns import dns_query
 from kbootstrap.model.sections.dns import Plugin
-from kbootstrap.workflows.planning.dns_port import dns_port
+from kbootstrap.planning.dns_port import dns_port
 from tests.golden import contexts
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import made

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
-from kbootstrap.components.control_plane.alarms import DISARM
+from kbootstrap.components.etcd.alarms import DISARM
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from kbootstrap.layouts.catalogue import OWN
 from tests.local_host import shell

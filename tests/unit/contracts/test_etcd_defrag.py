@@ -13,7 +13,8 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.components.control_plane import defrag, etcd, kube_apiserver
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.etcd import defrag
 from kbootstrap.engine.lock import parse_owner_file, run_start_time
 from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
 from kbootstrap.layouts.catalogue import OWN

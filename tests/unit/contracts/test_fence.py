@@ -5,10 +5,10 @@ import pytest
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import CheckFailed
 from kbootstrap.events import ignore
+from kbootstrap.guards.context import GuardContext
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.operations.nodes import out_of_service
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, read_node, remove_taint, set_taint, wait_for_pods
-from kbootstrap.workflows.guards.context import GuardContext
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.contracts.loopback_cluster import Loopback, made
 

@@ -12,9 +12,9 @@ from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster.charts import Release
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.kubernetes.releases import Revision
+from kbootstrap.planning.charts import ChartPlanner
+from kbootstrap.planning.helm import Helm
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.planning.charts import ChartPlanner
-from kbootstrap.workflows.planning.helm import Helm
 from tests.golden import contexts
 from tests.unit.contracts.cached import program
 

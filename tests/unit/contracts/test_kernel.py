@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.components.cluster.core_addons import coredns
 from kbootstrap.components.cluster.manifests import Manifests
-from kbootstrap.workflows.preflight.kernel import IN_INITIAL_USER_NAMESPACE, READS_KERNEL_LOG, can_have
+from kbootstrap.health.preflight.kernel import IN_INITIAL_USER_NAMESPACE, READS_KERNEL_LOG, can_have
 from tests.golden.contexts import TOPOLOGIES, ctx
 
 pytestmark = pytest.mark.skipif(os.getuid() != 0 or shutil.which("setcap") is None, reason="needs root and libcap2-bin")

@@ -32,8 +32,8 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.records.access.issued import RBAC, IssuedKubeconfig, rbac_objects
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.access.issued import RBAC, IssuedKubeconfig, rbac_objects
 from tests.golden.contexts import cluster, ctx, pki
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import running

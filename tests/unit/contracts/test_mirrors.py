@@ -21,9 +21,9 @@ from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.manifest_sources import ManifestSource
 from kbootstrap.model.sections.registries import Registry
-from kbootstrap.workflows.planning.helm import Helm
-from kbootstrap.workflows.planning.remote_charts import fetch_chart
-from kbootstrap.workflows.planning.remote_manifests import fetch_manifest
+from kbootstrap.planning.helm import Helm
+from kbootstrap.planning.manifests import fetch_manifest
+from kbootstrap.planning.remote_charts import fetch_chart
 from tests.golden import contexts
 from tests.image_registry import ImageRegistry
 from tests.local_host import shell

@@ -23,9 +23,9 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.masking.text import mask
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.operations.nodes.volumes import LostClaim, recreate_claims
+from kbootstrap.planning.charts import ChartPlanner
+from kbootstrap.planning.helm import Helm
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.planning.charts import ChartPlanner
-from kbootstrap.workflows.planning.helm import Helm
 from tests.golden import contexts
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, diff, made

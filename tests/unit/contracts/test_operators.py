@@ -22,10 +22,10 @@ from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.facts.kubernetes.api_requests import Resources
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.model.objects.manifests import CLUSTER_SCOPED, Object
+from kbootstrap.planning.charts import ChartPlanner
+from kbootstrap.planning.helm import Helm
+from kbootstrap.planning.manifests import load_user_objects
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.planning.charts import ChartPlanner
-from kbootstrap.workflows.planning.helm import Helm
-from kbootstrap.workflows.planning.manifests import load_user_objects
 from tests.golden import contexts
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.loopback_cluster import Loopback, diff, made

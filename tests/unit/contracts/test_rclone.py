@@ -14,15 +14,15 @@ import pytest
 
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
 from kbootstrap.backups.listing import list_from_here
-from kbootstrap.components.control_plane.backup import rclone_config, target_configs
+from kbootstrap.components.etcd.backup import rclone_config, target_configs
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges
+from kbootstrap.health.status.backups import summarize
 from kbootstrap.model.sections.backup import Backup
-from kbootstrap.workflows.status.backups import summarize
 from tests.golden.contexts import cluster
-from tests.unit.components.control_plane.backup_world import World, make_world
-from tests.unit.components.control_plane.test_backup_segments import OTHER, History
+from tests.unit.components.etcd.backup_world import World, make_world
+from tests.unit.components.etcd.test_backup_segments import OTHER, History
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.seaweed import SECRET
 from tests.unit.transport.conftest import Server

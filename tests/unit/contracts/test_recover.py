@@ -10,16 +10,10 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from kbootstrap.backups.restore import survivors
-from kbootstrap.backups.restore.survivors import (
-    SNAPSHOT,
-    Survivor,
-    choose_survivor,
-    read_survivor,
-    take_snapshot,
-)
-from kbootstrap.backups.restore.wal import LogEnd
 from kbootstrap.backups.serving.on_host import host_scratch
+from kbootstrap.operations.restore import survivors
+from kbootstrap.operations.restore.survivors import SNAPSHOT, Survivor, choose_survivor, read_survivor, take_snapshot
+from kbootstrap.operations.restore.wal import LogEnd
 from tests.unit.backups.rehearsal.test_on_host import LocalHost
 from tests.unit.contracts.cached import program
 from tests.unit.contracts.test_etcd import Etcd, command, running

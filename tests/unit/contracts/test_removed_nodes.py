@@ -5,7 +5,7 @@ from tenacity import retry, stop_after_delay, wait_fixed
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.removed_nodes import RefusedNodes, admit_script
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.workflows.hosts.node_deletion import refuse_nodes
+from kbootstrap.operations.nodes.deletion import refuse_nodes
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.contracts.loopback_cluster import Loopback
 

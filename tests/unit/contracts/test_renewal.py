@@ -11,9 +11,9 @@ from kbootstrap.components.control_plane.apiserver_config import ANONYMOUS_PATHS
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.renewal import OFFERS, RenewalObjects
+from kbootstrap.operations.runner.renewal import changes_script
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file
-from kbootstrap.workflows.converge.renewal import changes_script
 from tests.e2e.small_cluster import LocalScratch
 from tests.unit.components.cluster.test_renewal import Host, pytestmark, site
 from tests.unit.contracts.loopback_cluster import loopback_cluster

@@ -8,12 +8,12 @@ from unittest.mock import Mock
 
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.opening import open_backup
-from kbootstrap.backups.restore.claims import plan_volumes
 from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.backups.volumes.restore import PROVISIONER
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
+from kbootstrap.operations.restore.claims import plan_volumes
 from tests.e2e.small_cluster import INVENTORY
 from tests.fakes import FakeConnection
 from tests.golden import contexts

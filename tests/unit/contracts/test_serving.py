@@ -14,12 +14,12 @@ from kbootstrap.backups.archives.errors import BackupDamaged, BackupIncomplete
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.moments import parse_moment
 from kbootstrap.backups.archives.sources import DirectoryPath
-from kbootstrap.backups.restore.database import served
-from kbootstrap.backups.restore.validation import require_free_space
 from kbootstrap.backups.serving.replay import read_keys
 from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.errors import CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
+from kbootstrap.operations.restore.database import served
+from kbootstrap.operations.restore.validation import require_free_space
 from kbootstrap.pki.encryption import Encryption, Provider
 from tests.e2e.small_cluster import INVENTORY, small_cluster, write_segment
 from tests.golden import contexts

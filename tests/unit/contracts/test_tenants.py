@@ -10,8 +10,8 @@ import pytest
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.tenants import tenant_objects
+from kbootstrap.health.status import new_service
 from kbootstrap.verify.support import intrusions
-from kbootstrap.workflows.status import new_service
 from tests.e2e.conftest import wait_until
 from tests.golden import contexts
 from tests.unit.contracts.loopback_cluster import Loopback, loopback_cluster

@@ -13,9 +13,9 @@ import pytest
 
 from kbootstrap.backups.archives.errors import WrongKey
 from kbootstrap.backups.volumes.index import parse_indexes
-from kbootstrap.backups.volumes.pruning import prune_volumes
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed, InvalidInput
+from kbootstrap.operations.backup.volume_pruning import prune_volumes
 from tests.unit.contracts.volume_world import UID, World, errors, pytestmark, world
 
 __all__ = ["pytestmark", "world"]

@@ -12,14 +12,12 @@ import pytest
 from kbootstrap.backups.archives.errors import WrongKey
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.volumes.checks import rehearse_volumes, verify_volumes
-from kbootstrap.backups.volumes.pruning import prune_volumes
-from kbootstrap.backups.volumes.restore import (
-    volume_stage,
-)
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.kubernetes.volumes import parse_volume
+from kbootstrap.operations.backup.volume_pruning import prune_volumes
+from kbootstrap.operations.restore.claims import volume_stage
 from tests.debian_programs import unpacked
 from tests.e2e.releases import released_template
 from tests.unit.contracts.seaweed import seaweed_server

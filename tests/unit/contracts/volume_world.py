@@ -20,20 +20,20 @@ from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.volumes import runs
 from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restores, restore_volumes
 from kbootstrap.components.cluster import volume_backup
-from kbootstrap.components.control_plane.backup import rclone_config
+from kbootstrap.components.etcd.backup import rclone_config
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
+from kbootstrap.hosts.identity import ClusterIdentity
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.backup import Backup
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.planning.artifacts import release_of
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.hosts.identity import ClusterIdentity
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.artifacts import release_of
 from tests.golden import contexts
 from tests.unit.agent.servers import CA, api_server, install
 

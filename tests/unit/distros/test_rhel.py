@@ -19,9 +19,9 @@ from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.health.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCING, check_distro
+from kbootstrap.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
-from kbootstrap.workflows.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCING, check_distro
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.workflows.preflight_facts import facts
 

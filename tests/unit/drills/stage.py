@@ -17,11 +17,11 @@ from kbootstrap.drills.power.power import Power
 from kbootstrap.drills.run.state import DrillState
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.events import Event
+from kbootstrap.health.status.status import Status
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.recording import Observation, Recording
 from kbootstrap.probes.samples import Failure, Samples, Track
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.status.status import Status
 from tests.fakes import FakeConnection
 from tests.golden.contexts import TOPOLOGIES
 

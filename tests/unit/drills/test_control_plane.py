@@ -12,7 +12,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.drills.stage import VIP, Stage
-from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
+from tests.unit.guards.stage import BOUNDARY, expect_facts
 
 NGINX, LVS, LOCAL, EXTERNAL = (TOPOLOGIES[name] for name in ("load-balancers", "lvs-dr", "local", "external-endpoint"))
 

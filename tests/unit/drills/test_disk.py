@@ -11,7 +11,7 @@ from kbootstrap.drills.faults import disk
 from kbootstrap.drills.run import steady
 from kbootstrap.facts.system.disks import DiskSpace
 from tests.unit.drills.stage import Stage
-from tests.unit.workflows.status.test_status import FREE_SPACE, fact_of, status
+from tests.unit.health.status.test_status import FREE_SPACE, fact_of, status
 
 
 @pytest.mark.parametrize(

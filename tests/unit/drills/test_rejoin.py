@@ -9,7 +9,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
-from kbootstrap.components.control_plane.joining import JoiningMember
+from kbootstrap.components.etcd.joining import JoiningMember
 
 pytestmark = pytest.mark.slow
 

@@ -15,14 +15,14 @@ from kbootstrap.drills.results.result import Limit, Measurement
 from kbootstrap.drills.run.steady import check_health
 from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.guards.vips import CAN_TAKE_VIP
+from kbootstrap.health.status.status import Status
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Power
 from kbootstrap.model.sections.settings import Timeouts
-from kbootstrap.workflows.guards.vips import CAN_TAKE_VIP
-from kbootstrap.workflows.status.status import Status
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.drills.stage import VIP, Stage, status
-from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
+from tests.unit.guards.stage import BOUNDARY, expect_facts
 
 NGINX, DR, NAT = (TOPOLOGIES[name] for name in ("load-balancers", "lvs-dr", "lvs-nat"))
 UNSYNCED = NAT

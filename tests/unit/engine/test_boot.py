@@ -5,11 +5,10 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from kbootstrap.engine import boot
-from kbootstrap.engine.boot import wait_for_reboot
+from kbootstrap.engine import runner
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.engine.runner import Runner
+from kbootstrap.engine.runner import Runner, wait_for_reboot
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BootState, RebootDue
@@ -28,7 +27,7 @@ EVERYTHING = re.compile(".*", re.DOTALL)
 
 @pytest.fixture(autouse=True)
 def fast_polling(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(boot, "POLL_SECONDS", 0.001)
+    monkeypatch.setattr(runner, "POLL_SECONDS", 0.001)
 
 
 @dataclass(slots=True)

@@ -6,7 +6,7 @@ from pydantic import ValidationError
 from kbootstrap.checks.catalogue import CHECKS
 from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import FORMER_NAMES, Phase
-from kbootstrap.workflows.guards.catalogue import GUARDS
+from kbootstrap.guards.catalogue import GUARDS
 
 
 @pytest.mark.parametrize(

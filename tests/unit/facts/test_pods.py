@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets, selects
 from kbootstrap.facts.kubernetes.pods import PodState, PodStates
-from kbootstrap.workflows.guards.baseline import Baseline
-from tests.unit.workflows.guards.workload import pod as line
-from tests.unit.workflows.guards.workload import pod_lists
+from kbootstrap.guards.pods import Baseline
+from tests.unit.guards.workload import pod as line
+from tests.unit.guards.workload import pod_lists
 
 LINES = (
     line("alone", kind="", phase="Pending", ready=False, labels={}),

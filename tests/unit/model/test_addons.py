@@ -22,9 +22,9 @@ from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.addons import PART_OF, Addons, VersionRange, enabled_addons, known_addons
 from kbootstrap.model.versions import Version
+from kbootstrap.planning.artifacts import read_inventory_files
 from kbootstrap.resources import directory
 from kbootstrap.steps.file import File
-from kbootstrap.workflows.planning.artifacts import read_inventory_files
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.model.inventories import BASE, InventoryLoader
 from tests.unit.model.test_load_balancers import applications

@@ -10,7 +10,7 @@ from kbootstrap.components.cluster.additions import inventory_objects
 from kbootstrap.errors import InvalidInput
 from kbootstrap.masking.data import mask_data
 from kbootstrap.model.proxy_config import ProxyConfig
-from kbootstrap.workflows.planning.artifacts import addon_secrets, read_inventory_files
+from kbootstrap.planning.artifacts import addon_secrets, read_inventory_files
 from tests.golden.contexts import ctx
 from tests.unit.model.inventories import BASE, InventoryLoader
 

@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.ansible.names import host_names
+from kbootstrap.model.ansible.hosts import host_names
 from kbootstrap.model.ansible.read import import_ansible
 from kbootstrap.model.ansible.settings import Versions
 from kbootstrap.model.ansible.source import Source

@@ -9,7 +9,7 @@ import yaml
 
 from kbootstrap.backups.inventory.references import list_references
 from kbootstrap.components.catalogue import COMPONENTS
-from kbootstrap.components.cluster.admin_groups import admin_objects
+from kbootstrap.components.cluster.additions import admin_objects
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.flag_files import FlagFiles, UserFile
@@ -18,10 +18,10 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.flag_files import SECTIONS, files_directory
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.pki.create import create_pki
+from kbootstrap.planning.artifacts import read_daemon_files, read_inventory_files
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import MASKED, Step
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.planning.artifacts import read_daemon_files, read_inventory_files
 from tests.golden.contexts import ctx
 from tests.local_host import due, make
 from tests.unit.model.inventories import BASE, InventoryLoader

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.model.validation.settings_checks import check_backups
-from kbootstrap.workflows.planning.artifacts import read_inventory_files
+from kbootstrap.planning.artifacts import read_inventory_files
 from tests.unit.model.inventories import BASE, InventoryLoader
 
 KEY = "age1" + "q" * 58

@@ -6,7 +6,7 @@ from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.failover import steers
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.model.reference.ports import overlay_ports
-from kbootstrap.workflows.planning.artifacts import release_of
+from kbootstrap.planning.artifacts import release_of
 from tests.unit.model.inventories import BASE
 
 CILIUM = f"{BASE}network: {{cni: cilium}}\n"

@@ -11,7 +11,7 @@ from kbootstrap.model import resolve
 from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Role, Ssh, Sudo, Taint
 from kbootstrap.model.local_files import MAX_BYTES, read_file
 from kbootstrap.model.validation import host_checks
-from kbootstrap.workflows.planning.artifacts import read_daemon_files
+from kbootstrap.planning.artifacts import read_daemon_files
 from tests.unit.model.inventories import BASE, HEAD, HOSTS, InventoryLoader
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.planning.artifacts import release_of
+from kbootstrap.planning.artifacts import release_of
 from tests.unit.model.inventories import BASE, InventoryLoader
 
 NEWEST = load_catalogue().newest()

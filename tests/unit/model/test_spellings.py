@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.components.control_plane.backup import backup
+from kbootstrap.components.etcd.backup import backup
 from kbootstrap.components.monitoring.metrics import TEXTFILE_UNIT, metrics
 from kbootstrap.components.node.registries import registries
 from kbootstrap.model.host_patterns import expand

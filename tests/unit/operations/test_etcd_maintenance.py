@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.components.control_plane import backup, defrag, etcd, kube_apiserver
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.etcd import backup, defrag
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.operations.etcd_maintenance import Maintenance, make_plan, recorded

@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.components.control_plane.backup import backup
+from kbootstrap.components.etcd.backup import backup
+from kbootstrap.hosts.remaining import cluster_without
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.document import read_text
 from kbootstrap.model.yaml.edit import replace_text, set_version, text_with_version
 from kbootstrap.model.yaml.edit_hosts import without_hosts
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.hosts.remaining import cluster_without
+from kbootstrap.planning.playbooks import builtin_playbook
 from tests.e2e.versions import NEWER
 from tests.golden import contexts
 from tests.golden.text import host_text

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.load import load_inventory
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import cluster_suites, host_suites
@@ -20,7 +21,6 @@ from kbootstrap.verify.reports.report import CLUSTER, OutcomeStatus
 from kbootstrap.verify.runner.session import SessionSpec, run_session
 from kbootstrap.verify.support.api import ApiAccess, open_api
 from kbootstrap.verify.support.kube import Kube, Object, create_client
-from kbootstrap.workflows.hosts.access import connect_hosts
 
 DIRECTORY = Path(__file__).parent / "recorded"
 API_PATHS = (

@@ -3,11 +3,11 @@
 from dataclasses import dataclass, replace
 from typing import Any
 
+from kbootstrap.components.etcd.bootstrap import IN_USE, IS_JOINING, WAS_MEMBER
+from kbootstrap.components.etcd.members import HAS_DATA, INSTALLED, MEMBER_LIST, STATUS
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import ListedMember, MemberStatus
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.converge.etcd_join import IN_USE, IS_JOINING, WAS_MEMBER
-from kbootstrap.workflows.hosts.etcd import HAS_DATA, INSTALLED, MEMBER_LIST, STATUS
 
 GOOD = MemberStatus(1, 2, "3.6.16", 655, 3, 90_000, 90_000, 860_160, 860_160, learner=False, alarms=())
 
@@ -48,3 +48,8 @@ class World:
 def world(lost: str = "", count: int = 3) -> World:
     alive = {f"cp{number}" for number in range(1, count + 1)} - {lost}
     return World([listed(number) for number in range(1, count + 1)], set(alive), set(alive))
+
+
+def no_hosts(_hosts, _facts):
+    """Stand in for `read_reachable` when no host outside the run is reachable."""
+    return {}

@@ -24,13 +24,13 @@ from kbootstrap.facts.system.services import EnabledUnits, RunningServices, Serv
 from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.facts.system.sysctls import SysctlSettings
 from kbootstrap.facts.system.unit_overrides import CommandOverrides
+from kbootstrap.health.preflight.checks import preflight_facts, preflight_findings
+from kbootstrap.health.preflight.software import IN_CONTAINER, IS_MANAGED, STATIC_PODS
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.model.versions import Version
-from kbootstrap.workflows.planning.planner import InitialFacts
-from kbootstrap.workflows.preflight.checks import preflight_facts, preflight_findings
-from kbootstrap.workflows.preflight.software import IN_CONTAINER, IS_MANAGED, STATIC_PODS
+from kbootstrap.planning.initial_facts import InitialFacts
 
 VIP = IPv4Address("198.18.0.100")
 GB = 10**9

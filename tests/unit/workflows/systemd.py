@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from kbootstrap.workflows.timers import LocalSystemd
+from kbootstrap.operations.timers import LocalSystemd
 
 
 def systemd_in(directory: Path, scope: tuple[str, ...] = ()) -> LocalSystemd:

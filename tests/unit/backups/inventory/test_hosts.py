@@ -15,10 +15,10 @@ from kbootstrap.events import Event, Note
 from kbootstrap.facts.installed import inventory as facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Host
-from kbootstrap.workflows.converge import inventory_copy
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner import inventory_copy
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from tests.local_host import LocalConnection
 from tests.unit.model.inventories import BASE, InventoryLoader
 from tests.unit.transport.conftest import Server, make_server, server

@@ -20,8 +20,8 @@ from kbootstrap.backups.serving.placement import NotRunnableHere, binaries_for_h
 from kbootstrap.errors import ArtifactError, CommandFailed, Unreachable
 from kbootstrap.events import Event, Note, ignore
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.workflows.planning.artifacts import release_of, with_artifact_settings
-from kbootstrap.workflows.planning.local_commands import local_binary
+from kbootstrap.planning.artifacts import release_of, with_artifact_settings
+from kbootstrap.planning.local_commands import local_binary
 from tests.e2e.laptop import publish_for_macos
 from tests.fakes import FakeConnection
 from tests.golden import contexts

@@ -3,8 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from kbootstrap.backups.rehearsal_schedule import RehearsalSchedule, schedule_rehearsals
-from kbootstrap.workflows.timers import LocalSystemd
+from kbootstrap.operations.backup.rehearsal_schedule import RehearsalSchedule, schedule_rehearsals
+from kbootstrap.operations.timers import LocalSystemd
 from tests.unit.workflows.systemd import recorded_calls
 
 

@@ -22,6 +22,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import inputs_digest
 from kbootstrap.model.sections.certificates import Certificates
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.operations.runner import renewal
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import needs_renewal, parse_certificate, reissue_reasons
 from kbootstrap.pki.issue import CLOCK_SKEW, create_ca, issue_certificate
@@ -31,7 +32,6 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.converge import renewal
 from tests.e2e.releases import released_template
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.agent.servers import api_server, install

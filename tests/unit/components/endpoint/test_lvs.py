@@ -10,10 +10,10 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.ipvs import RealServer, VirtualServer, VirtualServers
 from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
+from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, Step
 from kbootstrap.steps.unit import RetiredUnit, Unit, UnitAbsent
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from tests.golden.contexts import TOPOLOGIES, cluster, steps
 
 CLUSTER = TOPOLOGIES["lvs-dr"]

@@ -10,10 +10,10 @@ from kbootstrap.components.host.apparmor import IS_AS_FOUND, IS_COMPLETE
 from kbootstrap.components.host.packages import missing_packages, packages
 from kbootstrap.components.node.containerd import containerd
 from kbootstrap.facts.fact import Facts
+from kbootstrap.health.preflight.kernel import check_kernel
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.package import Packages
-from kbootstrap.workflows.preflight.kernel import check_kernel
 from tests.golden.contexts import ctx
 from tests.local_host import shell
 from tests.unit.workflows.preflight_facts import cluster, facts

@@ -8,7 +8,7 @@ from kbootstrap.components.monitoring.metrics import TEXTFILE_SCRIPT, HostMetric
 from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.formats import to_value
-from kbootstrap.workflows.history import DRILL_PREFIX
+from kbootstrap.records.history import DRILL_PREFIX
 from tests.local_host import shell, standalone
 
 RUNS = (

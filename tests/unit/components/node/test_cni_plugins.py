@@ -13,8 +13,8 @@ from kbootstrap.components.node.cni_plugins import CNI_BIN, LIST_COPIES, CniPlug
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.operations.runner.baseline import managed_paths
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.baseline import managed_paths
 
 PLUGIN = CNI_BIN / "loopback"
 

@@ -12,8 +12,8 @@ import pytest
 
 from kbootstrap.drills.power.power import SCOPE, WATCHDOG, Power, power_of, watchdog_command
 from kbootstrap.errors import CommandFailed
+from kbootstrap.hosts.power import KBOOTSTRAP, expand_command
 from kbootstrap.model.cluster import Host
-from kbootstrap.workflows.hosts.power import KBOOTSTRAP, expand_command
 from tests.unit.drills.stage import VIP
 
 LONG = 60.0

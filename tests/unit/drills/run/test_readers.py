@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbootstrap.drills.run.readers import READ_SECONDS, member_readers
+from kbootstrap.drills.run.runner import READ_SECONDS, member_readers
 from kbootstrap.errors import CommandFailed
 from kbootstrap.probes.application import ProbeNamespace
 from tests.fakes import FakeConnection

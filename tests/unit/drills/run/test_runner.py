@@ -21,16 +21,16 @@ from kbootstrap.drills.run.steady import ClusterHealth
 from kbootstrap.errors import KbootstrapError, Locked, Unreachable
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Facts
+from kbootstrap.hosts.gather import GatheredFacts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Drills, ProbeRates
+from kbootstrap.operations.runner import runner as operations
 from kbootstrap.probes import ledger
+from kbootstrap.probes.cluster.probing import ProbeSettings
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows import runner as operations
-from kbootstrap.workflows.hosts.gather import GatheredFacts
-from kbootstrap.workflows.probing.probing import ProbeSettings
 from tests.fakes import FakeConnection
 from tests.golden.contexts import TOPOLOGIES
 from tests.unit.drills.stage import ARM, HEAL, VIP, drill, status, track

@@ -15,7 +15,7 @@ from kbootstrap.errors import ArtifactError
 from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.bundles.use import use_bundle
-from kbootstrap.workflows.planning.artifacts import fetch_artifacts, release_of, wanted_artifacts
+from kbootstrap.planning.artifacts import fetch_artifacts, release_of, wanted_artifacts
 from tests.golden import contexts
 
 

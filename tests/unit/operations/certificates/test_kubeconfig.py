@@ -15,7 +15,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by, parse_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
 from tests.fakes import FakeConnection
-from tests.unit.workflows.access.world import CA, CLUSTER
+from tests.unit.records.access.world import CA, CLUSTER
 
 OPTIONS = KubeconfigOptions("ada", ("readers",), timedelta(hours=8))
 

@@ -10,6 +10,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed import renewal
 from kbootstrap.facts.installed.renewal import RecordedCredentials, Renewal, WrittenSinceStart
 from kbootstrap.facts.system.units import UnitState, UnitStatus
+from kbootstrap.operations.runner.baseline import used_credentials
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text, parse_credentials
@@ -17,7 +18,6 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.renewal import ReloadedCredentials, RenewedCertificate, RestartForCredentials
 from kbootstrap.steps.unit import Unit
-from kbootstrap.workflows.converge.baseline import used_credentials
 from tests.local_host import due, make, shell
 
 NOW = datetime.now(UTC)

@@ -7,6 +7,9 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.components.etcd import alarms as alarm_rules
+from kbootstrap.components.etcd import members as etcd_hosts
+from kbootstrap.components.etcd.members import STATUS
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import InvalidInput, PreflightFailed, Problem, Unreachable
 from kbootstrap.events import ignore
@@ -14,17 +17,14 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.etcd import EtcdHash, KeySpaceHash
 from kbootstrap.facts.installed.pki import ClusterRemnants
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
+from kbootstrap.guards.blockers import AllowedLosses
+from kbootstrap.guards.drain_checks import Drains
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.operations.nodes import assessment
 from kbootstrap.operations.nodes.assessment import NodeAssessment, NodeRequest, assess_request
-from kbootstrap.workflows.converge import alarms
-from kbootstrap.workflows.guards.blockers import AllowedLosses
-from kbootstrap.workflows.guards.drain_checks import Drains
-from kbootstrap.workflows.hosts import etcd as etcd_hosts
-from kbootstrap.workflows.hosts.etcd import STATUS
-from kbootstrap.workflows.operation.record import Unfinished
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.request import Kind, Request
 from tests.fakes import FakeConnection
 from tests.unit.workflows.etcd import World, listed, world
 from tests.unit.workflows.rollouts import ctx
@@ -42,7 +42,7 @@ class Hosts:
         self.remains: dict[str, tuple[str, ...]] = {host.name: KUBELET for host in cluster.hosts}
         self.unfinished: tuple[Unfinished, ...] = ()
         self.problems: list[Problem] = []
-        for module in (assessment, etcd_hosts, alarms):
+        for module in (assessment, etcd_hosts, alarm_rules):
             monkeypatch.setattr(module, "read_facts", self.read)
         self.alarm = ""
         self.hashes: dict[str, int] = {}

@@ -10,16 +10,16 @@ from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.system.paths import PathStat, PathState
+from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.context import GuardContext
 from kbootstrap.operations.nodes import decommissioning
 from kbootstrap.operations.nodes.decommissioning import decommission, require_keys_elsewhere
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.pki.rotation import add_readers
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
-from kbootstrap.workflows.guards.catalogue import GUARDS
-from kbootstrap.workflows.guards.context import GuardContext
-from kbootstrap.workflows.operation.request import Kind, Request
-from kbootstrap.workflows.operation.run import Run
-from tests.unit.workflows.guards.stage import Stage
+from tests.unit.guards.stage import Stage
 from tests.unit.workflows.rollouts import ctx
 
 CLUSTER = ctx(3, 1)

@@ -10,9 +10,9 @@ from kbootstrap.events import ignore
 from kbootstrap.model.policy.membership import Member, MemberState
 from kbootstrap.operations.nodes import drain
 from kbootstrap.operations.nodes.resume import resume_playbook
-from kbootstrap.workflows.operation.run import Run
+from kbootstrap.operations.runner.run import Run
 from tests.golden.contexts import TOPOLOGIES
-from tests.unit.workflows.guards.stage import Stage
+from tests.unit.guards.stage import Stage
 
 
 def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:

@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.errors import CommandFailed
-from kbootstrap.workflows.hosts.power import means_off, run_power_command
+from kbootstrap.hosts.power import means_off, run_power_command
 
 
 def is_off(script: str, seconds: float = 30) -> bool:

@@ -1,6 +1,6 @@
 """Which images a registry may delete."""
 
-from kbootstrap.operations.registry.manifests import parse_listing, untagged_images
+from kbootstrap.operations.registry.clean import parse_listing, untagged_images
 
 LISTING = """\
 tag repositories/shop/web/_manifests/tags/latest/current/link sha256:aa

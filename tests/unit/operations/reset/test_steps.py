@@ -14,9 +14,9 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Settings
 from kbootstrap.operations.reset.steps import PHASES, ResetOptions, delete_directories, managed_host_guard
+from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
 from tests.golden.contexts import TOPOLOGIES
 from tests.local_host import due, make, shell
 from tests.unit.workflows.preflight_facts import VIP, cluster

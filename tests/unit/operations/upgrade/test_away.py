@@ -14,7 +14,7 @@ from kbootstrap.facts.installed.versions import BinaryVersions
 from kbootstrap.model.policy.skew import with_version
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.upgrade.upgrade import Rollout, UpgradeOptions
-from kbootstrap.workflows.converge.versions import ETCD_VERSION, previous_version, require_etcd_upgrade_path
+from kbootstrap.planning.versions import ETCD_VERSION, previous_version, require_etcd_upgrade_path
 from tests.unit.operations.upgrade.test_upgrade import NEW, OLD, World, in_place
 from tests.unit.workflows.rollouts import ctx, everywhere
 

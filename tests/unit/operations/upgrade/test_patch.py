@@ -18,15 +18,15 @@ from kbootstrap.events import Event, Note
 from kbootstrap.facts.system.updates import Update, Updates
 from kbootstrap.operations.upgrade import patch, updates
 from kbootstrap.operations.upgrade.reboot import rolling_playbook
+from kbootstrap.planning.artifacts import with_artifact_settings
+from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
 from kbootstrap.transport.connection import Result
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.planning.artifacts import with_artifact_settings
 from tests.local_host import LocalConnection
+from tests.unit.health.status.test_status import status
 from tests.unit.steps.test_updates import Host
 from tests.unit.workflows.rollouts import ctx
-from tests.unit.workflows.status.test_status import status
 
 CLUSTER = ctx(3, 2)
 FIX = Update("some", "all", "1", "2", security=True)

@@ -12,6 +12,7 @@ import pytest
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
+from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
@@ -27,20 +28,20 @@ from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed, with_version
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.runner.away import require_quorum_without_away
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade import upgrade
 from kbootstrap.operations.upgrade.target import JOURNAL
 from kbootstrap.operations.upgrade.upgrade import NO_DRAIN_WARNING, Rollout, Upgrade, UpgradeOptions
+from kbootstrap.planning.artifacts import ClusterArtifacts
+from kbootstrap.planning.initial_facts import InitialFacts
+from kbootstrap.planning.planner import PlanContext
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
 from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change
-from kbootstrap.workflows.converge.away import require_quorum_without_away
-from kbootstrap.workflows.converge.playbooks import builtin_playbook
-from kbootstrap.workflows.converge.unknown_hosts import NODES
-from kbootstrap.workflows.converge.versions import ETCD_VERSION, VERSIONS
-from kbootstrap.workflows.operation.run import Run
-from kbootstrap.workflows.planning.artifacts import ClusterArtifacts
-from kbootstrap.workflows.planning.planner import InitialFacts, PlanContext
 from tests.fakes import FakeConnection
-from tests.unit.workflows.guards.stage import BOUNDARY, expect_facts
+from tests.unit.guards.stage import BOUNDARY, expect_facts
 from tests.unit.workflows.rollouts import ctx, everywhere, tasks_of
 
 OLD, NEW = Version(1, 36, 4), Version(1, 37, 1)

@@ -1,0 +1,137 @@
+"""etcd members and nodes whose hosts were removed from the inventory or changed their address, with advice."""
+
+from collections.abc import Collection, Iterator, Mapping
+from itertools import islice
+
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd.members import HAS_DATA, STATUS, member_list, members
+from kbootstrap.errors import Advice, PreflightFailed, Problem
+from kbootstrap.events import Note, Sink
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.etcd import ListedMember
+from kbootstrap.facts.kubernetes.nodes import ApiState, NodeState
+from kbootstrap.grouping import NAMED
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.policy.membership import Member, quorum
+
+NODES = ApiState()
+"""The cluster's nodes, read from every control-plane host."""
+
+
+SET_DATA_ASIDE = f"systemctl stop {etcd.UNIT} && mv {etcd.DATA}/member $(mktemp -d -p {etcd.DATA})"
+"""The shell command that lets a host with the data of a former etcd cluster join as a new member."""
+
+
+def recover_command(without: Collection[str]) -> str:
+    """Return the command that recovers from a lost quorum without these hosts, quoted for a message."""
+    return Advice("{}", " --without ".join(("recover", *without)))
+
+
+def unknown_members(cluster: Cluster, members: Collection[Member]) -> list[Problem]:
+    """Report etcd members that the inventory lacks. Their health is unknown, and one that is down blocks new ones."""
+    known = {host.name for host in cluster.hosts}
+    return [
+        Problem(f"etcd member {member.host} is not an etcd host in the inventory", hint=removal_hint(member.host))
+        for member in members
+        if member.host not in known
+    ]
+
+
+def removal_hint(names: str) -> str:
+    """Return a hint for removing hosts that are no longer in the inventory from the cluster."""
+    return Advice("{} removes it; if its host is still running: ", f"node remove {names} --gone") + readd_hint(names)
+
+
+def readd_hint(names: str) -> str:
+    """Return a hint for removing and resetting running hosts that are no longer in the inventory."""
+    return Advice(f"add {names} back to the inventory, then run {{}}", f"node remove {names}")
+
+
+def role_change_hint(name: str) -> str:
+    """Return a hint for a host that stops being a node but stays in the inventory."""
+    text = f"restore the previous roles of {name}; to change them, drain and reset it with {{}} first"
+    return Advice(text, ("node", "remove", name))
+
+
+def api_nodes(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[NodeState, ...]:
+    """Return the nodes that the API reports; empty if it is unreachable."""
+    views = (seen[host.name].get(NODES, None) for host in cluster.control_planes if host.name in seen)
+    return next((view.nodes for view in views if view is not None), ())
+
+
+def require_known_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Warn about etcd members and nodes that are not in the inventory, and explain how to remove them.
+
+    Raises PreflightFailed if etcd has no quorum without them, if a member is registered at a different address, or
+    if a node has lost its role.
+    """
+    _require_addresses(cluster, seen, emit)
+    voters, unknown = voters_and_unknown(cluster, seen)
+    known = [member for member in voters if member not in unknown]
+    if voters and len(known) < quorum(len(voters)):
+        names = " ".join(member.host for member in unknown)
+        raise PreflightFailed(
+            f"etcd needs {quorum(len(voters))} of its {len(voters)} members, but the inventory has only"
+            f" {len(known)}: it lacks {names}; nothing was changed",
+            hint=readd_hint(names),
+        )
+    descriptions = _describe_unknown(cluster, unknown, seen)
+    if former := [host.name for host in cluster.hosts if host.name in descriptions]:
+        raise PreflightFailed(
+            "hosts would keep running pods without a role that makes them nodes; nothing was changed",
+            [Problem(f"{name} is a node of the cluster", hint=role_change_hint(name)) for name in former],
+        )
+    for name, what in islice(descriptions.items(), NAMED):
+        emit(Note(f"{name} is {what} of the cluster but not in the inventory: {removal_hint(name)}", level="warning"))
+    if len(descriptions) > NAMED:
+        emit(Note(f"the inventory lacks {len(descriptions) - NAMED} more nodes of the cluster", level="warning"))
+
+
+def moved_members(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[Host, ListedMember]]:
+    """Yield the hosts whose etcd peer address differs from the inventory's, with their members."""
+    listed = member_list(cluster, seen)
+    addresses = {url for member in listed for url in member.peer_urls}
+    for host in cluster.etcd_members:
+        if host.name in seen and seen[host.name][HAS_DATA] and etcd.peer_url(host) not in addresses:
+            # A running member reports its ID; a stopped one is matched by name.
+            status = seen[host.name][STATUS]
+            matches = (item for item in listed if (item.id == status.member if status else item.name == host.name))
+            if member := next(matches, None):
+                yield host, member
+
+
+def address_problem(host: Host, member: ListedMember) -> Problem:
+    """Return a Problem for an etcd member whose peer address differs from the inventory's, with the fix."""
+    return Problem(
+        f"{host.name}: its etcd member is at {', '.join(member.peer_urls)}, the inventory has {etcd.peer_url(host)}",
+        hint=Advice(
+            "{} removes it and adds it at the new address; change the address of one host at a time",
+            ("node", "replace", host.name, "--force"),
+        ),
+    )
+
+
+def _require_addresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    voters, _ = voters_and_unknown(cluster, seen)
+    found = list(moved_members(cluster, seen))
+    if found and len(voters) > 1:
+        problems = [address_problem(host, member) for host, member in found]
+        raise PreflightFailed("etcd would lose members whose inventory address differs; nothing was changed", problems)
+    for host, member in found:  # a single member's peer URL is unused until another joins
+        update = f"etcdctl member update {member.id:x} --peer-urls={etcd.peer_url(host)}"
+        emit(Note(f"its etcd member has a different address; before adding members: {update}", host.name, "warning"))
+
+
+def voters_and_unknown(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[list[Member], list[Member]]:
+    """Return etcd's voting members, and its members whose host is not in the inventory."""
+    hosts = {host.name for host in cluster.hosts}
+    current = members(cluster, seen)
+    voters = [member for member in current if not member.learner]
+    return voters, [member for member in current if member.host not in hosts]
+
+
+def _describe_unknown(cluster: Cluster, unknown: Collection[Member], seen: Mapping[str, Facts]) -> dict[str, str]:
+    """Map each name that the inventory lacks to what it is in the cluster: "an etcd member", "a node" or both."""
+    nodes = {node.name for node in api_nodes(cluster, seen)} - {host.name for host in cluster.nodes}
+    found = {member.host: "an etcd member" for member in unknown}
+    return found | {name: f"{found[name]} and a node" if name in found else "a node" for name in sorted(nodes)}

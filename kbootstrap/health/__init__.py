@@ -1,0 +1,1 @@
+"""Whether hosts can form a cluster, and whether a cluster works."""

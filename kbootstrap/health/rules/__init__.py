@@ -1,0 +1,1 @@
+"""The rules that turn a cluster's state into problems with advice, by subject."""

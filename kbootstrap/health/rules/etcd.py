@@ -1,0 +1,252 @@
+"""Diagnose etcd, and advise how to repair it."""
+
+from collections.abc import Iterator
+
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd import defrag
+from kbootstrap.components.etcd.unknown_hosts import SET_DATA_ASIDE, recover_command
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.installed.etcd import AlarmKind
+from kbootstrap.grouping import grouped, named
+from kbootstrap.health.status.status import Status
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.model.sections.settings import Settings
+
+RAFT_LAG = 1_000
+"""How many entries a member may lag before it is reported. etcd itself sends a snapshot at 5,000."""
+
+DATABASE_SHARE = 0.8
+"""Fraction of the quota above which the database size is reported. At 1, etcd rejects writes."""
+
+RESTORE = Advice("restore a backup ({})", "restore")
+_OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
+
+
+def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Report cluster-wide etcd problems, then those of each running member."""
+    if split := [*_split(status)]:
+        yield from split
+        return
+    yield from _emptied(status) if status.emptied else _quorum(status)
+    yield from _alarms(status, settings)
+    yield from _members(status, settings)
+    for host, space in status.disks.items():
+        if space.mount and space.free_bytes < etcd.MIN_DISK_BYTES:
+            free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
+            yield Problem.of(
+                host,
+                "etcd-disk-full",
+                f"its etcd data disk is full: {free}",
+                "free up space there; etcd then starts automatically",
+            )
+
+
+def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report etcd hosts whose last scheduled defragmentation failed."""
+    for host, runtime in status.host_runtimes.items():
+        if runtime.defrag_failed:
+            advice = Advice(f"{{}}; the cause is in journalctl -u {defrag.SERVICE} on the host", "etcd defrag")
+            yield Problem.of(
+                host, "etcd-defrag-failed", "the scheduled defragmentation of its etcd member failed", advice
+            )
+
+
+def replacement_advice(status: Status, host: str) -> str:
+    """Return the advice for repairing an etcd member that has damaged data or was removed."""
+    if host in status.non_members and status.layout.converges:  # all at once: `node replace` needs the rest healthy
+        removed = (
+            name
+            for name in status.non_members
+            if name == host or status.is_crashing(name, etcd.UNIT) or status.is_removed_member(name)
+        )
+        return Advice("{}", f"node replace {' '.join(removed)} --force")
+    others = len(status.intact_members.keys() - {host})
+    if others >= quorum(len(status.members)):
+        return status.rejoin[host]
+    if len(status.members) > 2:
+        return "bring the other members back first; if they are lost or damaged too, " + _recover(status)
+    return "etcd has no quorum without this member: " + _recover(status)
+
+
+def _without_etcd(status: Status) -> str:
+    """Return the advice if etcd is installed on none of its reachable hosts, so that there is nothing to recover."""
+    missing = [one for one in status.stopped if one.state == "not installed"]
+    bare = {one.host for one in missing if one.unit == etcd.UNIT}
+    if not status.layout.converges or not bare or bare != status.members.keys() - status.unreachable.keys():
+        return ""
+    machines = "with a freshly installed machine for each lost host, " if status.unreachable else ""
+    is_new = {one.host for one in missing} == {*status.hosts_read}
+    return machines + (Advice("{} installs a new cluster; or ", "up") if is_new else "") + RESTORE
+
+
+def _recover(status: Status) -> str:
+    if advice := _without_etcd(status):
+        return advice
+    advice = recover_command(status.unreachable) + " rebuilds etcd from the newest data that is left"
+    return advice if status.layout.converges or status.intact_members else advice + "; if none is, " + RESTORE
+
+
+def lost_hosts_advice(status: Status) -> str:
+    """Return the advice for the unreachable hosts if they are lost permanently, given etcd's actual members."""
+    lost = [host for host in status.unreachable if host not in status.maintenance]
+    if {*lost} & {*status.non_members}:  # a recovery has left them out, and etcd has a leader
+        text = f"provide a freshly installed machine for {', '.join(lost)}, then run {{}}"
+        return Advice(text, ("node", "replace", *lost))
+    reachable = [one for host, one in status.members.items() if host not in (*status.unreachable, *status.non_members)]
+    needed = quorum(len(status.members.keys() - status.non_members))
+    others_are_down = sum(one is not None for one in reachable) < needed <= len(reachable)
+    return _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.if_lost
+
+
+def _start_members(status: Status) -> str:
+    """Return the start of the advice for a lost quorum: members that were only stopped need no recovery."""
+    stopped = [one.host for one in status.stopped if one.unit == etcd.UNIT and one.state.startswith("inactive")]
+    stopped = [host for host in stopped if host not in status.leaving]  # their members were removed first
+    drained = [host for host in stopped if host in status.maintenance]
+    limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
+    command = ("node", "resume", drained[0]) if drained else ("up", *limit)
+    return Advice("{} starts stopped members; otherwise, ", command) if stopped and status.layout.converges else ""
+
+
+def _split(status: Status) -> Iterator[Problem]:
+    """Report leaders with the same ID, which `etcdutl snapshot restore` without `--initial-cluster` gives each host."""
+    leaders = {host: one for host, one in status.intact_members.items() if one.leader == one.member}
+    for hosts in grouped(leaders, lambda host: leaders[host].member).values():
+        if hosts[1:]:
+            what = f"the members on {named(hosts)} are separate clusters, whose data diverges with every write"
+            yield Problem.of("etcd", "etcd-split", what, RESTORE + ", which makes them one cluster")
+
+
+def _emptied(status: Status) -> Iterator[Problem]:
+    """Report members that run without their data. A backup is advised only if no other member is known to have it."""
+    others = status.members.keys() - status.emptied.keys()
+    if_left = f"; if {named(sorted(others))} may still have data, " + recover_command(status.unreachable) + " uses that"
+    rebuild = _recover(status) if status.intact_members else RESTORE + (if_left if others else "")
+    for host, member in status.members.items():
+        if member and (known := status.emptied.get(host)):
+            what = f"its etcd member has lost data: it is at revision {member.revision}, and {known.source} at"
+            advice = status.rejoin[host] if status.has_quorum else rebuild
+            yield Problem.of(host, "etcd-emptied", f"{what} {known.revision}", advice)
+
+
+def _quorum(status: Status) -> Iterator[Problem]:
+    """Report a lost quorum. Members on unreadable hosts may be healthy, and one with a leader proves a quorum."""
+    responding = [member for member in status.members.values() if member is not None]
+    members = status.members.keys() - status.non_members
+    unknown = sum(host in status.unreachable for host in members)
+    needed = quorum(len(members))
+    bring_back = "bring back the hosts that cannot be read; if they are lost permanently, " + _recover(status)
+    if len(responding) + unknown < needed:
+        yield Problem.of(
+            "etcd",
+            "etcd-no-quorum",
+            f"{len(responding)} of {len(members)} members respond, quorum is {needed}: nothing can be written",
+            _start_members(status)
+            + "bring the other members back, as listed below; if they are lost permanently, "
+            + _recover(status),
+        )
+    elif responding and not any(member.leader for member in responding):
+        advice = bring_back if len(responding) < needed else _OPEN_PEER_PORT
+        yield Problem.of("etcd", "etcd-no-leader", "no member has a leader: nothing can be written", advice)
+    elif not responding and unknown < len(members) and not status.endpoint.responded:
+        # A member that was restarted does not respond until it has a quorum.
+        yield Problem.of("etcd", "etcd-no-quorum", "no member responds: the quorum may be lost", bring_back)
+
+
+def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Report NOSPACE and CORRUPT alarms. Every member lists the alarms of all members."""
+    members = [member for member in status.members.values() if member]
+    if any(member.has_alarm(AlarmKind.NOSPACE) for member in members):
+        size = max(member.db_bytes for member in members)
+        what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
+        has_space = size < settings.etcd.quota_bytes * DATABASE_SHARE
+        yield Problem.of(
+            "etcd", "etcd-quota", what, Advice("{} disarms the alarm", "up") if has_space else etcd.quota_hint(size)
+        )
+    if not any(member.has_alarm(AlarmKind.CORRUPT) for member in members):
+        return
+    diverged = status.runtime.diverged if status.runtime else None
+    for host in diverged or ():
+        what = "alarm:CORRUPT: its etcd member's data differs from the others', and etcd rejects writes"
+        yield Problem.of(host, "etcd-corrupt", what, replacement_advice(status, host))
+    if diverged == ():
+        yield Problem.of(
+            "etcd", "etcd-corrupt", "alarm:CORRUPT, though all members now agree", Advice("{} disarms the alarm", "up")
+        )
+    if diverged is None:
+        what = "alarm:CORRUPT, and no quorum of members is known to have the same data"
+        yield Problem.of(
+            "etcd", "etcd-corrupt", what, "bring back the members that do not respond; if all respond, " + RESTORE
+        )
+
+
+def _reconnect_advice(status: Status) -> str:
+    """Return the advice for an etcd member that is cut off from the leader.
+
+    A leader sends nothing to a member that is missing from its Raft configuration, whatever `member list` shows. See
+    `etcd.SNAPSHOT_ENTRIES` for how that happens.
+    """
+    leader = next((host for host, one in status.members.items() if one and one.leader == one.member), None)
+    if leader is None:
+        return _OPEN_PEER_PORT
+    return Advice(
+        f"{_OPEN_PEER_PORT}; if it is open, run `systemctl restart etcd` on {leader}, the leader, and if"
+        " that helps, {}",
+        f"node replace {leader} --force",
+    )
+
+
+def _members(status: Status, settings: Settings) -> Iterator[Problem]:
+    current = [member for host, member in status.members.items() if member and host not in status.non_members]
+    newest = max((member.raft_index for member in current), default=0)
+    has_former_cluster = len({member.cluster for member in status.members.values() if member}) > 1
+    stopped = {service.host for service in status.stopped if service.unit == etcd.UNIT}
+    for host, member in status.members.items():
+        if host in status.emptied:
+            continue
+        if member is None:
+            if host not in status.unreachable and host not in stopped:  # those are reported with their cause
+                yield Problem.of(
+                    host, "etcd-member-down", "its etcd member does not respond", status.restart_advice(host, etcd.UNIT)
+                )
+            continue
+        if has_former_cluster and host in status.non_members:
+            what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
+            yield Problem.of(
+                host, "etcd-former-cluster", what, Advice(f"on the host: `{SET_DATA_ASIDE}`; then {{}}", "up")
+            )
+            continue
+        if member.learner:
+            yield Problem.of(
+                host,
+                "etcd-learner",
+                "its etcd member is still a learner and cannot vote",
+                Advice("{} finishes adding it", "up"),
+            )
+        if host in status.stale_member_lists and not has_former_cluster:
+            yield Problem.of(
+                host,
+                "etcd-stale-members",
+                "its etcd member still lists removed members",
+                status.rejoin[host],
+            )
+        if not member.leader and status.has_quorum:
+            yield Problem.of(
+                host, "etcd-member-isolated", "its etcd member is cut off from the leader", _reconnect_advice(status)
+            )
+        if newest - member.raft_index > RAFT_LAG:
+            behind = newest - member.raft_index
+            yield Problem.of(
+                host,
+                "etcd-member-lagging",
+                f"its etcd member is {behind} entries behind",
+                "check for a slow disk or network",
+            )
+        if member.db_bytes > settings.etcd.quota_bytes * DATABASE_SHARE and not member.has_alarm(AlarmKind.NOSPACE):
+            fragmented = member.db_used_bytes < member.db_bytes / 2
+            yield Problem.of(
+                host,
+                "etcd-quota",
+                f"its etcd database uses {member.db_bytes / 2**20:.0f} MiB of {settings.etcd.quota_bytes / 2**20:.0f}",
+                Advice("{}", "etcd defrag") if fragmented else etcd.quota_hint(member.db_bytes),
+            )

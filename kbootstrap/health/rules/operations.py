@@ -1,0 +1,101 @@
+"""Report unfinished operations, and keep all advice within what they admit."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from kbootstrap.components.etcd.unknown_hosts import recover_command
+from kbootstrap.errors import Advice, Problem, advised_commands
+from kbootstrap.health.rules.causes import is_expiry
+from kbootstrap.health.status.status import Status
+from kbootstrap.records.admission import DEPARTURES, RESTORES, ROLLOUTS, are_admitted, way_on
+from kbootstrap.records.request import Kind, request_of
+
+_STOP_MEMBERS = frozenset({Kind.REBOOT, Kind.PATCH, Kind.ETCD})
+_LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
+
+
+def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem]:
+    """Return the unfinished operations, newest first, and then the problems, with advice that is admitted now."""
+    if not status.unfinished:
+        return [*problems]
+    problems = [one for one in problems if one.where not in status.leaving or one.where in status.unreachable]
+    first = next(_prerequisites(status, problems), None)
+    if first is None:
+        advice: str = way_on(status.unfinished)
+    elif any(command[0] in ("resume", "reset") for command in advised_commands(first)):  # that ends the operation
+        advice = first + "; once all are back, `kbootstrap resume`"
+    else:
+        advice = first + "; then " + way_on(status.unfinished)
+    stopped = () if status.lock else reversed(status.unfinished)
+    return [
+        *(Problem.of("runs", "operation-unfinished", one.description, advice) for one in stopped),
+        *(one if _is_admitted(status, one) else _postponed(one) for one in problems),
+    ]
+
+
+def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]:
+    """Yield the repairs without which the newest operation cannot be resumed, most urgent first."""
+    newest = status.unfinished[-1]
+    for one in (*status.mismatches.values(), *status.inventory_problems):
+        if one.fatal and one.where not in newest.hosts and _is_admitted(status, one):
+            yield f"first see to {one.where}: " + (one.hint or "")
+    for one in problems:
+        if is_expiry(status, one) and one.commands and _is_admitted(status, one):
+            yield Advice("first replace the expired certificates: {}", one.commands[0])
+    yield from _for_lost_hosts(status, [one for one in problems if one.code == "host-unreachable"])
+    for one in problems:
+        request = request_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
+        kind = request and request.kind
+        has_lost_data = one.code in _LOST_DATA and kind in DEPARTURES | RESTORES
+        is_stopped = one.code == "unit-stopped" and newest.kind in ROLLOUTS
+        if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
+            yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
+    for one in problems:
+        if one.code == "host-drained" and _is_admitted(status, one):
+            yield from _for_drained_host(status, one)
+
+
+def _for_drained_host(status: Status, drained: Problem) -> Iterator[str]:
+    newest, host = status.unfinished[-1], drained.where
+    is_subject = newest.kind in (Kind.NODE_DRAIN, Kind.NODE_RESUME) and host in newest.hosts
+    if host in status.unreachable and (is_subject or _needs_in_service(status, host)):
+        yield Advice(f"first bring back {host}; if lost permanently: {{}}", drained.commands[-1])
+    elif _needs_in_service(status, host):
+        yield Advice(f"first end the maintenance of {host}: {{}}", drained.commands[0])
+
+
+def _needs_in_service(status: Status, host: str) -> bool:
+    """Whether the newest operation cannot skip a drained host."""
+    newest = status.unfinished[-1]
+    if newest.kind.command in ("node", "reset"):
+        return False
+    stops_members = newest.kind in _STOP_MEMBERS and not status.members.keys().isdisjoint(newest.hosts or status.hosts)
+    return newest.kind == Kind.ROTATE or host in newest.hosts or (stops_members and host in status.members)
+
+
+def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
+    newest, names = status.unfinished[-1], [one.where for one in unreachable]
+    does_without = newest.kind in (*RESTORES, Kind.NODE_FENCE) or "--gone" in newest.arguments
+    if not names or (does_without and {*names} <= {*newest.arguments}):
+        return
+    text = f"first bring back {', '.join(names)}; if lost permanently: "
+    if newest.kind == Kind.RECOVER:
+        yield text + recover_command(names)
+    elif newest.kind in RESTORES and status.members.keys() - {*names}:
+        yield text + Advice("{}", ("resume", *(word for name in names for word in ("--without", name))))
+    elif newest.kind == Kind.RESET:
+        yield text + Advice("{}", (*newest.arguments, *(word for name in names for word in ("--limit", f"!{name}"))))
+    elif newest.kind == Kind.NODE_REMOVE and {*names} <= {*newest.hosts}:
+        yield text + Advice("{}", ("node", "remove", *newest.hosts, "--gone"))
+    elif unreachable[0].commands and _is_admitted(status, unreachable[0]):
+        yield text + Advice("{}", unreachable[0].commands[0])
+    else:
+        yield text + "provide a freshly installed machine"
+
+
+def _is_admitted(status: Status, problem: Problem) -> bool:
+    return are_admitted(status.unfinished, problem.commands)
+
+
+def _postponed(problem: Problem) -> Problem:
+    return replace(problem, hint="end the unfinished operation first")

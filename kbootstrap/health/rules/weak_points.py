@@ -1,0 +1,98 @@
+"""What works now, but would turn the next failure into an outage or a loss."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import timedelta
+
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
+from kbootstrap.grouping import named
+from kbootstrap.health.rules.foreign import foreign_design, foreign_expiries
+from kbootstrap.health.rules.hangs import past_hangs
+from kbootstrap.health.status.certificates import renewal_advice
+from kbootstrap.health.status.status import Status
+from kbootstrap.model.sections.settings import Settings
+
+
+def weak_points(status: Status, settings: Settings) -> list[Problem]:
+    """Return the cluster's weak points. They do not make it unhealthy."""
+    if (checks := status.foreign) is not None:
+        expiries = foreign_expiries(status, checks)
+        return [*expiries, *_backups(status, settings), *foreign_design(status, checks)]
+    warnings = (one for one in status.inventory_problems if one.warning)
+    return [*warnings, *past_hangs(status), *_local_dns(status), *unprotected(status, settings)]
+
+
+def unprotected(status: Status, settings: Settings) -> list[Problem]:
+    """Return what one of kbootstrap's own clusters is not protected from: data loss, a host's failure, and expiry."""
+    found = (*_backups(status, settings), *_single_hosts(status), *_expiry(status, settings))
+    return [replace(one, warning=True) for one in found]
+
+
+def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
+    point = status.backups.recovery_point if status.backups else None
+    if status.backups is None:
+        start = "up" if status.layout.converges else "backup run"
+        advice = Advice("`age-keygen -o backup.key`; put its public key into `backup.recipients`; {}", start)
+        yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
+        return
+    if point is None and not status.unreachable:
+        yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
+    elif point and not any(one.rehearsed and one.rehearsed.ok for one in status.backups.backups):
+        yield Problem.of(
+            "backups", "backup-unrehearsed", "none was rehearsed", Advice("{}", "backup rehearse --identity backup.key")
+        )
+    if not (settings.backup.schedule or settings.backup.continuous):
+        yield Problem.of(
+            "backups",
+            "backup-unscheduled",
+            "they are not scheduled",
+            Advice("{}", ("backup", "schedule", "0 */6 * * *")),
+        )
+    if not settings.backup.targets:
+        yield Problem.of(
+            "backups", "backup-no-target", "they would be lost with the etcd hosts", "add one of `backup.targets`"
+        )
+
+
+def _single_hosts(status: Status) -> Iterator[Problem]:
+    if len(status.control_planes) == 1:
+        what = f"without {status.control_planes[0]}, the API is down"
+        advice = Advice("add two control-plane hosts to the inventory, then run {}", "up")
+        yield Problem.of("control plane", "control-plane-single", what, advice)
+    if len(status.members) == 1 and [*status.members] != [*status.control_planes]:
+        advice = Advice("add two etcd hosts to the inventory, then run {}", "up")
+        yield Problem.of("etcd", "etcd-single-member", "it has one member", advice)
+
+
+def _expiry(status: Status, settings: Settings) -> Iterator[Problem]:
+    lifetimes = settings.certificates
+    expiries = {host: one for host, one in status.certificates.items() if one and host not in status.renewal_timers}
+    if expiries and status.renewal is None:
+        first = min(one.not_after for one in expiries.values())
+        what = f"nothing renews those of {named(expiries)}; the first expires on {first:%Y-%m-%d}"
+        enable = "" if lifetimes.auto_renew else "remove `certificates.auto_renew: false`; then "
+        yield Problem.of("certificates", "renewal-disabled", what, enable + Advice("{} installs the timers", "up"))
+    ca = status.first_ca
+    if ca and ca.not_after - status.seen_at < timedelta(days=365 + lifetimes.ca_warning_days):
+        what = f"the CA {ca.path} expires on {ca.not_after:%Y-%m-%d}, and no renewal reaches beyond that"
+        yield Problem.of("certificates", "ca-short-lived", what, renewal_advice(ca.path))
+
+
+def _local_dns(status: Status) -> Iterator[Problem]:
+    """Warn of Ready nodes that lack their own CoreDNS pod, and so depend on those of other nodes."""
+    api = status.api
+    if not (api and len(api.nodes) > 1 and status.runtime and status.runtime.fast_failover):
+        return
+    pods, down = api.local_dns, sum(node.ready != "True" for node in api.nodes)
+    if pods is None:
+        state, advice = "is missing", Advice("{} creates it", "up")
+    elif pods.ready < pods.wanted - down:
+        state = f"has {pods.ready} of {pods.wanted} pods ready"
+        advice = Advice(
+            "{} reverts changes to it; otherwise: kubectl -n kube-system describe pods -l kbootstrap.io/dns", "up"
+        )
+    else:
+        return
+    what = f"the DaemonSet {LOCAL_DNS} {state}, so the loss of a node would make DNS queries fail on others"
+    yield Problem.of("CoreDNS", "dns-not-local", what, advice, warning=True)

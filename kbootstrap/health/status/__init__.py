@@ -1,0 +1,1 @@
+"""Read the state of a cluster, even of a broken one."""

@@ -1,0 +1,213 @@
+"""Which backups exist, where they are stored, and the current recovery point."""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from datetime import datetime, timedelta
+from types import MappingProxyType
+
+from kbootstrap.agent.backup.config import ROUND_SECONDS
+from kbootstrap.agent.storage.moments import History
+from kbootstrap.agent.storage.names import LOCAL, owns
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.changes import RecordedChanges, Recorder, Segment, from_milliseconds
+from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.facts.installed.volume_backups import VolumeRun
+
+OVERDUE = 1.5
+"""Multiple of the backup interval: if the newest backup is older, a scheduled one was missed."""
+
+
+_SAME = timedelta(seconds=3 * ROUND_SECONDS)
+"""Locations whose periods end within this time of each other are listed together."""
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A period of which any moment can be restored from the backups at each of the `locations` alone."""
+
+    since: datetime
+    until: datetime
+    first_revision: int
+    last_revision: int
+    locations: tuple[str, ...]
+
+
+def restorable_windows(
+    chains: Mapping[str, Iterable[Segment]], snapshots: Mapping[str, Collection[BackupCopy]]
+) -> tuple[Window, ...]:
+    """Return the restorable periods, newest first. Both arguments are by location: a host or a target."""
+    found: list[Window] = []
+    for location, here in chains.items():
+        for window in _merge(_windows(location, here, snapshots.get(location, ()))):
+            twin = next((other for other in found if _is_alike(other, window)), None)
+            if twin is None:
+                found.append(window)
+            else:
+                found[found.index(twin)] = _combine(twin, window)
+    return tuple(sorted(found, key=lambda window: window.until, reverse=True))
+
+
+def _windows(location: str, chains: Iterable[Segment], snapshots: Collection[BackupCopy]) -> Iterator[Window]:
+    """Yield the part of each chain of changes from its oldest valid snapshot on."""
+    history = History(map(BackupCopy.snapshot, snapshots), [chain.name for chain in chains], joined=True)
+    for base, end in history.windows():
+        yield Window(from_milliseconds(base.ready), from_milliseconds(end.until), base.revision, end.last, (location,))
+
+
+def _merge(windows: Iterable[Window]) -> list[Window]:
+    """Join the overlapping periods of one location, which different hosts recorded."""
+    merged: list[Window] = []
+    for window in sorted(windows, key=lambda window: window.since):
+        if not merged or window.since > merged[-1].until:
+            merged.append(window)
+        elif window.until > merged[-1].until:
+            merged[-1] = replace(merged[-1], until=window.until, last_revision=window.last_revision)
+    return merged
+
+
+def _is_alike(one: Window, other: Window) -> bool:
+    return one.since == other.since and abs(one.until - other.until) <= _SAME
+
+
+def _combine(one: Window, other: Window) -> Window:
+    """The period that both have, at the locations of both."""
+    return replace(min(one, other, key=lambda window: window.until), locations=one.locations + other.locations)
+
+
+@dataclass(frozen=True, slots=True)
+class StoredBackup:
+    """A backup and the hosts and targets that store it. `bytes` is the size of the encrypted file."""
+
+    id: str
+    host: str
+    created: datetime
+    revision: int
+    keys: int
+    bytes: int
+    valid: tuple[str, ...]
+    damaged: Mapping[str, str]
+    """What is wrong with each damaged copy, by location."""
+    verified: str
+    """When a copy was last verified successfully; empty if none has been since it was written."""
+    rehearsed: BackupCheck | None
+    doubt: str = ""
+    """Why it is not offered, although its copies may be intact."""
+    recipients: tuple[str, ...] = ()
+
+    @property
+    def proven(self) -> bool:
+        return self.rehearsed is not None and self.rehearsed.ok and self.rehearsed.compared
+
+
+@dataclass(frozen=True, slots=True)
+class Overview:
+    """All backups, newest first, and the result of each host's last run."""
+
+    seen_at: datetime
+    backups: tuple[StoredBackup, ...]
+    runs: Mapping[str, LastRun]
+    next: Mapping[str, str]
+    revision: int | None
+    """The current etcd revision; None if no member responds."""
+    interval: timedelta | None = None
+    """The longest interval between two scheduled backups; None without timers."""
+    windows: tuple[Window, ...] = ()
+    """The periods that continuous backups can restore, newest first."""
+    recorders: Mapping[str, Recorder] = field(default_factory=dict)
+    volumes: Mapping[str, VolumeRun] = field(default_factory=dict)
+    """The result of each host's last backup of its volumes."""
+    other_clusters: tuple[StoredBackup, ...] = ()
+    """The backups of other clusters with this name, newest first."""
+
+    @property
+    def recovery_point(self) -> StoredBackup | None:
+        """The newest backup with a valid copy, and no doubt about its contents."""
+        return next((stored for stored in self.backups if stored.valid and not stored.doubt), None)
+
+    @property
+    def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
+        """The damaged copies, with their locations, that have no newer valid copy in the same location."""
+        replaced: set[str] = set()
+        found = []
+        for stored in self.backups:
+            found += [(stored, location) for location in stored.damaged if location not in replaced]
+            replaced.update(stored.valid)
+        return found
+
+    @property
+    def overdue(self) -> bool:
+        """Whether the schedule should have produced a newer valid backup."""
+        point = self.recovery_point
+        return (
+            point is not None and self.interval is not None and self.seen_at - point.created > OVERDUE * self.interval
+        )
+
+
+def summarize(
+    seen: Mapping[str, BackupListing],
+    refreshed: str | None,
+    members: Iterable[MemberStatus | None],
+    now: datetime,
+    changes: Mapping[str, RecordedChanges] = MappingProxyType({}),
+) -> Overview:
+    """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
+    copies: dict[str, dict[str, BackupCopy]] = {}
+    others: dict[str, dict[str, BackupCopy]] = {}
+    owners = {recorded.owner for recorded in changes.values() if recorded.owner is not None}
+    for host, view in seen.items():
+        for location, found in view.locations.items():
+            if location == LOCAL or refreshed in (None, host):
+                for copy in found:
+                    is_own = not owners or any(owns(owner, copy.cluster_uid) for owner in owners)
+                    (copies if is_own else others).setdefault(copy.id, {})[host if location == LOCAL else location] = (
+                        copy
+                    )
+    chains = {
+        host if location == LOCAL else location: found
+        for host, recorded in changes.items()
+        for location, found in recorded.chains.items()
+        if location == LOCAL or refreshed == host  # a host's record of a target is only as new as its last listing
+    }
+    snapshots = {location: [one[location] for one in copies.values() if location in one] for location in chains}
+    return Overview(
+        seen_at=now,
+        backups=_newest_first(copies),
+        other_clusters=_newest_first(others),
+        runs={host: view.last_run for host, view in seen.items() if view.last_run is not None},
+        next={host: view.next_run for host, view in seen.items()},
+        revision=max((member.revision for member in members if member is not None), default=None),
+        interval=max((view.max_interval for view in seen.values() if view.max_interval is not None), default=None),
+        windows=restorable_windows(chains, snapshots),
+        recorders={host: recorded.recorder for host, recorded in changes.items() if recorded.recorder},
+    )
+
+
+def _newest_first(copies: Mapping[str, Mapping[str, BackupCopy]]) -> tuple[StoredBackup, ...]:
+    return tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True))
+
+
+def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
+    any_copy = next(iter(by_location.values()))
+    records = [copy.rehearsed for copy in by_location.values() if copy.rehearsed is not None]
+    return StoredBackup(
+        id=any_copy.id,
+        host=any_copy.host,
+        created=any_copy.created,
+        revision=any_copy.revision,
+        keys=any_copy.keys,
+        bytes=max(copy.bytes for copy in by_location.values()),
+        valid=tuple(location for location, copy in by_location.items() if copy.usable),
+        damaged={location: _describe_damage(copy) for location, copy in by_location.items() if not copy.usable},
+        verified=max(
+            (copy.verified.at for copy in by_location.values() if copy.verified and copy.verified.ok), default=""
+        ),
+        rehearsed=max(records, key=lambda record: record.at, default=None),
+        doubt=max(by_location.values(), key=lambda copy: copy.rehearsed.at if copy.rehearsed else "").doubt,
+        recipients=any_copy.recipients,
+    )
+
+
+def _describe_damage(copy: BackupCopy) -> str:
+    if not copy.complete:
+        return "its file is missing" if copy.bytes == 0 else "its file has the wrong size"
+    return copy.verified.error if copy.verified else ""

@@ -1,0 +1,162 @@
+"""What `status` reads, in place of its runtime checks, from a cluster that another tool manages."""
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from kbootstrap.errors import Problem
+from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
+from kbootstrap.facts.installed.certificates import Expiry, by_expiry
+from kbootstrap.facts.kubernetes.api import request_script
+from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
+from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers, api_service_name
+from kbootstrap.hosts.foreign_daemons import credential_facts, daemon_facts, restore_obstacles
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
+from kbootstrap.layouts.setup import IN_ADOPTION
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.validation.consistency import design_flaws
+from kbootstrap.pki import paths
+from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
+
+_ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
+
+
+@dataclass(frozen=True, slots=True)
+class NetworkDaemonSets(ApiList[Mapping[str, Replicas]]):
+    """The DaemonSets in the hosts' network, such as kube-proxy and the pod network, by `namespace/name`."""
+
+    subject = "DaemonSets"
+    command = request_script(["/apis/apps/v1/daemonsets"], seconds=STATUS_TIMEOUT)
+
+    def from_items(self, listed: Items) -> Mapping[str, Replicas]:
+        return {
+            "{namespace}/{name}".format(**item["metadata"]): replicas({**item, "kind": "DaemonSet"})
+            for item in listed
+            if item["spec"]["template"]["spec"].get("hostNetwork")
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class Addresses(CommandFact[frozenset[str]]):
+    """The IPv4 addresses to which the host resolves a name."""
+
+    concurrent = True
+
+    name: str
+
+    @property
+    def command(self) -> str:
+        return f"timeout {scaled(STATUS_TIMEOUT)} getent ahostsv4 {shlex.quote(self.name)} | cut -d' ' -f1"
+
+    def value(self, output: bytes) -> frozenset[str]:
+        return frozenset(output.decode(errors="replace").split())
+
+
+@dataclass(frozen=True, slots=True)
+class ForeignChecks:
+    """The results of the checks of a cluster that `tool` manages."""
+
+    tool: str
+    daemon_sets: Mapping[str, Replicas] | None
+    """None if the API did not list them."""
+    endpoint_host: str | None
+    """The one control-plane host that the endpoint is an address of, if it is."""
+    unencrypted: tuple[str, ...]
+    """The hosts whose apiservers store Secrets in plain text."""
+    expiries: Mapping[str, Expiry]
+    """Each host's first certificate to expire among those that nothing renews automatically."""
+    in_adoption: tuple[str, ...]
+    """The hosts that `adopt` has begun to take over."""
+    dns: Mapping[str, tuple[DnsResponse, ...]]
+    """The responses to each node's DNS queries; none from any node if the DNS servers are unknown."""
+    flaws: Sequence[Problem]
+    """Where the cluster breaks kbootstrap's rules for new clusters."""
+    peer_urls: frozenset[str]
+    obstacles: Sequence[Problem]
+    """What would make `restore` refuse."""
+
+
+def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts to read from a host in addition to the basic facts of `status`."""
+    yield IN_ADOPTION
+    yield from daemon_facts(host)
+    if host.is_control_plane:
+        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host), _dns_servers(cluster))
+
+
+def further_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+    """Return the facts of a second round, for the hosts that need one."""
+    queries = dns_queries(cluster, seen)
+    wanted: dict[str, Sequence[Fact[Any]]] = {
+        name: (*queries.get(name, ()), *credential_facts(cluster.host(name), facts)) for name, facts in seen.items()
+    }
+    return {name: facts for name, facts in wanted.items() if facts}
+
+
+def dns_queries(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
+    """Return the DNS queries for each node that could be read. Only a control-plane host can look up the servers."""
+    queries = next(filter(None, (facts.get(_dns_servers(cluster), None) for facts in seen.values())), None)
+    return {host.name: (queries,) for host in cluster.nodes if host.name in seen} if queries else {}
+
+
+def _dns_servers(cluster: Cluster) -> DnsServers:
+    return DnsServers(api_service_name(cluster.settings.network.domain))
+
+
+def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks:
+    """Evaluate the facts of the hosts that could be read."""
+    layout = layout_of(cluster)
+    control_planes = {host.name: seen[host.name] for host in cluster.control_planes if host.name in seen}
+    expiries = {
+        name: [one for one in by_expiry(facts[layout.certificates]) if not one.path.is_relative_to(KUBELET_PKI)]
+        for name, facts in seen.items()
+    }
+    daemon_sets = (facts[NetworkDaemonSets()] for facts in control_planes.values())
+    members = (member for facts in seen.values() for member in facts.get(layout.etcd_members, ()))
+    return ForeignChecks(
+        tool=layout.tool,
+        daemon_sets=next((found for found in daemon_sets if found is not None), None),
+        endpoint_host=_endpoint_host(cluster, control_planes),
+        unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
+        expiries={name: found[0] for name, found in expiries.items() if found},
+        in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
+        dns=_dns_responses(cluster, seen),
+        obstacles=[
+            obstacle
+            for name, facts in seen.items()
+            if not facts[IN_ADOPTION]
+            for obstacle in restore_obstacles(cluster, cluster.host(name), facts)
+        ],
+        flaws=design_flaws(cluster),
+        peer_urls=frozenset(url for member in members for url in member.peer_urls),
+    )
+
+
+def _dns_responses(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, tuple[DnsResponse, ...]]:
+    if not (by_node := dns_queries(cluster, seen)):
+        return dict.fromkeys(seen, ())
+    return {name: responses for name, (queries,) in by_node.items() if (responses := seen[name].get(queries, ()))}
+
+
+def is_loopback(host: str | None) -> bool:
+    """Whether a name or an address means the machine itself."""
+    return host in ("localhost", "::1") or (host or "").startswith("127.")
+
+
+def is_unencrypted(config: bytes) -> bool:
+    """Whether an EncryptionConfiguration is known to leave new Secrets in plain text."""
+    with suppress(ValueError):
+        return parse_encryption(config).providers(SECRETS)[0] == IDENTITY
+    return False
+
+
+def _endpoint_host(cluster: Cluster, control_planes: Mapping[str, Facts]) -> str | None:
+    if cluster.settings.endpoint.mode == "local":
+        return None
+    resolved = (facts[Addresses(cluster.endpoint_host)] for facts in control_planes.values())
+    addresses = {one for found in resolved for one in found if not is_loopback(one)} or {cluster.endpoint_host}
+    return next((host.name for host in cluster.control_planes if {str(host.address)} == addresses), None)

@@ -1,0 +1,191 @@
+"""The runtime checks of `status`: crash loops, node daemons, the data path, DNS, drifted files and missing objects.
+
+Commands that poll the cluster while they work on it, such as drills, skip these checks.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from kbootstrap.components import failover
+from kbootstrap.components.cluster.core_addons import core_objects
+from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
+from kbootstrap.components.daemons import daemons
+from kbootstrap.components.endpoint.keepalived import VRRP_STATES
+from kbootstrap.components.etcd import defrag
+from kbootstrap.components.etcd.members import HASH, STATUS
+from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.components.monitoring.watchdog import HANGS
+from kbootstrap.components.node import kube_proxy
+from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
+from kbootstrap.errors import Problem
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.installed.certificates import CertificateFiles
+from kbootstrap.facts.installed.etcd import diverged_hosts
+from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.installed.kms import NOT_V2, KmsFailures
+from kbootstrap.facts.kubernetes.nodes import ApiView
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, NewestServiceDns, api_service_name
+from kbootstrap.facts.network.vrrp import VrrpStatus
+from kbootstrap.facts.system.hangs import Hangs
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.python import AGENT_CAN_RUN
+from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.system.units import NO_UNIT, UnitState
+from kbootstrap.health.status.certificates import unusable_credentials
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.versions import Version
+from kbootstrap.pki import paths
+from kbootstrap.planning.versions import VERSIONS
+from kbootstrap.steps.unit import STARTS_AT_BOOT
+
+_DRIFTED = DriftedFiles()
+_DEFRAG = UnitState(defrag.SERVICE)
+_KMS = KmsFailures()
+_FAST = PathState(failover.MARKER.path)
+
+
+@dataclass(frozen=True, slots=True)
+class HostRuntime:
+    """A host's crash loops, failed health checks, network faults and drift. `restarts` and `unhealthy` are by unit."""
+
+    restarts: Mapping[str, Restarts]
+    unhealthy: Mapping[str, HealthResult]
+    """Running node daemons whose health endpoint fails. Control-plane daemons are in `Status.daemons`."""
+    disabled: tuple[str, ...]
+    """Running units that would not start at boot."""
+    faults: tuple[Problem, ...]
+    """Faults in the data path, all of which `up` repairs."""
+    dns: tuple[DnsResponse, ...]
+    vrrp: VrrpStatus | None
+    bad_credentials: tuple[str, ...]
+    drifted: Mapping[str, str]
+    """Managed files that changed since the last `up`, and how."""
+    defrag_failed: bool = False
+    """Whether the last scheduled defragmentation of its etcd member failed."""
+    issuers: Mapping[str, str] = field(default_factory=dict)
+    """Why its apiserver cannot use an OIDC issuer, by the issuer's name."""
+    endpoint6: HealthResult | None = None
+    """The API's response at its IPv6 VIP, on a host that may hold that VIP."""
+    versions: frozenset[Version] = frozenset()
+    """The installed Kubernetes versions of a control-plane host."""
+    hangs: Hangs = field(default_factory=Hangs)
+    newest_service: tuple[DnsResponse, ...] = ()
+    """What the DNS pods answer for the cluster's newest Service; read on the first control-plane host."""
+    kms: Mapping[str, str] = field(default_factory=dict)
+    """Why its apiserver cannot use a KMS plugin, by the plugin's socket. A KMS v1 plugin only has to respond."""
+    lacks_python: bool = False
+
+    @property
+    def fault_messages(self) -> tuple[str, ...]:
+        return tuple(fault.message for fault in self.faults)
+
+
+@dataclass(frozen=True, slots=True)
+class Runtime:
+    """The results of the runtime checks on all hosts that could be read."""
+
+    hosts: Mapping[str, HostRuntime]
+    missing_objects: tuple[str, ...]
+    """Core objects that every cluster should have and this one lacks."""
+    diverged: tuple[str, ...] | None
+    """The hosts that an etcd CORRUPT alarm applies to; None if no quorum of members has the same data."""
+    fast_failover: bool = False
+
+
+def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts to read from a host in addition to the basic facts of `status`."""
+    yield RecentRestarts(expected_units(cluster, host))
+    yield HANGS
+    yield AGENT_CAN_RUN
+    yield _DRIFTED
+    yield from _node_health_checks(cluster, host).values()
+    yield from data_path_facts(cluster, host)
+    if host.is_node:
+        yield from _dns(cluster)
+    if host.is_control_plane:
+        yield MissingObjects(core_objects(cluster))
+        yield from issuer_checks(cluster).values()
+        yield _KMS
+        yield VERSIONS
+        yield _FAST
+    if host == cluster.first_control_plane and "kubernetes" not in cluster.settings.dns.plugins:  # it may hide some
+        yield _newest_service(cluster)
+    if host in cluster.vip_hosts:
+        yield VRRP_STATES
+        yield from _endpoint6(cluster)
+    if host.is_etcd:
+        yield HASH
+        yield _DEFRAG
+
+
+def without_drift(cluster: Cluster) -> Facts:
+    """Return facts that report no drifted file or missing Kubernetes object, for use when `up` plans no changes."""
+    return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
+
+
+def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Runtime:
+    """Derive crash loops, network faults, drift and missing objects from the facts of the hosts that could be read."""
+    faults = data_path_faults(cluster, seen, api.nodes if api else None)
+    hosts = {}
+    for name, facts in seen.items():
+        host = cluster.host(name)
+        states = {unit: facts[UnitState(unit)] for unit in expected_units(cluster, host)}
+        running = {unit for unit, state in states.items() if state.active == "active"}
+        health = {unit: facts[fact] for unit, fact in _node_health_checks(cluster, host).items() if unit in running}
+        certificates = facts[CertificateFiles()]
+        hosts[name] = HostRuntime(
+            restarts=facts[RecentRestarts(expected_units(cluster, host))],
+            unhealthy={unit: response for unit, response in health.items() if not response.ok},
+            disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
+            faults=tuple(fault for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
+            dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
+            vrrp=facts.get(VRRP_STATES, None),
+            bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
+            versions=frozenset(one.linked for one in facts.get(VERSIONS, {}).values()),
+            hangs=facts[HANGS],
+            lacks_python=not facts[AGENT_CAN_RUN],
+            newest_service=facts.get(_newest_service(cluster), ()),
+            drifted=facts[_DRIFTED],
+            defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
+            issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},
+            kms={socket: why for socket, why in facts.get(_KMS, {}).items() if why != NOT_V2},
+            endpoint6=next((facts[fact] for fact in _endpoint6(cluster) if fact in facts), None),
+        )
+    objects = MissingObjects(core_objects(cluster))
+    missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))
+    marked = {facts[_FAST].exists for facts in seen.values() if _FAST in facts}
+    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen), fast_failover=marked == {True})
+
+
+def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
+    return {
+        daemon.unit: daemon.health
+        for daemon in daemons(cluster, host)
+        if daemon.health and daemon.unit not in CONTROL_PLANE_UNITS
+    }
+
+
+def _dns(cluster: Cluster) -> list[ClusterDns]:
+    name = api_service_name(cluster.settings.network.domain)
+    services = (cluster.dns_addresses[0], cluster.dns_address6)
+    return [ClusterDns(name, service, kube_proxy.KUBECONFIG) for service in services if service]
+
+
+def _newest_service(cluster: Cluster) -> NewestServiceDns:
+    return NewestServiceDns(cluster.settings.network.domain, cluster.dns_addresses[0], kube_proxy.KUBECONFIG)
+
+
+def _endpoint6(cluster: Cluster) -> list[Health]:
+    endpoint = cluster.settings.endpoint
+    return [Health(f"https://[{endpoint.vip6}]:{endpoint.port}/readyz", paths.CA_CERTIFICATE)] if endpoint.vip6 else []
+
+
+def _diverged(members: Sequence[Host], seen: Mapping[str, Facts]) -> tuple[str, ...] | None:
+    facts = {host.name: seen.get(host.name, Facts()) for host in members}
+    return diverged_hosts(
+        {name: host_facts.get(STATUS, None) for name, host_facts in facts.items()},
+        {name: host_facts.get(HASH, None) for name, host_facts in facts.items()},
+    )

@@ -1,0 +1,536 @@
+"""`status`: the state of each cluster component. Works on a broken cluster, and reports why a value is unknown."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from functools import cached_property, partial
+from statistics import median
+from typing import Any
+
+from kbootstrap.components.cluster import renewal
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.daemons import daemons
+from kbootstrap.components.etcd.members import HAS_DATA, current_list
+from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.components.node.kube_proxy import IPVS_LINK
+from kbootstrap.distros.facts import PendingUpdates
+from kbootstrap.engine.journal import parse_entries
+from kbootstrap.engine.lock import LockOwner, parse_owner_file
+from kbootstrap.errors import KbootstrapError, Problem
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.certificates import Expiry, by_expiry
+from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
+from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, newest_record
+from kbootstrap.facts.installed.renewal import LastRenewal, Renewal, TimerError
+from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
+from kbootstrap.facts.installed.volume_backups import LastVolumeRun
+from kbootstrap.facts.kubernetes.claims import BoundClaim, ClaimsToBackUp
+from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
+from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
+from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
+from kbootstrap.facts.network.dns import DnsResponse
+from kbootstrap.facts.system.boot import RebootDue
+from kbootstrap.facts.system.disks import DiskSpace, FileSystem
+from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.units import UnitState
+from kbootstrap.facts.system.updates import Updates
+from kbootstrap.health.status.advice import RESTORE_FILES
+from kbootstrap.health.status.backups import Overview, summarize
+from kbootstrap.health.status.balancing import (
+    Forwarding,
+    UnusedApiServer,
+    balancing_facts,
+    ipvs_entries,
+    is_director,
+    unused_apiservers,
+    unused_by_directors,
+)
+from kbootstrap.health.status.certificates import renew_before
+from kbootstrap.health.status.data_loss import KnownRevision, emptied_members
+from kbootstrap.health.status.foreign import ForeignChecks, foreign_checks, foreign_facts, further_facts
+from kbootstrap.health.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
+from kbootstrap.hosts.backup_program import BACKUPS, CHANGES
+from kbootstrap.hosts.gather import ReadFailure, gather_facts, gather_facts_over
+from kbootstrap.hosts.identity import ClusterIdentity
+from kbootstrap.hosts.lost import lost_host_advice
+from kbootstrap.layouts.catalogue import OWN, layout_of
+from kbootstrap.layouts.layout import Layout
+from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
+from kbootstrap.model.policy.membership import divergent_hosts
+from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.model.values.families import IpAddress
+from kbootstrap.pki import paths
+from kbootstrap.pki.certificate import is_premature, needs_renewal
+from kbootstrap.pki.paths import CA_CERTIFICATES
+from kbootstrap.records.admission import DEPARTURES
+from kbootstrap.records.history import PastRun, merge_runs, newest_drills
+from kbootstrap.records.inventory_history import history_facts, inventory_problems
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.restore_record import RECORD_FACTS
+from kbootstrap.records.unfinished import operation_facts, unfinished_operations
+from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import MAX_PARALLEL
+
+UNKNOWN = "unknown"
+
+_JOURNAL = LastLines(HOST_JOURNAL, 100)
+"""The start and end entries of recent runs: enough for two suites of drills."""
+_LOCK = LockOwnerFile(OWNER_FILE)
+_NODES = ApiState()
+_RELEASES = StatusReleases()
+_CLAIMS = ClaimsToBackUp()
+_RENEWAL = LastRenewal()
+_TIMER_ERROR = TimerError()
+_DRILL = DrillMarkerFile()
+_REBOOT = RebootDue()
+_UPDATES = PendingUpdates()
+_ETCD_DISK = DiskSpace(etcd.DATA)
+
+_LEASES = {"kube-controller-manager.service": "kube-controller-manager", "kube-scheduler.service": "kube-scheduler"}
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """The API endpoint as seen from the hosts: which got a response, and why the others did not.
+
+    LVS load balancers are excluded: the VIP holder's request to the VIP stays on that host, or has the VIP as source.
+    """
+
+    address: str
+    responded: tuple[str, ...]
+    failed: Mapping[str, str]
+    seconds: float | None
+    """The median response time."""
+
+
+@dataclass(frozen=True, slots=True)
+class DaemonStatus:
+    """A control-plane daemon on a host; `health` is None if the host could not be queried."""
+
+    host: str
+    unit: str
+    active: str
+    health: HealthResult | None
+    is_leader: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class StoppedUnit:
+    """A managed service that is not running."""
+
+    host: str
+    unit: str
+    state: str
+
+
+@dataclass(frozen=True)
+class Status:
+    """The state of a cluster. A value of None means that it could not be determined."""
+
+    cluster: str
+    version: str
+    seen_at: datetime
+    hosts: tuple[str, ...]
+    unreachable: Mapping[str, ReadFailure]
+    endpoint: Endpoint
+    vip: str | None
+    """The virtual IP; None in endpoint modes without one."""
+    vip_holders: tuple[str, ...]
+    unused_apiservers: tuple[UnusedApiServer, ...]
+    forwarding: tuple[Forwarding, ...]
+    """The IPVS entries of load balancers that use LVS."""
+    members: Mapping[str, MemberStatus | None]
+    stale_member_lists: tuple[str, ...]
+    """Hosts whose etcd member list differs from the majority's."""
+    disks: Mapping[str, FileSystem]
+    """Space on the etcd data disk of each host that could be read."""
+    daemons: tuple[DaemonStatus, ...]
+    stopped: tuple[StoppedUnit, ...]
+    api: ApiView | None
+    missing_nodes: tuple[str, ...]
+    certificates: Mapping[str, Expiry | None]
+    """The first certificate to expire on each host."""
+    backups: Overview | None
+    """The backups known to the etcd hosts, without querying the targets; None if backups are not enabled."""
+    drills: Mapping[str, DrillMarker]
+    """The marker files that running or interrupted drills have left, by host."""
+    last_drills: tuple[PastRun, ...]
+    """The latest run of each drill, from any machine, oldest first."""
+    last_run: PastRun | None
+    pending_reboots: tuple[str, ...]
+    """The hosts that a `reboot` has marked and not rebooted yet."""
+    lock: LockOwner | None
+    addons: Mapping[str, Replicas | None] = field(default_factory=dict)
+    """For each add-on in the inventory, its pods or the nodes that run its service; None if it has no pods or the API
+    does not report them."""
+    charts: Mapping[str, str] = field(default_factory=dict)
+    """The Helm status of each chart in the inventory, such as "deployed", or UNKNOWN; empty if it has no release."""
+    due_certificates: Mapping[str, Expiry] = field(default_factory=dict)
+    """For each host, the first certificate to expire among those due for renewal."""
+    renewal: Renewal | None = None
+    """The last run of the schedule that renews certificates; None if there is no schedule."""
+    renewal_timers: Mapping[str, str] = field(default_factory=dict)
+    """The hosts that renew their own certificates, each with the reason why that keeps failing, or an empty string."""
+    first_ca: Expiry | None = None
+    """The CA that expires first."""
+    control_planes: tuple[str, ...] = ()
+    non_members: tuple[str, ...] = ()
+    """etcd hosts that the leader does not list as members."""
+    with_etcd_data: tuple[str, ...] = ()
+    foreign_nodes: tuple[str, ...] = ()
+    """Nodes in the API that are not nodes in the inventory."""
+    runtime: Runtime | None = None
+    """The results of the runtime checks; None if they were skipped."""
+    maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
+    """The hosts that `node drain` has taken out of service."""
+    updates: Mapping[str, Updates] = field(default_factory=dict)
+    """The pending OS updates of each host; empty if they were not read."""
+    reboot_reasons: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """Why installed updates need a reboot, for each host that needs one."""
+    foreign: ForeignChecks | None = None
+    """What replaces the runtime checks in a cluster that another tool manages."""
+    other_vips: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The holders of each further VIP: those of additional VRRP instances, former ones, and IPv6 ones."""
+    unfinished: tuple[Unfinished, ...] = ()
+    """The operations that have begun and not ended, oldest first; empty if the runtime checks were skipped."""
+    identity: ClusterIdentity = field(default_factory=ClusterIdentity)
+    mismatches: Mapping[str, Problem] = field(default_factory=dict)
+    """The hosts that count as unreachable because their address leads to another machine."""
+    inventory_problems: tuple[Problem, ...] = ()
+    if_lost: str = ""
+    """The advice for the unreachable hosts if they are lost permanently."""
+    claims: tuple[BoundClaim, ...] | None = None
+    """The claims that should have a backup; read only if backups are enabled."""
+    emptied: Mapping[str, KnownRevision] = field(default_factory=dict, repr=False)
+    """The hosts whose etcd members have lost their data, and run without it."""
+    layout: Layout = field(default=OWN, repr=False)
+    rejoin: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The advice for each etcd host if its member has lost its data, and the others have a quorum."""
+
+    @property
+    def hosts_read(self) -> tuple[str, ...]:
+        """The hosts whose facts could be read."""
+        return tuple(host for host in self.hosts if host not in self.unreachable)
+
+    @property
+    def host_runtimes(self) -> Mapping[str, HostRuntime]:
+        """The results of the runtime checks by host; empty if they were skipped."""
+        return self.runtime.hosts if self.runtime else {}
+
+    @property
+    def dns_responses(self) -> Mapping[str, Sequence[DnsResponse]]:
+        """The responses to each node's DNS queries; empty if they were skipped."""
+        return self.foreign.dns if self.foreign else {name: host.dns for name, host in self.host_runtimes.items()}
+
+    @property
+    def intact_members(self) -> Mapping[str, MemberStatus]:
+        """The etcd members that respond, except the emptied ones."""
+        return {host: one for host, one in self.members.items() if one and host not in self.emptied}
+
+    @property
+    def has_quorum(self) -> bool:
+        """Whether an intact etcd member has a leader."""
+        return any(one.leader for one in self.intact_members.values())
+
+    @cached_property
+    def _stopped_states(self) -> Mapping[tuple[str, str], str]:
+        return {(service.host, service.unit): service.state for service in self.stopped}
+
+    @property
+    def leaving(self) -> set[str]:
+        """The hosts whose removal or replacement is unfinished."""
+        return {host for one in self.unfinished if one.kind in DEPARTURES for host in one.hosts}
+
+    def is_removed_member(self, host: str) -> bool:
+        """Whether a host's etcd is down, and has the data of a member that was removed."""
+        return host in self.non_members and host in self.with_etcd_data and not self.members[host]
+
+    def has_damaged_files(self, host: str) -> bool:
+        """Whether managed files of a host are known to have been changed or lost."""
+        found = self.host_runtimes.get(host)
+        return found is not None and bool(found.drifted or found.bad_credentials)
+
+    def is_crashing(self, host: str, unit: str) -> bool:
+        """Whether systemd keeps restarting a unit."""
+        found = self.host_runtimes.get(host)
+        restarts = found.restarts.get(unit) if found else None
+        state = self._stopped_states.get((host, unit), "")
+        if restarts is None or state.startswith(("inactive", "not installed")):
+            return False
+        return restarts.looping or "auto-restart" in state
+
+    def is_hung(self, host: str, unit: str) -> bool:
+        """Whether a unit is known to hang now."""
+        return host in self.host_runtimes and unit in self.host_runtimes[host].hangs.current
+
+    def restart_advice(self, host: str, unit: str) -> str:
+        """Return the advice for a running but unhealthy unit: restart it, or restore its host's files if damaged."""
+        if self.has_damaged_files(host):
+            return RESTORE_FILES
+        return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
+
+
+def read_status(cluster: Cluster) -> Status:
+    """Read the status of the reachable hosts. Never raises because of the cluster's state."""
+
+    def facts_of(host: Host) -> Sequence[Fact[Any]]:
+        claims = [_CLAIMS] if host.is_control_plane and cluster.settings.backup.on else []
+        own: Sequence[Fact[Any]] = (_UPDATES, *claims) if layout_of(cluster).converges else ()
+        return (*all_facts(cluster, host), *history_facts(host), *own)
+
+    found = gather_facts(cluster, facts_of, partial(further_facts, cluster))
+    status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
+    outdated = tuple(inventory_problems(cluster, found.seen))
+    return replace(status, identity=found.identity, mismatches=found.mismatches, inventory_problems=outdated)
+
+
+def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """The facts that `build_full_status` needs from a host."""
+    converges = layout_of(cluster).converges
+    more = runtime_facts if converges else foreign_facts
+    data = (HAS_DATA,) if host.is_etcd and converges else ()
+    return (*status_facts(cluster, host), *more(cluster, host), *operation_facts(host), *data)
+
+
+def build_full_status(
+    cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
+) -> Status:
+    """Build the cluster's status, including the runtime checks."""
+    status = replace(build_status(cluster, seen, unreachable, now), unfinished=unfinished_operations(seen))
+    if status.layout.converges:
+        return replace(status, runtime=runtime(cluster, seen, status.api))
+    if status.emptied:  # such a member lists only itself
+        status = replace(status, non_members=(), stale_member_lists=())
+    return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
+
+
+def read_basic_status(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    failures: Mapping[str, KbootstrapError] | None = None,
+    at_once: int = MAX_PARALLEL,
+) -> Status:
+    """Read the status, without runtime checks, over open connections. `failures` explains the missing connections."""
+    responses = gather_facts_over(cluster, connections, lambda host: status_facts(cluster, host), failures, at_once)
+    return build_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
+
+
+def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
+    layout = layout_of(cluster)
+    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, layout.certificates, _RENEWAL]
+    found += [_endpoint(cluster, host)] if _can_query_endpoint(cluster, host) else []
+    found += map(layout.state, expected_units(cluster, host))
+    found += [_TIMER_ERROR] if renewal.TIMER in expected_units(cluster, host) else []
+    found += balancing_facts(cluster, host)
+    found += [] if host.is_only_worker else [MAINTENANCE]
+    found += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
+    if host.is_control_plane:
+        found += [*_health_checks(cluster, host).values(), _NODES]
+        found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
+        found += [_RELEASES] if cluster.settings.charts else []
+    if host.is_etcd:
+        found += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
+        found += () if layout.converges else RECORD_FACTS
+        found += [BACKUPS] if cluster.settings.backup.on else []
+        found += [CHANGES] if cluster.settings.backup.continuous else []
+    return found
+
+
+def _can_query_endpoint(cluster: Cluster, host: Host) -> bool:
+    """Whether the host has a route to the endpoint, and the cluster's CA certificate."""
+    is_for_nodes = not layout_of(cluster).converges or cluster.settings.endpoint.mode == "local"
+    return host.is_node or not (is_for_nodes or is_director(cluster, host))
+
+
+def _endpoint(cluster: Cluster, host: Host) -> Health:
+    return Health(f"https://{cluster.api_server_for(host)}/readyz", paths.CA_CERTIFICATE)
+
+
+def _health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
+    return {one.unit: one.health for one in daemons(cluster, host) if one.health and one.unit in CONTROL_PLANE_UNITS}
+
+
+def build_status(
+    cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
+) -> Status:
+    """Build the cluster's status from the facts of the hosts that responded."""
+    views = (facts[_NODES] for name, facts in seen.items() if cluster.host(name).is_control_plane)
+    api = next(filter(None, views), None)
+    vip, layout = cluster.settings.endpoint.vip, layout_of(cluster)
+    forwarding = ipvs_entries(cluster, seen)
+    runs = merge_runs(entry for facts in seen.values() for entry in parse_entries(facts[_JOURNAL]))
+    locks = [note[1] for facts in seen.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
+    expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in seen.items()}
+    cas = [one for found in expiries.values() for one in found if one.path in CA_CERTIFICATES]
+    renewals = [last for facts in seen.values() if (last := facts.get(_RENEWAL, None))]
+    etcd_facts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
+    members = {name: facts[layout.etcd_status] for name, facts in etcd_facts.items()}
+    backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
+    changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
+    volumes = {name: run for name, facts in seen.items() if (run := facts.get(LastVolumeRun(), None))}
+    drained = {entry.host: entry for entry in newest_record(seen.values()).hosts}
+    declared = [host.name for host in cluster.nodes]
+    registered = [node.name for node in api.nodes] if api else []
+    lost = [host.name for host in cluster.hosts if host.name in unreachable and host.name not in drained]
+    return Status(
+        cluster=cluster.name,
+        layout=layout,
+        emptied={} if layout.converges else emptied_members(cluster, seen),
+        rejoin={host.name: layout.rejoin_advice(cluster, host) for host in cluster.etcd_members},
+        version=str(cluster.kubernetes),
+        seen_at=now,
+        hosts=tuple(host.name for host in cluster.hosts),
+        unreachable=unreachable,
+        if_lost=lost_host_advice(cluster, lost) if lost else "",
+        endpoint=_endpoint_state(cluster, seen),
+        vip=str(vip) if vip else None,
+        vip_holders=_holders(cluster, seen, vip) if vip else (),
+        other_vips={str(one): _holders(cluster, seen, one) for one in cluster.with_vips6(cluster.vips) if one != vip},
+        unused_apiservers=(*unused_apiservers(cluster, seen), *unused_by_directors(cluster, forwarding)),
+        forwarding=forwarding,
+        members={host.name: members.get(host.name) for host in cluster.etcd_members},
+        stale_member_lists=divergent_hosts(
+            {name: [member.id for member in facts[layout.etcd_members]] for name, facts in etcd_facts.items()}
+        ),
+        disks={name: facts[_ETCD_DISK] for name, facts in etcd_facts.items()},
+        daemons=tuple(_daemon_states(cluster, seen, api)),
+        stopped=tuple(_stopped_units(cluster, seen)),
+        api=api,
+        missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
+        non_members=_non_members(cluster, etcd_facts),
+        with_etcd_data=tuple(name for name, facts in etcd_facts.items() if facts.get(HAS_DATA, False)),
+        foreign_nodes=tuple(name for name in registered if name not in declared),
+        backups=replace(summarize(backups, None, members.values(), now, changes), volumes=volumes)
+        if cluster.settings.backup.on
+        else None,
+        certificates={name: next(iter(found), None) for name, found in expiries.items()},
+        due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
+        renewal=max(renewals, key=lambda one: one.at, default=None),
+        renewal_timers={
+            name: facts[_TIMER_ERROR]
+            for name, facts in seen.items()
+            if _TIMER_ERROR in facts and facts[layout.state(renewal.TIMER)].loaded
+        },
+        control_planes=tuple(host.name for host in cluster.control_planes),
+        first_ca=min(cas, key=lambda one: one.not_after, default=None),
+        drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},
+        last_drills=newest_drills(runs),
+        last_run=next(iter(runs[-1:]), None),
+        pending_reboots=tuple(name for name, facts in seen.items() if facts[_REBOOT].run),
+        lock=next(iter(locks), None),
+        addons=_addons(cluster, seen),
+        claims=next((found for facts in seen.values() if (found := facts.get(_CLAIMS, None)) is not None), None),
+        charts=_charts(cluster, seen),
+        maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
+        updates={name: facts[_UPDATES] for name, facts in seen.items() if _UPDATES in facts},
+        reboot_reasons={name: reasons for name, facts in seen.items() if (reasons := facts[_REBOOT].reasons)},
+    )
+
+
+def _holders(cluster: Cluster, seen: Mapping[str, Facts], vip: IpAddress) -> tuple[str, ...]:
+    """The hosts that have the VIP, other than as a Service's external IP in kube-proxy's IPVS mode."""
+
+    def holds(name: str) -> bool:
+        links = (link for link in seen[name][Identity()].interfaces if link.name != IPVS_LINK)
+        return any(own.ip == vip for link in links for family in (link.addresses, link.addresses6) for own in family)
+
+    return tuple(host.name for host in cluster.vip_hosts if host.name in seen and holds(host.name))
+
+
+def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:
+    due = (
+        one for one in expiries if needs_renewal(one.not_before, one.not_after, now, renew_before(cluster, one.path))
+    )
+    return min(due, key=lambda one: not is_premature(one.not_before, now), default=None)
+
+
+def _addon_pods(cluster: Cluster) -> WorkloadReplicas:
+    addons = (one.addon for one in enabled_addons(cluster.settings.addons))
+    return WorkloadReplicas(tuple(Workload(addon.namespace, name) for addon in addons for name in addon.ready))
+
+
+def _addons(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Replicas | None]:
+    wanted = _addon_pods(cluster)
+    responses = (seen[host.name][wanted] for host in cluster.control_planes if host.name in seen)
+    pods = next(filter(None, responses), {}) if wanted.workloads else {}
+    found: dict[str, Replicas | None] = {}
+    for name, addon, *_ in enabled_addons(cluster.settings.addons):
+        if addon.service is not None:
+            found[name] = _nodes_with(cluster, addon.service, seen)
+            continue
+        counts = [pods.get(Workload(addon.namespace, workload)) for workload in addon.ready]
+        present = [count for count in counts if count is not None]
+        complete = len(present) == len(counts)
+        found[name] = Replicas(sum(c.wanted for c in present), sum(c.ready for c in present)) if complete else None
+    return found
+
+
+def _nodes_with(cluster: Cluster, service: str, seen: Mapping[str, Facts]) -> Replicas:
+    """Count the nodes that should run a service, and those that do."""
+    running = [node for node in cluster.nodes if node.name in seen and seen[node.name][UnitState(service)].running]
+    return Replicas(len(cluster.nodes), len(running))
+
+
+def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
+    listed = [found for facts in seen.values() if (found := facts.get(_RELEASES, None)) is not None]
+    if not listed:
+        return dict.fromkeys(cluster.settings.charts, UNKNOWN)
+    states = {key: one.status for key, one in latest_revisions(listed[0]).items()}
+    return {name: states.get(ReleaseKey(one.namespace, name), "") for name, one in cluster.settings.charts.items()}
+
+
+def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str, ...]:
+    layout = layout_of(cluster)
+    views = {
+        name: (member, facts[layout.etcd_members] if member.leader == member.member else ())
+        for name, facts in etcd_facts.items()
+        if (member := facts[layout.etcd_status])
+    }
+    urls = {url for member in current_list(cluster, views) for url in member.peer_urls}
+    if not layout.converges and urls - {*map(etcd.peer_url, cluster.etcd_members)}:
+        return ()  # its members have DNS names, or addresses in another network
+    return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
+
+
+def _endpoint_state(cluster: Cluster, seen: Mapping[str, Facts]) -> Endpoint:
+    queried = (cluster.host(name) for name in seen)
+    responses = {h.name: seen[h.name][_endpoint(cluster, h)] for h in queried if _can_query_endpoint(cluster, h)}
+    times = [response.seconds for response in responses.values() if response.ok]
+    return Endpoint(
+        address=f"{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
+        responded=tuple(name for name, response in responses.items() if response.ok),
+        failed={name: describe_response(response) for name, response in responses.items() if not response.ok},
+        seconds=median(times) if times else None,
+    )
+
+
+def describe_response(response: HealthResult) -> str:
+    """Describe a health check response in a few words."""
+    return "ok" if response.ok else f"HTTP {response.code}" if response.code else response.error or "no response"
+
+
+def _daemon_states(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Iterator[DaemonStatus]:
+    leaders = {lease.name: lease.holder for lease in api.leases} if api else {}
+    for unit in CONTROL_PLANE_UNITS:
+        holder = leaders.get(_LEASES.get(unit, ""), "").rpartition("_")[0]
+        for host in cluster.control_planes:
+            if host.name not in seen:
+                yield DaemonStatus(host.name, unit, UNKNOWN, None)
+                continue
+            facts = seen[host.name]
+            leads = bool(holder) and holder == facts[Identity()].hostname
+            state, health = facts[layout_of(cluster).state(unit)], facts[_health_checks(cluster, host)[unit]]
+            yield DaemonStatus(host.name, unit, state.active, health, leads)
+
+
+def _stopped_units(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[StoppedUnit]:
+    for name, facts in seen.items():
+        for daemon in daemons(cluster, cluster.host(name)):
+            state = facts[layout_of(cluster).state(daemon.unit)]
+            is_expected = not daemon.optional or state.loaded or state.enabled.startswith("masked")
+            if is_expected and state.active != "active":
+                how = f"{state.active} ({state.sub})" if state.loaded else "not installed"
+                yield StoppedUnit(name, daemon.unit, how)

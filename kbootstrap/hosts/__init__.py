@@ -1,0 +1,1 @@
+"""The connected hosts of a cluster: connect, identify and query them."""

@@ -1,0 +1,101 @@
+"""Run the backup script of etcd hosts (components/etcd/backup.py) over SSH."""
+
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+
+from kbootstrap.agent.backup.config import PREFIX
+from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.components.etcd.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
+from kbootstrap.errors import Advice, CommandFailed, Locked
+from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
+from kbootstrap.facts.installed.backups import HostBackups
+from kbootstrap.facts.installed.changes import HostChanges
+from kbootstrap.steps.step import quote
+from kbootstrap.transport.connection import Connection, Result
+
+BACKUPS = HostBackups(DIRECTORY, TARGET_CACHE, LAST_RESULT, TIMER)
+CHANGES = HostChanges(SCRIPT)
+
+RUN_SECONDS = 3 * 3600.0
+"""Timeout for one backup, or for verifying all copies; the same as in the systemd unit."""
+LIST_SECONDS = 180.0
+
+_SCOPE = ("systemd-run", "--quiet", "--scope", *(f"--property={name}={value}" for name, value in LIMITS.items()))
+_THROTTLED = (*_SCOPE, "sh", "-c", 'exec "$0" "$@"')
+"""Applies the unit's resource limits. Uses a shell because systemd-run has no distinct exit code for a missing
+executable."""
+_NOT_FOUND = 127
+
+
+def take_backup(connection: Connection, emit: Sink) -> str:
+    """Take a backup on a host, copy it to the backup targets, prune old backups, and return the new backup's ID.
+
+    Raises CommandFailed, or Locked if another backup does not finish in time.
+    """
+    with ExitStack() as current_phase:
+
+        def on_line(line: str) -> None:
+            """Report a new progress phase when the host's backup script prints `begin PART`."""
+            word, _, part = line.partition(" ")
+            if word == "begin":
+                current_phase.close()
+                started, host = time.monotonic(), connection.name
+                emit(PhaseStarted(part, host))
+                current_phase.callback(lambda: emit(PhaseFinished(part, host, time.monotonic() - started)))
+
+        result = _run_script(connection, ("run",), RUN_SECONDS, on_line, throttled=True)
+        return _require_success(result, "the backup failed").text.splitlines()[-1]
+
+
+def refresh(connection: Connection) -> None:
+    """Have the host list the backups at all targets again, updating its cached listing. Raises CommandFailed."""
+    _require_success(_run_script(connection, ("refresh",), LIST_SECONDS), "the backup targets cannot be listed")
+
+
+def verify(connection: Connection, location: str, backup: str | None) -> Result:
+    """Verify the digests of one backup, or of all, at a location. The result's exit code is 1 if a copy is damaged."""
+    return _run_script(connection, ("verify", location, *((backup,) if backup else ())), RUN_SECONDS, throttled=True)
+
+
+def prune(connection: Connection, location: str, *, dry_run: bool) -> list[str]:
+    """Delete a location's expired backups, unless `dry_run`. Return `LOCATION ID` for each. Raises CommandFailed."""
+    result = _run_script(connection, ("prune", location, *(("plan",) if dry_run else ())), RUN_SECONDS)
+    return _require_success(result, f"the backups at {location} could not be pruned").text.splitlines()
+
+
+def _run_script(
+    connection: Connection,
+    arguments: Sequence[str],
+    timeout: float,
+    on_line: Callable[[str], None] | None = None,
+    *,
+    throttled: bool = False,
+) -> Result:
+    command = " ".join(quote(word) for word in (*(_THROTTLED if throttled else ()), SCRIPT, *arguments))
+    result = connection.run(command, timeout=timeout, on_line=on_line)
+    if result.exit_code == BUSY_EXIT_CODE:
+        raise Locked(result.errors.removeprefix(PREFIX), host=result.host, hint="wait until it has finished")
+    if result.exit_code == _NOT_FOUND:
+        hint = Advice("{}; if another tool manages the cluster: {}", "up", "backup run")
+        raise CommandFailed("the backup script is not installed on the host yet", host=result.host, hint=hint)
+    return result
+
+
+def last_error(result: Result) -> str:
+    """The backup script's own last error message, or else the last line of stderr."""
+    own = [line.removeprefix(PREFIX) for line in result.errors.splitlines() if line.startswith(PREFIX)]
+    return own[-1] if own else result.errors.rpartition("\n")[2]
+
+
+def _require_success(result: Result, what: str) -> Result:
+    """Return a successful result, or raise CommandFailed with the script's last error message."""
+    if result.ok:
+        return result
+    raise CommandFailed(
+        last_error(result) or what,
+        host=result.host,
+        command=result.command,
+        output=result.errors or None,
+        hint=Advice("earlier backups are not affected: {}", "backup list"),
+    )

@@ -1,0 +1,204 @@
+"""`backup run`, `verify` and `prune`: run the backup script on the right hosts and parse its output."""
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from functools import partial
+from typing import TypeVar
+
+from kbootstrap.agent.storage.names import LOCAL
+from kbootstrap.backups.archives.pruning import prune_target
+from kbootstrap.backups.archives.targets import target_sources
+from kbootstrap.backups.hosts import etcd_hosts, reachable_members, require_configured
+from kbootstrap.backups.volumes.checks import verify_volumes
+from kbootstrap.backups.volumes.runs import back_up_volumes
+from kbootstrap.engine.selectors import apply_limit
+from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.hosts import backup_program
+from kbootstrap.hosts.backup_program import BACKUPS
+from kbootstrap.hosts.connected import Hosts
+from kbootstrap.hosts.leaders import leads_etcd
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
+from kbootstrap.operations.backup.volume_pruning import prune_volumes
+from kbootstrap.operations.runner.proposal import Needs, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import on_all, raise_failures
+
+R = TypeVar("R")
+
+LATEST = "latest"
+
+
+@dataclass(frozen=True, slots=True)
+class CopyCheck:
+    """The result of verifying one copy of a backup; `location` is a host or a backup target."""
+
+    location: str
+    id: str
+    ok: bool
+    reason: str = ""
+
+
+@dataclass(slots=True)
+class TakeBackups:
+    """Backs up the volumes, if enabled, and then etcd, even if a volume fails. `created` gets etcd's backup IDs."""
+
+    limit: tuple[str, ...] = ()
+    created: dict[str, str] = field(default_factory=dict)
+    request = Request(Kind.BACKUP, "backup run")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        hosts = apply_limit(cluster, self.limit)
+        useful = [host for host in hosts if host.is_etcd or backs_up_volumes(cluster, host)]
+        if self.limit and (others := [host.name for host in hosts if host not in useful]):
+            message = f"cannot take a backup on {', '.join(others)}: not an etcd host"
+            raise InvalidInput(message, hint="backups are taken on etcd members")
+        return backup_needs(cluster, useful)
+
+    def propose(self, run: Run) -> Proposal:
+        return Proposal([action(run, "backup", "take a backup", lambda: self._take(run), reported=False)])
+
+    def _take(self, run: Run) -> None:
+        hosts, failures = apply_limit(run.cluster, self.limit), []
+        try:
+            back_up_volumes(
+                Hosts(run.cluster, run.connections, unreachable=run.unreachable),
+                [host.name for host in hosts if backs_up_volumes(run.cluster, host)],
+                run.emit,
+            )
+        except KbootstrapError as error:
+            failures.append(error)
+        try:
+            if requested := [host.name for host in hosts if host.is_etcd]:
+                members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
+                self.created = _back_up_etcd(run.cluster, members, requested if self.limit else (), run.emit)
+        except KbootstrapError as error:
+            failures.append(error)
+        for host, backup in self.created.items() if failures else ():
+            run.emit(Note(f"etcd was backed up as {backup}", host))
+        raise_failures(failures)
+
+
+def take_backups(cluster: Cluster, hosts: Sequence[str], emit: Sink) -> dict[str, str]:
+    """Take a backup on each of these etcd hosts in turn (default: the etcd leader). Return the backup IDs by host.
+
+    Raises CommandFailed, Locked or HostsFailed. A failure on one host does not stop the others.
+    """
+    with etcd_hosts(cluster, emit) as connections:
+        return _back_up_etcd(cluster, connections, hosts, emit)
+
+
+def _back_up_etcd(
+    cluster: Cluster, connections: Mapping[str, Connection], requested: Sequence[str], emit: Sink
+) -> dict[str, str]:
+    if missing := [name for name in requested if name not in connections]:
+        raise CommandFailed(f"no backup was taken, as these etcd hosts cannot be reached: {', '.join(missing)}")
+    backup_ids: dict[str, str] = {}
+    failures: list[KbootstrapError] = []
+    for name in requested or _leader(cluster, connections):
+        started, error = time.monotonic(), None
+        emit(PhaseStarted("backup", name))
+        try:
+            backup_ids[name] = backup_program.take_backup(connections[name], emit)
+        except KbootstrapError as failure:
+            failures.append(failure)
+            error = failure.message
+        emit(PhaseFinished("backup", name, time.monotonic() - started, int(error is None), error))
+    raise_failures(failures)
+    return backup_ids
+
+
+def _leader(cluster: Cluster, connections: Mapping[str, Connection]) -> list[str]:
+    leads = on_all(connections, lambda _name, connection: leads_etcd(connection, layout_of(cluster).etcd_status))
+    return [name for name, is_leader in leads.items() if is_leader] or [next(iter(connections))]
+
+
+def verify_backups(cluster: Cluster, wanted: str | None, emit: Sink) -> list[CopyCheck]:
+    """Verify every copy of a backup (an ID, `latest`, or None for all). Without an ID, also the volumes."""
+    with etcd_hosts(cluster, emit) as connections:
+        backup = _newest_id(connections) if wanted == LATEST else wanted
+        checks = _for_each_location(cluster, connections, lambda host, place: _verify(host, place, backup))
+    volumes = verify_volumes(cluster, emit, everything=wanted is None) if wanted in (None, LATEST) else ()
+    return [*checks, *(CopyCheck(*one) for one in volumes)]
+
+
+def _newest_id(connections: Mapping[str, Connection]) -> str:
+    seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
+    copies = [copy for view in seen.values() for place in view.locations.values() for copy in place]
+    if not copies:
+        raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
+    return max(copies, key=lambda copy: copy.created).id
+
+
+def _verify(connection: Connection, place: str, backup: str | None) -> list[CopyCheck]:
+    result = backup_program.verify(connection, place, backup)
+    results = []
+    for line in result.text.splitlines():
+        word, where, name, *reason = line.split(" ", 3)
+        results.append(CopyCheck(connection.name if where == LOCAL else where, name, word == "ok", "".join(reason)))
+    if not result.ok and all(copy.ok for copy in results):
+        raise CommandFailed(backup_program.last_error(result) or "the backup copies cannot be read", host=result.host)
+    return results
+
+
+@dataclass(slots=True)
+class PruneBackups:
+    """Deletes the backup copies outside the retention policy. `dropped` gets their locations and IDs."""
+
+    dropped: list[tuple[str, str]] = field(default_factory=list)
+    request = Request(Kind.BACKUP, "backup prune")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        return backup_needs(cluster, cluster.etcd_members)
+
+    def propose(self, run: Run) -> Proposal:
+        members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
+
+        def prune() -> None:
+            self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
+            self.dropped += _prune_append_only(run)
+            self.dropped += prune_volumes(run, dry_run=run.dry_run)
+
+        if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
+            prune()
+        return Proposal([action(run, "prune", "delete expired backups", prune, reported=False)])
+
+
+def _prune_append_only(run: Run) -> list[tuple[str, str]]:
+    settings, dropped = run.cluster.settings.backup, []
+    for name, wanted in settings.targets.items():
+        if wanted.append_only and not wanted.prune_account:
+            run.emit(Note(f"the target {name} is append-only and has no `prune_account`, so it is not pruned"))
+    with target_sources(run.cluster, run.emit, pruning=True) as targets:
+        for target in targets:
+            expired = prune_target(target, run.identity.id, settings.keep, datetime.now(UTC), dry_run=run.dry_run)
+            dropped += [(target.name, name) for name in expired]
+    return dropped
+
+
+def _prune(connection: Connection, place: str, *, dry_run: bool) -> list[tuple[str, str]]:
+    deleted = [line.split(" ", 1) for line in backup_program.prune(connection, place, dry_run=dry_run)]
+    return [(connection.name if where == LOCAL else where, name) for where, name in deleted]
+
+
+def _for_each_location(
+    cluster: Cluster, connections: Mapping[str, Connection], work: Callable[[Connection, str], list[R]]
+) -> list[R]:
+    """Run `work` on every host for its local backups, and on the first host for each target. Join the results."""
+    local = on_all(connections, lambda _name, connection: work(connection, LOCAL))
+    first = next(iter(connections.values()))
+    remote = [work(first, target) for target in cluster.settings.backup.targets]
+    return [each for results in (*local.values(), *remote) for each in results]
+
+
+def backup_needs(cluster: Cluster, hosts: Sequence[Host], *, lock: bool = False) -> Needs:
+    """Return the needs of an operation that works with those of the hosts that respond, even in maintenance."""
+    require_configured(cluster)
+    names, everyone = tuple(host.name for host in hosts), [host.name for host in cluster.hosts]
+    return Needs(names, optional=names, including=everyone, if_lost=None, lock=lock)

@@ -1,0 +1,67 @@
+"""`backup schedule`: when hosts take backups."""
+
+import os
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from kbootstrap.backups.hosts import require_configured
+from kbootstrap.errors import InvalidInput
+from kbootstrap.events import ignore
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.load import load_document
+from kbootstrap.model.yaml.document import BYTE_ORDER_MARK, parse_document
+from kbootstrap.model.yaml.edit import replace_text, with_schedule
+from kbootstrap.operations.backup.install import InstallBackups
+from kbootstrap.operations.runner.converge import PlaybookRequest
+from kbootstrap.operations.runner.proposal import Needs, Operation, Proposal, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.timers import calendar_expression
+from kbootstrap.operations.up import Converge
+from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.steps.step import quote
+from kbootstrap.transport.connection import Connection
+
+_NEXT = "Next elapse: "
+
+
+@dataclass(slots=True)
+class ScheduleBackups:
+    """Writes a schedule (None: on demand only) to the inventory file, and applies it to the hosts."""
+
+    file: Path
+    schedule: str | None
+    next_run: str = ""
+    request = Request(Kind.BACKUP_SETUP)
+
+    def needs(self, cluster: Cluster) -> Needs:
+        if self.schedule is not None:
+            require_configured(cluster)
+        return self._installation(cluster).needs(cluster)
+
+    def propose(self, run: Run) -> Proposal:
+        if self.schedule is not None:
+            self.next_run = _next_run(next(iter(run.connections.values())), self.schedule)
+        edits = []
+        if text := with_schedule(self.file, self.schedule):
+            document = parse_document(text.removeprefix(BYTE_ORDER_MARK).replace("\r\n", "\n"), self.file)
+            edited = load_document(document, environ=os.environ, known=None, local=False, emit=ignore, files=False)
+            settings = run.cluster.settings.model_copy(update={"backup": edited.settings.backup})
+            run.cluster = replace(run.cluster, settings=settings, inventory=edited.inventory)
+            edits.append(action(run, "inventory", f"edit {self.file}", partial(replace_text, self.file, text)))
+        return Proposal([*edits, *self._installation(run.cluster).propose(run).stages])
+
+    def _installation(self, cluster: Cluster) -> Operation:
+        if not layout_of(cluster).converges:
+            return InstallBackups(self.request)
+        return Converge(self.request, PlaybookRequest(builtin_playbook("backup")))
+
+
+def _next_run(host: Connection, schedule: str) -> str:
+    """Return the schedule's next run according to a host's systemd. Raises InvalidInput if systemd rejects it."""
+    result = host.run(f"LC_ALL=C systemd-analyze calendar -- {quote(calendar_expression(schedule))}")
+    if not result.ok:
+        raise InvalidInput(f"{schedule!r} is not a calendar event: {result.errors}", hint="see man systemd.time")
+    return next((line.strip().removeprefix(_NEXT) for line in result.text.splitlines() if _NEXT in line), "never")

@@ -1,0 +1,65 @@
+"""Serve the database of a restore with the versions and keys that the cluster will have, before that is stopped."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+from kbootstrap.backups.archives.opening import OpenBackup
+from kbootstrap.backups.serving.etcd import ETCD_BINARIES
+from kbootstrap.backups.serving.placement import NotRunnableHere, scratch_here
+from kbootstrap.backups.serving.serve import (
+    APISERVER,
+    ScratchEtcd,
+    missing_kms_plugin,
+    open_scratch,
+    require_readable,
+    save_database,
+    serve_database,
+)
+from kbootstrap.errors import Advice, KbootstrapError
+from kbootstrap.events import Note
+from kbootstrap.kube.client import Client
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.pki.ca import Pki
+from kbootstrap.pki.kms import for_reading
+from kbootstrap.planning.artifacts import release_of
+
+
+@contextmanager
+def served(
+    run: Run, backup: OpenBackup, pki: Pki, *, force: bool = False
+) -> Iterator[tuple[ScratchEtcd | None, Client | None]]:
+    """Write `backup.prepared`, read its Secrets, and yield its etcd and API server. Raises BackupUnusable.
+
+    A dry run copies nothing to a host, so it leaves out what cannot run on this machine. Nor is there an API server
+    without the KMS plugin, which new hosts may start only with their apiservers, or with `force`.
+    """
+    cluster, emit, reason = run.cluster, run.emit, "--skip-validation skips that" if force else ""
+    pki = for_reading(pki, cluster.settings.kube_apiserver.kms)
+    only_etcd = [*map(release_of(cluster).ref, ETCD_BINARIES)]
+    wanted = only_etcd if force else [*only_etcd, release_of(cluster).ref(APISERVER)]
+    with ExitStack() as stack:
+        equipped = None if run.dry_run else open_scratch(stack, cluster, None, wanted, backup, pki, emit)
+        for refs in (wanted, only_etcd):
+            try:
+                equipped = equipped or stack.enter_context(scratch_here(cluster, refs, emit))
+            except NotRunnableHere as error:
+                reason = f"{error.message}, and a dry run does not copy the backup to a host"
+        if equipped is None:
+            emit(Note(f"the database is not checked: {reason}", level="warning"))
+            yield None, None
+            return
+        etcd = serve_database(equipped, backup, pki, emit)
+        save_database(etcd, backup, emit)
+        if reason := reason or missing_kms_plugin(etcd.scratch, pki):
+            emit(Note(f"the backup's objects and Secrets are not checked: {reason}", level="warning"))
+            yield etcd, None
+            return
+        try:
+            api, _ = require_readable(etcd, emit)
+        except KbootstrapError as error:
+            anyway = Advice(
+                "; {} restores it anyway, and the API may then not start", (*run.request.arguments, "--skip-validation")
+            )
+            error.hint = (error.hint or "nothing was changed") + anyway
+            raise
+        yield etcd, api

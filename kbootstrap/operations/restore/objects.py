@@ -1,0 +1,194 @@
+"""`restore --namespace` and `--object`: recreate objects of a backup in the running cluster."""
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from kbootstrap.backups.archives.deletions import find_deletion
+from kbootstrap.backups.archives.finding import BackupSelection
+from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.archives.pinning import pinned
+from kbootstrap.backups.archives.targets import target_sources
+from kbootstrap.backups.objects.api import Key, Listing, ObjectApi, cluster_api
+from kbootstrap.backups.objects.apply import PHASE, RETRY_SECONDS, apply_steps
+from kbootstrap.backups.objects.backup import describe_unreadable, read_backup
+from kbootstrap.backups.objects.kinds import VOLUME
+from kbootstrap.backups.objects.plan import DELETION_SECONDS, ObjectStep, plan_objects
+from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
+from kbootstrap.backups.objects.scope import Scope, object_arguments, select_for_restore
+from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restores
+from kbootstrap.engine.plan import Plan
+from kbootstrap.errors import Advice, KbootstrapError, Problem, Unhealthy
+from kbootstrap.events import HERE, Note, PhaseFinished, PhaseStarted, reported_phase
+from kbootstrap.kube.client import Object
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.restore.claims import volume_stage
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind, Request
+from kbootstrap.steps.step import quote
+
+
+@dataclass(slots=True)
+class ObjectRestore:
+    """Restores objects. With `overwrite`, existing objects are replaced; `node` receives the volumes' data."""
+
+    selection: BackupSelection
+    scope: Scope
+    overwrite: bool = False
+    node: str | None = None
+    suspend_cronjobs: bool = False
+    wait: bool = True
+    """Whether to wait for the workloads before their state is reported."""
+    moment: str = field(init=False, default="")
+    """A description of the backup. `propose` sets this and what follows."""
+    steps: Sequence[ObjectStep] = field(init=False, default=())
+    volumes: Sequence[VolumeRestore] = field(init=False, default=())
+    on_request: str = field(init=False, default="")
+    """The options that select the missing objects that are restored only if they are named."""
+    workloads: Sequence[Workload] = field(init=False, default=())
+    """The state of the selected workloads after the run."""
+    _volume_error: KbootstrapError | None = field(init=False, default=None)
+
+    @property
+    def request(self) -> Request:
+        words = [
+            *(f"--namespace {name}" for name in self.scope.namespaces),
+            *(f"--object {name}" for name in self.scope.objects),
+            *(["--overwrite"] if self.overwrite else []),
+            *([f"--node {self.node}"] if self.node else []),
+        ]
+        return Request(Kind.RESTORE_OBJECTS, f"restore {' '.join(words)}")
+
+    @property
+    def changes(self) -> int:
+        return sum(step.action != "skip" for step in self.steps)
+
+    @property
+    def losses(self) -> tuple[str, ...]:
+        return tuple(step.loss for step in self.steps if step.loss and step.action != "skip")
+
+    def needs(self, cluster: Cluster) -> Needs:
+        names = [host.name for host in cluster.hosts]
+        return Needs(optional=names, including=names)
+
+    def propose(self, run: Run) -> Proposal:
+        """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable."""
+        cluster, emit = run.cluster, run.emit
+        api = run.resources.enter_context(cluster_api(cluster, run.connections))
+        selection = pinned(self.selection, run.resumed.target if run.resumed else "")
+        with (
+            target_sources(cluster, emit) as targets,
+            open_backup(cluster, replace(selection, targets=targets), emit) as backup,
+        ):
+            listing = read_backup(cluster, backup, self.scope, emit)
+            for problem in describe_unreadable(listing, "the backup"):
+                emit(Note(problem, level="warning"))
+            deletions = partial(find_deletion, cluster, replace(selection, targets=targets), backup.revision, emit)
+            selected = select_for_restore(self.scope, listing, deletions)
+        target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
+        run.request = replace(run.request, title=f"{run.request.title} {target}", target=target)
+
+        def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
+            self.volumes = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
+            return {one.volume.name: one.persistent_volume for one in self.volumes}
+
+        with reported_phase(emit, "plan"):
+            seconds = cluster.settings.timeouts.scaled(DELETION_SECONDS)
+            self.steps = plan_objects(
+                listing,
+                selected,
+                api,
+                plan_volumes,
+                emit,
+                seconds,
+                overwrite=self.overwrite,
+                suspend_cronjobs=self.suspend_cronjobs,
+            )
+        self.moment = backup.describe()
+        self.on_request = object_arguments([step.key for step in self.steps if step.on_request], listing)
+        objects = Stage(self._plan(run), partial(self._apply, run, listing, api))
+        stages = [self._volume_stage(run), objects] if self.volumes else [objects]
+        prompt = Prompt.CLUSTER_NAME if self.changes else Prompt.NONE
+        return Proposal(stages, prompt, around=partial(self._awaiting_workloads, run, api))
+
+    def withhold_losses(self) -> None:
+        """Skip the objects that would cause a loss of data."""
+        self.steps = [replace(step, action="skip") if step.loss else step for step in self.steps]
+
+    def _plan(self, run: Run) -> Plan:
+        """Return a plan with one change for all objects, which falls back to those that lose no data."""
+        plan = action(run, PHASE, "restore the objects", lambda: None).plan
+        [task] = plan.tasks
+        [lossless] = task.changes
+        change = replace(lossless, losses=self.losses, fallback=lossless)
+        return replace(plan, tasks=(replace(task, changes=(change,)),) if self.changes else ())
+
+    def _volume_stage(self, run: Run) -> Stage:
+        """Return the stage that restores the volumes' data. Its failure is raised after the objects are restored."""
+        stage = volume_stage(run, self.volumes, self.selection)
+
+        def apply(plan: Plan) -> None:
+            try:
+                stage.apply(plan)
+            except KbootstrapError as error:
+                self._volume_error = error
+
+        return replace(stage, apply=apply)
+
+    def _volumes_without_data(self, run: Run) -> dict[Key, str]:
+        """Return the PersistentVolumes that must not be created, because pods would start on an empty directory."""
+        held = {}
+        for one in self.volumes:
+            with suppress(KbootstrapError):
+                if run.connections[one.host].run(f"test -e {quote(one.volume.path)}").ok:
+                    continue
+            claim = f"{one.volume.namespace}/{one.volume.claim}"
+            held[Key(*VOLUME, "", one.volume.name)] = f"not created without its data; the claim {claim} stays Pending"
+        return held
+
+    @contextmanager
+    def _awaiting_workloads(self, run: Run, api: ObjectApi) -> Iterator[None]:
+        """Wait for the workloads once the operation's record is closed: resuming would not make them ready."""
+        yield
+        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if self.wait and self.changes else 0
+        try:
+            with reported_phase(run.emit, "workloads"):
+                self.workloads = await_workloads(api, {step.key for step in self.steps}, seconds)
+        except KbootstrapError as error:
+            run.emit(Note(f"the state of the workloads is unknown: {error.message}", level="warning"))
+
+    def _apply(self, run: Run, backup: Listing, api: ObjectApi, confirmed: Plan) -> None:
+        """Restore the objects. Raises Unhealthy with every object that was not restored."""
+        emit, began, seconds = run.emit, time.monotonic(), run.cluster.settings.timeouts.scaled(RETRY_SECONDS)
+        emit(PhaseStarted(PHASE, HERE))
+        if confirmed.skipped_losses:
+            self.withhold_losses()
+        held = self._volumes_without_data(run) if self._volume_error else {}
+        failures = held | apply_steps([step for step in self.steps if step.key not in held], backup, api, emit, seconds)
+        problems = [*(f"{key}: {reason}" for key, reason in failures.items()), *_unreadable_kinds(backup, self.scope)]
+        message = "some objects were not restored" if problems else None
+        emit(PhaseFinished(PHASE, HERE, time.monotonic() - began, self.changes - len(failures), message))
+        if self._volume_error:
+            for problem in problems:
+                emit(Note(problem, level="warning"))
+            emit(Note(f"{self.changes - len(failures)} of {self.changes} objects were restored", level="warning"))
+            raise self._volume_error
+        if message:
+            error = Unhealthy(message, [*map(Problem, problems)])
+            give_up = Advice("{} leaves it at that", "resume --abandon")
+            if failures:
+                again = "remove the cause and run {}; to change an immutable field, delete the object first; "
+                error.hint = Advice(again, "resume") + give_up
+            elif self.changes or run.taken_over:
+                error.hint = give_up
+            raise error
+
+
+def _unreadable_kinds(backup: Listing, scope: Scope) -> list[str]:
+    """Describe the kinds that the restored namespaces may contain, but that could not be read from the backup."""
+    errors = {kind: error for kind, error in backup.unreadable.items() if backup.resources[kind].namespaced}
+    whole = not scope.objects
+    return describe_unreadable(Listing(backup.resources, unreadable=errors), "the backup") if whole else []

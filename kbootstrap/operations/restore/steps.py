@@ -1,0 +1,217 @@
+"""The steps of a restore and of its undo. Pure functions.
+
+Every script checks the current state, because it may run a second time. Old data is moved, never deleted.
+"""
+
+from collections.abc import Callable, Mapping
+from types import MappingProxyType
+
+from kbootstrap.backups.serving.replay import APISERVER_LEASES
+from kbootstrap.components.context import HostContext
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.daemons import DAEMONS
+from kbootstrap.components.etcd.member_setup import MemberSetup, initial_cluster
+from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
+from kbootstrap.components.node import kubelet
+from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.records.restore_record import DONE, ETCD_DROP_IN, IN_PROGRESS, RestoreRecord
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.file import File
+from kbootstrap.steps.step import Step, quote, write_file
+from kbootstrap.steps.unit import Unit
+
+STAGE = STATE_DIR / "restore"
+SNAPSHOT = STAGE / "etcd.db"
+
+FENCE = UNIT_DIRECTORY / f"{kube_apiserver.UNIT}.d" / "restore.conf"
+
+STOPPED_UNITS = tuple(
+    unit for daemon in DAEMONS if daemon.stops_for_restore for unit in (daemon.unit, *daemon.triggers)
+)
+"""The units that cache API objects, and those that would back up a half-restored cluster."""
+
+ALWAYS = "false"
+"""The `unless` condition of steps that must always run, because earlier phases of the plan make them necessary."""
+
+_START_KUBELET = f"! systemctl cat {kubelet.UNIT} >/dev/null 2>&1 || systemctl start --no-block {kubelet.UNIT}"
+
+Members = Mapping[str, MemberSetup]
+
+
+def fence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
+    """Return the steps that stop the API server and keep it down until the restore finishes, even across a reboot."""
+    units = " ".join(STOPPED_UNITS)
+    steps: list[Step] = []
+    if ctx.host.is_control_plane or ctx.host.is_etcd:
+        steps.append(File(IN_PROGRESS, record.model_dump_json().encode(), 0o600))
+    if ctx.host.is_control_plane:
+        text = f"# Written by kbootstrap: a restore is under way.\n[Unit]\nAssertPathExists=!{IN_PROGRESS}\n"
+        steps.append(
+            Command(
+                "fence the apiserver",
+                f"{write_file(FENCE, text.encode(), 0o644, 'root', 'root')}\nsystemctl daemon-reload",
+                unless=f"[ -e {FENCE} ]",
+            )
+        )
+    stop = f"""\
+systemctl stop --no-block {units} 2>/dev/null || true
+systemctl kill --signal=KILL {kube_apiserver.UNIT} 2>/dev/null || true
+for unit in {units}; do
+  [ "$(systemctl show --property=LoadState --value $unit)" = not-found ] || systemctl stop $unit
+done"""
+    active = f"systemctl show --property=ActiveState --value {units} | grep -qvxE '(inactive|failed|)'"
+    steps.append(Command("stop the services that use the API", stop, unless=f"! {active}"))
+    if ctx.host.is_control_plane and not (layout := layout_of(ctx.cluster)).converges:
+        steps.append(_always("stop the control plane's static pods", *map(layout.halt, CONTROL_PLANE_UNITS)))
+    return steps
+
+
+def _always(title: str, *lines: str) -> Step:
+    return Command(title, "\n".join(lines), unless=ALWAYS, shown=False)
+
+
+def _start_etcd(ctx: HostContext) -> Step:
+    """Start the member. It was running at planning time and has been stopped since, so a Unit step would not."""
+    layout = layout_of(ctx.cluster)
+    if layout.converges:
+        return _always("start etcd", layout.start(etcd.UNIT))
+    # A new kubelet has also forgotten the back-off of a member that kept crashing.
+    reset = f"systemctl reset-failed {etcd.UNIT} 2>/dev/null || true"
+    return _always("start etcd", reset, layout.start(etcd.UNIT), _START_KUBELET)
+
+
+def move_data_aside(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
+    """Return the step that stops the host's etcd member and moves its data aside, where an undo finds it.
+
+    If an earlier attempt has done so, the current data is that attempt's, and does not take the old data's place.
+    The member is killed: all stop at once, and in a graceful stop the leader would spend 6 s looking for a successor.
+    """
+    data = members[ctx.host.name].data
+    directory, moved = data / record.aside, data / record.moved
+    script = f"""\
+{layout_of(ctx.cluster).halt(etcd.UNIT)}
+umask 077; mkdir -p {directory}
+[ ! -d {directory}/restored ] || mv -T {directory}/restored {directory}/restored-{record.id}
+if [ -e {directory}/moved ] || [ -d {directory}/member ]; then name=unused-{record.id}; else name=member; fi
+[ ! -d {data}/member ] || mv -T {data}/member {directory}/$name
+sync {directory}
+touch {directory}/moved {moved}"""
+    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {moved} ]")]
+
+
+def restore_member(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
+    """Return the steps that restore the snapshot and start the member. kbootstrap's own is configured first."""
+    if not layout_of(ctx.cluster).converges:
+        return [_restore_snapshot(ctx, record, members), _start_etcd(ctx)]
+    steps = etcd.etcd(ctx)
+    return [
+        *(step for step in steps if not isinstance(step, Unit)),
+        _restore_snapshot(ctx, record, members),
+        _skip_corruption_check(),
+        *(step for step in steps if isinstance(step, Unit)),
+        _start_etcd(ctx),
+    ]
+
+
+def _restore_snapshot(ctx: HostContext, record: RestoreRecord, members: Members) -> Step:
+    member = members[ctx.host.name]
+    data, work = member.data, member.data / ".restoring"
+    token = f"{ctx.cluster.name}-{record.id}"  # distinguishes the new cluster's members from earlier ones
+    script = f"""\
+if [ -d {data}/member ]; then exit 0; fi
+rm -rf {work}
+{member.etcdutl} snapshot restore {SNAPSHOT} --data-dir={work} --name={quote(member.name)} \\
+  --initial-cluster={quote(initial_cluster(members))} --initial-advertise-peer-urls={quote(member.peer_urls)} \\
+  --initial-cluster-token={quote(token)} \\
+  --bump-revision={record.bump} --mark-compacted >/dev/null
+chown -R {quote(member.owner)} {work}
+chown {quote(member.owner)} {data}
+sync {work}/member/snap/db
+mv -T {work}/member {data}/member
+rm -rf {work}
+sync {data}"""
+    return Command(
+        f"restore {record.arguments}",
+        script,
+        unless=f"[ -e {data / record.moved} ] && [ -d {data}/member ]",
+    )
+
+
+def _skip_corruption_check() -> Step:
+    """Disable etcd's initial corruption check until the restore has finished.
+
+    Members that start together respond to each other only after that check, so each would wait 6 s per peer (etcd 3.6,
+    InitialCheck; 13 s measured). The phase `in-step` compares their hashes instead.
+    """
+    script = f"""\
+mkdir -p {ETCD_DROP_IN.parent}
+{{ printf '[Service]\\nExecStart=\\n'
+  sed -n '/^ExecStart=/,/[^\\\\]$/p' {unit_path(etcd.UNIT)} |
+    sed 's/\\(InitialCorruptCheck\\|initial-corrupt-check\\)=true/\\1=false/'
+}} >{ETCD_DROP_IN}
+systemctl daemon-reload"""
+    return Command("start etcd's members together", script, unless=ALWAYS)
+
+
+def move_data_back(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
+    """Return the steps that put back etcd's data from before the restore, and keep the restored data aside."""
+    data = members[ctx.host.name].data
+    directory = data / record.aside
+    script = f"""\
+{layout_of(ctx.cluster).halt(etcd.UNIT)}
+umask 077
+if [ -e {directory}/moved ] || [ -d {directory}/member ]; then
+  if [ -d {data}/member ] && [ ! -d {directory}/restored ]; then mv -T {data}/member {directory}/restored; fi
+  if [ -d {directory}/member ]; then mv -T {directory}/member {data}/member; fi
+  sync {data}
+  rm -f {directory}/moved
+fi"""
+    return [
+        Command(f"put etcd's data back from {directory}", script, unless=ALWAYS),
+        *([_skip_corruption_check()] if layout_of(ctx.cluster).converges else []),
+        _start_etcd(ctx),
+    ]
+
+
+def unfence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
+    """Allow the API server to start, restore etcd's normal startup, and delete the unencrypted snapshot."""
+    steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=ALWAYS)]
+    if ctx.host.is_etcd:
+        steps.append(_delete_apiserver_leases(ctx))
+        steps.append(
+            Command("reset etcd's start options", f"rm -f {ETCD_DROP_IN}\nsystemctl daemon-reload", unless=ALWAYS)
+        )
+    if ctx.host.is_control_plane:
+        script = f"rm -f {FENCE}\nrmdir {FENCE.parent} 2>/dev/null || true\nsystemctl daemon-reload"
+        steps.append(Command("unfence the apiserver", script, unless=ALWAYS))
+    if not (layout := layout_of(ctx.cluster)).converges:  # no `up` follows
+        pods = map(layout.start, CONTROL_PLANE_UNITS if ctx.host.is_control_plane else ())
+        enabled = f"""\
+for unit in {" ".join(STOPPED_UNITS)}; do
+  [ "$(systemctl is-enabled $unit 2>/dev/null)" != enabled ] || systemctl start --no-block $unit
+done"""
+        steps.append(_always("start what was stopped", *pods, _START_KUBELET, enabled))
+    return steps
+
+
+def _delete_apiserver_leases(ctx: HostContext) -> Step:
+    """Delete the API servers' leases, so that the Service `kubernetes` lists only running ones from the start.
+
+    Otherwise it would also send pods to the API servers from the time of the backup, on abandoned or replaced hosts:
+    their leases are restored with the backup, and a restore can finish before they expire.
+    """
+    delete = f"{layout_of(ctx.cluster).etcdctl} --command-timeout=10s del --prefix {APISERVER_LEASES} >/dev/null"
+    return Command("delete stale apiserver leases", delete, unless=ALWAYS)
+
+
+FINISHED = f"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}"
+"""Shell command that records a restore as finished."""
+UNDONE = f"rm -f {IN_PROGRESS} {DONE}"
+"""Shell command that removes the records of a restore."""
+
+PHASES: Mapping[str, Callable[[HostContext, RestoreRecord, Members], list[Step]]] = MappingProxyType(
+    {"fence": fence, "aside": move_data_aside, "etcd": restore_member, "back": move_data_back, "unfence": unfence}
+)
+"""Step builders by phase in playbooks/restore.yml and playbooks/restore-undo.yml. Their other phases use components."""

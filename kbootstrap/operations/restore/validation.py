@@ -1,0 +1,120 @@
+"""Decide whether a backup can be restored on these hosts, and what would be lost."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import PurePosixPath
+from typing import Any
+
+from kbootstrap.backups.archives.manifest import Manifest
+from kbootstrap.components import disks
+from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd.alarms import NOSPACE_THRESHOLD
+from kbootstrap.errors import PreflightFailed, Problem
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.layouts.catalogue import OWN, layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.policy.membership import quorum
+from kbootstrap.operations.restore.steps import STAGE
+from kbootstrap.records.restore_record import BUMP_REVISION
+
+SPARE_BYTES = 256 * 2**20
+"""Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
+
+STATUS = OWN.etcd_status
+HAS_WAL = Succeeds(f"[ -d {etcd.DATA}/member/wal ]")
+"""A member that has lost its data, and cannot join, creates an empty database at each start, but no WAL."""
+SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
+
+ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, HAS_WAL, *SPACES.values())
+"""The facts to read from etcd and control-plane hosts."""
+
+
+def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:
+    """Raise PreflightFailed unless every etcd host has free space for the database, and etcd's quota too."""
+    quota, converges = etcd.quota_bytes(cluster), layout_of(cluster).converges
+    if quota and db_bytes > quota * NOSPACE_THRESHOLD:
+        raise PreflightFailed(
+            f"the compacted database has {db_bytes >> 20} MiB, and etcd rejects writes at its quota of"
+            f" {quota >> 20} MiB; nothing was changed",
+            hint=f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, and run the command again",
+            code="etcd-quota",
+        )
+    problems = []
+    for host in cluster.etcd_members:
+        needed: dict[str, int] = {}
+        free: dict[str, int] = {}
+        is_new = converges and not disks.ETCD.placement(cluster, host, seen[host.name]).has_daemon
+        data = DiskSpace(disks.ETCD.location(cluster, host)) if is_new else SPACES[etcd.DATA]
+        for fact in (data, SPACES[STAGE]):
+            space = seen[host.name][fact]
+            needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
+            free[space.mount] = space.free_bytes
+        problems += [
+            Problem(f"{host.name}: {mount or 'a disk'} has {free[mount] // 2**20} MiB free, {size // 2**20} are needed")
+            for mount, size in needed.items()
+            if free[mount] < size
+        ]
+    if problems:
+        raise PreflightFailed(
+            "not enough free space for the restored data; nothing was changed",
+            problems,
+            hint="free up space on these hosts; the old data is kept, so the restore needs room for both",
+        )
+
+
+def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:
+    """Return advice to use `recover` if etcd has no quorum and a member may be newer than the backup; else ""."""
+    states = {host.name: seen[host.name][STATUS] for host in cluster.etcd_members}
+    leaderless = {name: state for name, state in states.items() if not (state and state.leader)}
+    # kubeadm's first member leads an empty cluster of its own when it has lost its data.
+    if len(states) - len(leaderless) >= (1 if layout_of(cluster).converges else quorum(len(states))):
+        return ""
+    for name, state in leaderless.items():
+        if state is None and seen[name][HAS_WAL]:
+            newer = "data that may be newer than the backup"
+        elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id or "0", 16)):
+            newer = "newer data than the backup"
+        else:
+            continue
+        return f"etcd has no quorum, and {name} has {newer}: `kbootstrap recover` uses that instead"
+    return ""
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """What a restore discards. `revisions` is None if it cannot be determined."""
+
+    age_seconds: float
+    running: bool
+    """Whether etcd currently responds."""
+    revisions: int | None = None
+    why_unknown: str = ""
+
+
+def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, now: datetime) -> Loss:
+    """Return what restoring the backup would discard: its age and, if known, the etcd revisions written since."""
+    age = manifest.age(now)
+    states = [state for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    if not states:
+        return Loss(age, running=False, why_unknown="no etcd member responds")
+    if not manifest.cluster_id:
+        return Loss(age, running=True, why_unknown="the snapshot does not name its etcd cluster")
+    newest = max(states, key=lambda state: state.revision)
+    if f"{newest.cluster:x}" != manifest.cluster_id.removeprefix("0x").lstrip("0"):
+        return Loss(
+            age,
+            running=True,
+            why_unknown="etcd was recreated or restored since the backup: everything written to it is replaced",
+        )
+    if newest.revision < manifest.revision:
+        return Loss(age, running=True, why_unknown="the members that respond have less data than the backup")
+    return Loss(age, running=True, revisions=newest.revision - manifest.revision)
+
+
+def revision_bump(revision: int, seen: Mapping[str, Facts], cluster: Cluster) -> int:
+    """Return what to add to a database's revision so that it exceeds the cluster's, even after earlier restores."""
+    revisions = [state.revision for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    return BUMP_REVISION + max(0, max(revisions, default=0) - revision)

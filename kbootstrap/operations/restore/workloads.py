@@ -1,0 +1,60 @@
+"""The applications in a restore of the cluster: the CronJobs that run again, and the workloads that become ready."""
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+
+from kbootstrap.backups.objects.api import ObjectApi, cluster_api
+from kbootstrap.backups.objects.cronjobs import CRONJOBS, due_cronjobs
+from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
+from kbootstrap.backups.serving.serve import ScratchEtcd
+from kbootstrap.errors import InvalidInput
+from kbootstrap.events import Sink, reported_phase
+from kbootstrap.hosts.connect import connect_reachable
+from kbootstrap.kube.client import Client
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.proposal import Stage, action
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.steps.step import quote
+
+
+def plan_cronjobs(
+    run: Run, etcd: ScratchEtcd | None, server: Client | None, *, suspend: bool
+) -> tuple[list[Stage], list[str]]:
+    """Return the stage that suspends the backup's CronJobs, if wanted, and warnings. Raises InvalidInput, ApiError."""
+    if not (etcd and server):
+        if suspend and not run.dry_run:
+            hint = "leave it out: it does not work with --skip-validation, or without the KMS plugin"
+            raise InvalidInput("--suspend-cronjobs: the backup's objects cannot be read", hint=hint)
+        return [], []
+    api = ObjectApi.of(server.access)
+    active = [item for item in api.list(CRONJOBS, "") if not item["spec"].get("suspend")]
+    if not (suspend and active):
+        again = "was due after the backup, and runs again at once; --suspend-cronjobs prevents that."
+        return [], [f"{key} {again}" for key in due_cronjobs(active, datetime.now(UTC))]
+    values, names = {}, [f"{item['metadata']['namespace']}/{item['metadata']['name']}" for item in active]
+    for name in names:
+        api.send("PATCH", CRONJOBS.path(*name.split("/")), {"spec": {"suspend": True}})
+        key = f"/registry/{CRONJOBS.plural}/{name}"
+        values[key] = dict(etcd.member.client.get(key).entries)[key]
+    return [action(run, "cronjobs", "suspend the CronJobs", lambda: _put(run, values))], [
+        f"These CronJobs are suspended: {', '.join(names)}. To resume one, which also starts a run that it has missed:"
+        """ kubectl -n NAMESPACE patch cronjob NAME -p '{"spec":{"suspend":false}}'"""
+    ]
+
+
+def _put(run: Run, values: Mapping[str, bytes]) -> None:
+    """Write to the restored etcd directly: once the API is up, the controller may be quicker."""
+    host = run.connections[run.cluster.etcd_members[0].name]
+    for key, value in values.items():
+        host.run(f"{layout_of(run.cluster).etcdctl} put {quote(key)}", stdin=value).require(f"cannot write {key}")
+
+
+def restored_workloads(cluster: Cluster, emit: Sink) -> list[Workload]:
+    """Wait for all workloads to become ready, and return their state. Raises Unreachable or ApiError."""
+    with (
+        reported_phase(emit, "workloads"),
+        connect_reachable(cluster, cluster.control_planes) as (connections, _),
+        cluster_api(cluster, connections) as api,
+    ):
+        return await_workloads(api, None, cluster.settings.timeouts.scaled(READY_SECONDS))

@@ -1,0 +1,1 @@
+"""Run an operation: its hosts, lock, preconditions, stages and record."""

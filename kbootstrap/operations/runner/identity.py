@@ -1,0 +1,93 @@
+"""Keep a run away from other clusters' hosts and from outdated inventories, and give its hosts their identity."""
+
+import uuid
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from pathlib import PurePosixPath
+
+from kbootstrap.errors import Advice, PreflightFailed
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.membership import IDENTITY, Membership, StoredIdentity
+from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.hosts.gather import gather_facts_over
+from kbootstrap.hosts.identity import WRONG_HOST, ClusterIdentity, agreement, as_failure, derived_id, identify, refusal
+from kbootstrap.model.cluster import Host
+from kbootstrap.operations.runner.run import Mode, Run
+from kbootstrap.records.admission import RESTORES
+from kbootstrap.records.generations import current_history
+from kbootstrap.records.inventory_history import inventory_problems
+from kbootstrap.records.record import write_record
+from kbootstrap.records.request import Kind
+
+
+def identify_hosts(run: Run, required: Collection[str]) -> None:
+    """Set the run's identity. Raises PreflightFailed if a required host is not what the inventory says.
+
+    Any other host whose address leads into another cluster counts as unreachable. One that is mistaken for another of
+    this cluster does not, unless it is being removed: it would go on running while the run takes it for lost.
+    """
+    request = run.request
+    found = identify(run.cluster, run.records, request.renamed_from)
+    leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
+    required = {*required, *(request.hosts if request.kind in (Kind.NODE_REPLACE, Kind.NODE_FENCE) else ())}
+    if found.is_other_cluster or any(
+        name in required or (problem.code == WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
+        for name, problem in found.mismatches.items()
+    ):
+        raise refusal(found.mismatches.values())
+    for name, problem in found.mismatches.items():
+        run.emit(Note(f"{problem.message}; that machine is left alone", name, "warning"))
+    run.unreachable = {**run.unreachable, **{name: as_failure(one) for name, one in found.mismatches.items()}}
+    run.connections = {name: one for name, one in run.connections.items() if name not in found.mismatches}
+    run.records = {name: one for name, one in run.records.items() if name not in found.mismatches}
+    run.identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
+    run.cluster = replace(run.cluster, former_names=run.identity.former_names)
+    if request.renamed_from in run.identity.former_names and run.cluster.settings.backup.on:
+        text = f"the backups of {request.renamed_from} can be restored, but are no longer listed or pruned"
+        run.emit(Note(text + Advice("; afterward, run {}", "backup run"), level="warning"))
+
+
+def take_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> None:
+    """Give bare hosts the ID of the backup that is restored. Raises PreflightFailed if they are of another cluster."""
+    backup = Membership(keys)
+    installed = [one for one in map(Membership.of, run.records.values()) if one.keys]
+    if not installed:
+        run.identity = replace(run.identity, id=cluster_uid or derived_id(run.cluster.name, backup))
+    elif cluster_uid not in ("", run.identity.id) and all(agreement(one, backup) < 0 for one in installed):
+        raise PreflightFailed(
+            f"the keys on the hosts do not match the backup, which is of another cluster named {run.cluster.name}"
+            f" (ID {cluster_uid}, not {run.identity.id}); nothing was changed",
+            hint=Advice(
+                "{} shows other backups; to replace the hosts' cluster, first delete it with {}", "backup list", "reset"
+            ),
+            code="backup-of-other-cluster",
+        )
+
+
+def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) -> str:
+    """Return shell code that stores the identity on a host; empty if its `facts` show that it has it."""
+    if not identity.id:
+        return ""
+    wanted = StoredIdentity(id=identity.id, cluster=identity.name, host=host.name, former_names=identity.former_names)
+    if facts is not None and Membership.of(facts).stored == wanted:
+        return ""
+    return write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
+
+
+def require_current_inventory(run: Run) -> None:
+    """Warn of an inventory that is older than the cluster. Raises PreflightFailed if the run would do harm with it."""
+    cluster, history = run.cluster, current_history(run.records)
+    if history is None or run.request.kind in (Kind.ABANDON, Kind.ACCESS):
+        return
+    if run.request.kind not in RESTORES and history.current.hosts.keys() - {host.name for host in cluster.hosts}:
+        planes = {name: one for name, one in run.connections.items() if cluster.host(name).is_control_plane}
+        nodes = gather_facts_over(cluster, planes, lambda _host: (ApiState(),)).seen
+        run.records = {name: facts.merged(nodes.get(name, Facts())) for name, facts in run.records.items()}
+    problems = inventory_problems(cluster, run.records, run.request)
+    if any(problem.fatal for problem in problems) and not run.request.reverts and run.mode != Mode.PLAN:
+        message = "the inventory is older than the cluster; nothing was changed"
+        raise PreflightFailed(message, sorted(problems, key=lambda one: one.warning), code="inventory-outdated")
+    for problem in problems:
+        full = f"{'would block the run: ' * problem.fatal}{problem.text}; {problem.hint}"
+        run.emit(Note(problem.text if run.request.reverts else full, level="warning"))

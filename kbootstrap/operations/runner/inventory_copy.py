@@ -1,0 +1,115 @@
+"""Keeps a copy of the inventory on the hosts, for backups and for `inventory recover`.
+
+Like the journal, the copy is a record of a run and not part of its plan. So an edit that changes nothing on the hosts,
+such as a comment or another SSH key, is neither a pending change nor a reason to refuse a saved plan.
+"""
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import PurePosixPath
+
+from kbootstrap.engine.journal import current_time
+from kbootstrap.engine.playbook import Playbook
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.inventory import INVENTORY, INVENTORY_HOSTS, holder_lines
+from kbootstrap.facts.system.paths import PathStat
+from kbootstrap.grouping import named
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.planning.planner import VERSION_PLAYBOOKS
+from kbootstrap.records.admission import RESTORES
+from kbootstrap.records.generations import HISTORY, Generation, Summary, current_history, extended, summarize
+from kbootstrap.records.inventory_history import Comparison, compare
+from kbootstrap.records.request import Kind
+from kbootstrap.steps.step import write_file
+from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.log import log_as
+from kbootstrap.transport.parallel import on_all
+
+REPLACED = INVENTORY.with_name("inventory.replaced.yml")
+"""The last copy that an older inventory replaced."""
+
+
+@contextmanager
+def storing_inventory(
+    run: Run, cluster: Cluster, connections: Mapping[str, Connection], playbook: Playbook
+) -> Iterator[None]:
+    """Store the inventory on the hosts around a run, which is the `with` block, if its playbook configures backups.
+
+    It is stored first, so that a run that dies can be resumed from another machine. An upgrade replaces it last: the
+    backup that precedes an upgrade must name the version that it is from.
+    """
+    if not any("backup" in phase.components for phase in playbook.phases):
+        yield
+        return
+    is_upgrade = playbook.name in VERSION_PLAYBOOKS
+    if is_upgrade:
+        _store(run, cluster, connections, _write(INVENTORY, cluster.inventory, overwrite=False))
+        yield
+    _store(run, cluster, connections, _next_generation(run, cluster))
+    if not is_upgrade:
+        yield
+
+
+def _next_generation(run: Run, cluster: Cluster) -> str:
+    """Add the inventory to the history in the run's records. Return shell code that stores it, and the copy.
+
+    Hosts that the inventory lacks stay in the history, and the copy that lists them stays too.
+    """
+    request, history, summary = run.request, current_history(run.records), summarize(cluster)
+    leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
+    left_out = {host.name for host in run.cluster.hosts} - summary.hosts.keys()
+    older = compare(summary, history, run.records, {*leaving, *left_out}) if history else Comparison({})
+    lacking = {} if request.reverts or not layout_of(cluster).converges else older.lacking
+    undated = history.current.settings if history and not history.serial else {}
+    script = ""
+    if lacking:
+        run.emit(Note(f"the hosts keep their copy of the inventory: this one lacks {named(lacking)}", level="warning"))
+    elif older or (undated and undated != summary.settings):
+        script = f"[ ! -f {INVENTORY} ] || cp -p {INVENTORY} {REPLACED}\n"
+        text = f"the hosts' copy of the inventory {'is' if older else 'may be'} newer, and is kept as {REPLACED}"
+        run.emit(Note(text, level="warning"))
+    change = Generation(who=run.owner.who, at=current_time(), command=request.title or request.kind)
+    earlier = history.current.unrestored if history else ()
+    unrestored = tuple(name for name in lacking if request.kind in RESTORES or name in earlier)
+    applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings, unrestored=unrestored)
+    content = extended(history, applied, change, leaving).model_dump_json() + "\n"
+    stored = Facts({HISTORY: PathStat("file", content=content.encode())})
+    holders = {name: facts.merged(stored) for name, facts in run.records.items() if HISTORY in facts}
+    run.records = {**run.records, **holders}
+    script += _write(INVENTORY, cluster.inventory, overwrite=not lacking)
+    return script + (_write(HISTORY.path, content) if holders else "")
+
+
+def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:
+    """Write the copy or the list of its hosts to each host. A failure, such as a full disk, is only a warning."""
+    holders = holder_lines(cluster)
+    listing = "".join(f"{line}\n" for line in holders.values())
+    with_list = f"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, listing)}"
+    start = f"set -e\n[ -d {INVENTORY.parent} ] || exit 0\n"  # a bare host that this run does not change
+
+    def store(name: str, connection: Connection) -> None:
+        try:
+            with log_as("store the inventory"):
+                connection.run_script(start + (with_copy if name in holders else with_list)).require()
+        except KbootstrapError as error:
+            reason = error.last_line
+            text = f"the copy of the inventory in {INVENTORY.parent} was not updated: {reason}"
+            run.emit(Note(text, name, "warning"))
+
+    on_all(connections, store)
+
+
+def _write(path: PurePosixPath, text: str, *, overwrite: bool = True) -> str:
+    """Return shell code that writes a root-only file, unless it is current or, without `overwrite`, exists."""
+    content = text.encode()
+    state = f"{hashlib.sha256(content).hexdigest()}  -\n600 root"
+    current = f"""[ -f {path} ] && [ "$(sha256sum <{path}; stat --format='%a %U' {path})" = '{state}' ]"""
+    return (
+        f"if {current if overwrite else f'[ -s {path} ]'}; then :; else\n"
+        f"{write_file(path, content, 0o600, 'root', 'root')}\nsync {path}\nfi\n"
+    )

@@ -1,0 +1,129 @@
+"""Operations, and the proposals that they make: flat lists of stages, each with scripts or a Python action."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field
+from datetime import timedelta
+from enum import Enum, auto
+from typing import Protocol
+
+from kbootstrap.engine.plan import Plan, Task, joined
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.errors import Advice
+from kbootstrap.events import HERE, ChangeMade, reported_phase
+from kbootstrap.guards.drain_checks import Evictions
+from kbootstrap.hosts.lost import lost_host_advice
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Request
+from kbootstrap.steps.effects import Effect
+from kbootstrap.steps.step import Change, fingerprint
+from kbootstrap.transport.connection import Connection
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """The hosts that an operation needs. Those with another role than worker are always connected, if reachable."""
+
+    limit: tuple[str, ...] = ()
+    """The targets, as `--limit` selects them. Each must be reachable, unless it is optional or in maintenance."""
+    optional: Collection[str] = ()
+    """The targets that are left out if they are unreachable."""
+    including: Collection[str] = ()
+    """The hosts that are not skipped if they are in maintenance."""
+    peers: Collection[str] = ()
+    """More hosts to connect and lock, if reachable, for `Run.peers`."""
+    if_lost: Callable[[Cluster, Sequence[str], Mapping[str, Connection]], Advice] | None = lost_host_advice
+    """The advice for required hosts that are lost permanently."""
+    lock: bool = True
+    """False for what is safe beside any other operation, and must not wait for one."""
+    lock_wait: timedelta = timedelta()
+
+
+@dataclass(frozen=True, slots=True)
+class Stage:
+    """A part of an operation: its changes, and the function that applies them as they were confirmed.
+
+    A stage that can be planned only after those before it has one change that says so, and `apply` returns its Plan.
+    """
+
+    plan: Plan
+    apply: Callable[[Plan], object]
+
+
+def action(
+    run: Run,
+    phase: str,
+    title: str,
+    work: Callable[[], object],
+    *,
+    host: str = HERE,
+    effects: Iterable[Effect] = (),
+    reported: bool = True,
+) -> Stage:
+    """Return a stage with one change, which a Python function makes. Without `reported`, that emits its own events."""
+
+    def apply(_plan: Plan) -> object:
+        if not reported:
+            return work()
+        with reported_phase(run.emit, phase, host):
+            result = work()
+            run.emit(ChangeMade(phase, host, title))
+        return result
+
+    change = Change(title, "", fingerprint(title), effects=frozenset(effects))
+    return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (Task(phase, host, (change,)),)), apply)
+
+
+class Prompt(Enum):
+    """How the user confirms a proposal, unless `--yes` has."""
+
+    NONE = auto()
+    ON_TERMINAL = auto()
+    """Yes or no; without a terminal, the run goes on."""
+    YES_NO = auto()
+    CLUSTER_NAME = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    """What an operation would do, after all its checks have passed."""
+
+    stages: Sequence[Stage]
+    prompt: Prompt = Prompt.NONE
+    drains: Sequence[Collection[str]] | None = None
+    """The batches of nodes that are drained; by default, those that the plans' guards drain."""
+    around: Callable[[], AbstractContextManager[object]] = nullcontext
+    """Held while the stages are applied, such as probes."""
+    health: Cluster | None = None
+    """The cluster as it is afterward, if the run must wait until its API and DNS work."""
+    then: tuple[str, ...] = ()
+    """If the run only reaches a pause: the command that continues from there."""
+
+    @property
+    def plan(self) -> Plan:
+        """The changes of all stages."""
+        return joined([stage.plan for stage in self.stages])
+
+
+class Operation(Protocol):
+    """A command that changes a cluster."""
+
+    @property
+    def request(self) -> Request: ...
+
+    def needs(self, cluster: Cluster) -> Needs:
+        """Return the hosts to connect. Raises InvalidInput."""
+        ...
+
+    def propose(self, run: Run) -> Proposal:
+        """Gather facts, make all checks and plan, without changing a host. May refine `run`, such as its request."""
+        ...
+
+
+@dataclass(frozen=True, slots=True)
+class Outcome:
+    """The changes that a run has made, or that a dry run would make and the pods that it would evict."""
+
+    plan: Plan
+    evictions: Evictions = field(default_factory=dict)

@@ -1,0 +1,128 @@
+"""The stages that apply a plan, with its artifacts, guards and checks."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager
+from dataclasses import replace
+from itertools import takewhile
+
+from kbootstrap.checks.catalogue import CHECKS, CheckContext
+from kbootstrap.checks.check import Check
+from kbootstrap.engine.delivery import serve_artifacts
+from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.engine.runner import Checks, Guards, Runner, wait_for_check
+from kbootstrap.events import Note
+from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.turns import is_turn, takes_turns, turn, with_unfinished_turns
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.runner.baseline import updating_baseline
+from kbootstrap.operations.runner.inventory_copy import storing_inventory
+from kbootstrap.operations.runner.losses import ALLOW_DATA_LOSS, confirm_losses, decline
+from kbootstrap.operations.runner.proposal import Stage
+from kbootstrap.operations.runner.recorder import claim_hosts
+from kbootstrap.operations.runner.renewal import registering_certificates
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.planning.planner import PlanContext
+from kbootstrap.records.access.store import sync_records
+from kbootstrap.records.admission import RESTORES
+from kbootstrap.transport.connection import Connection
+
+
+def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
+    """Return the stage that applies a playbook's plan for `cluster`, with its guards and checks."""
+    plan, command = plan_ctx.plan, run.request.kind.command
+    reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
+    connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
+
+    def apply(confirmed: Plan) -> None:
+        _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed))
+        if any("rbac" in phase.components for phase in plan.playbook.phases):
+            sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES)
+
+    return Stage(with_unfinished_turns(plan, connections) if takes_turns(cluster, command) else plan, apply)
+
+
+def apply_late_plan(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
+    """Apply a plan that was made during the run. Nobody has confirmed it, so its changes that lose data are skipped."""
+    stage = playbook_stage(run, cluster, plan_ctx)
+    plan = confirm_losses(stage.plan, decline)
+    claim_hosts(run, {task.host: run.connections[task.host] for task in plan.tasks if task.changes})
+    stage.apply(plan)
+    return plan
+
+
+def script_stage(run: Run, plan: Plan, checks: Checks = lambda _: (), guards: Guards = lambda _: ()) -> Stage:
+    """Return the stage that applies a plan whose scripts need no artifacts."""
+
+    def apply(confirmed: Plan) -> None:
+        scale = run.cluster.settings.timeouts.scale
+        Runner(confirmed, run.connections, lambda _host, _digests: "", checks, run.emit, guards, scale, run.stop).run()
+
+    return Stage(plan, apply)
+
+
+def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext) -> None:
+    command = run.request.kind.command
+    has_turns = takes_turns(cluster, command)
+    addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
+    settings = cluster.settings.artifacts
+    hosts = tuple(host for host in cluster.hosts if host.name in plan_ctx.contexts)
+
+    def checks(task: Task) -> Sequence[Check]:
+        planned = plan_ctx.contexts[task.host].cluster if task.host in plan_ctx.contexts else cluster
+        scope = CheckContext(planned, cluster.host(task.host), hosts)
+        return applicable_checks(scope, (*plan_ctx.plan.phase(task.phase).checks, *gates(plan_ctx.plan, task)))
+
+    def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
+        ctx = GuardContext(
+            cluster, cluster.host(task.host), connections, run.owner.run, run.emit, run.allowed, run.memory
+        )
+        held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
+        return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
+
+    digests = plan_ctx.plan.artifact_digests
+    delivered = [artifact for artifact in plan_ctx.artifacts.all if artifact.sha256 in digests]
+    with (
+        serve_artifacts(delivered, addresses, settings.delivery, settings.servers) as deliver,
+        storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
+        updating_baseline(connections, plan_ctx),
+        registering_certificates(cluster, connections, plan_ctx, run.emit),
+    ):
+        Runner(
+            plan=plan_ctx.plan,
+            connections=connections,
+            deliver=deliver,
+            checks=checks,
+            guards=guards,
+            emit=run.emit,
+            scale=cluster.settings.timeouts.scale,
+            stop=run.stop,
+        ).run()
+    for loss in plan_ctx.plan.skipped_losses:
+        run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
+
+
+def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:
+    """Wait for the health checks that precede the plan's first change or rolling phase. Raises CheckFailed."""
+    changing = {task.phase for task in plan.tasks if task.changes}
+    hosts = tuple(host for host in cluster.hosts if plan.tasks_on(host.name))
+    for phase in takewhile(lambda phase: not (phase.rolling or phase.phase in changing), plan.playbook.phases):
+        for host in plan.hosts(phase) if phase.always else ():
+            for check in applicable_checks(CheckContext(cluster, cluster.host(host), hosts), phase.checks):
+                wait_for_check(check, host, connections, cluster.settings.timeouts.scale)
+
+
+def applicable_checks(scope: CheckContext, names: Sequence[str]) -> list[Check]:
+    """Build the named checks, omitting those that have nothing to wait for on the host."""
+    return [check for name in names if (check := CHECKS[name](scope)).probe or check.condition]
+
+
+def gates(plan: Plan, task: Task) -> list[str]:
+    """Return the gates (health checks between hosts of a rolling phase) that the task must pass.
+
+    A gate is omitted if it also belongs to a phase whose service is down on the task's host. Otherwise, after a run
+    was killed between two such phases, the earlier phase would wait for a service that only the later one starts.
+    """
+    stopped = (other for other in plan.tasks_on(task.host) if not other.serving)
+    skipped = {gate for other in stopped for gate in plan.phase(other.phase).gates}
+    return [gate for gate in plan.phase(task.phase).gates if gate not in skipped]

@@ -1,0 +1,107 @@
+"""Load built-in and user playbooks."""
+
+from operator import attrgetter
+from pathlib import Path
+
+from pydantic import AliasChoices, ValidationError
+
+from kbootstrap.checks.catalogue import CHECKS
+from kbootstrap.components.catalogue import COMPONENTS
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
+from kbootstrap.errors import InvalidInput, Problem
+from kbootstrap.events import Note, Sink
+from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.hosts.leaders import LEADERS
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.yaml.document import Document, Location, read_document
+from kbootstrap.resources import directory
+
+COMPONENTS_OF_SETTINGS = {
+    "addons": ("inventory-objects", "charts", "custom-objects", "monitoring-agents", "network-policies"),
+    "applications": ("edge",),
+    "backup.recipients": ("backup",),
+    "backup.volumes": ("volume-backup",),
+    "charts": ("charts",),
+    "etcd.defrag": ("etcd-defrag",),
+    "host.disks": ("disks", "etcd-disk", "node-disks"),
+    "host.firewall": ("firewall", "firewall-cleanup"),
+    "manifests": ("inventory-objects", "custom-objects"),
+    "network.cni": ("pod-network",),
+    "network.former_cni": ("cni-migration",),
+    "network.former_domains": ("token-issuer",),
+    "network.former_pods": ("node-cidrs", "pod-cidr-migration"),
+    "network.former_services": ("service-cidrs",),
+    "registry": ("registry", "registry-images"),
+    "tenants": ("inventory-objects",),
+}
+"""The components that `up` has for each optional setting."""
+_CORE = frozenset({"pki", "host", "etcd", "kube-apiserver", "kubelet"})
+"""A playbook with these components stands in for `up`."""
+
+
+def builtin_playbook(name: str) -> Playbook:
+    """Load a built-in playbook, e.g. `up`."""
+    return load_playbook(directory("playbooks") / f"{name}.yml")
+
+
+def load_playbook(path: Path, cluster: Cluster | None = None) -> Playbook:
+    """Read and validate a playbook, against a cluster if one is given. Raises InvalidInput with every problem."""
+    document = read_document(path)
+    try:
+        playbook = Playbook.model_validate(document.value)
+    except ValidationError as error:
+        problems = [document.problem(each["loc"], each["msg"]) for each in error.errors()]
+        raise InvalidInput(f"{path} is not a valid playbook", problems) from None
+    problems = _unknown_names(playbook, document, cluster)
+    if problems:
+        raise InvalidInput(f"{path} is not a valid playbook", problems)
+    return playbook
+
+
+def warn_of_unapplied_settings(cluster: Cluster, playbook: Playbook, emit: Sink) -> None:
+    """Name each setting of the inventory for which a copy of `up`, as from an earlier release, lacks a component."""
+    present, defaults = {name for phase in playbook.phases for name in phase.components}, Settings()
+    for key, needed in COMPONENTS_OF_SETTINGS.items() if present >= _CORE else ():
+        value, missing = attrgetter(key), ", ".join(name for name in needed if name not in present)
+        if missing and any(value(settings) != value(defaults) for settings in cluster.all_settings):
+            hint = f"copy their phases from {directory('playbooks') / 'up.yml'}, or run `kbootstrap up`"
+            emit(Note(f"the playbook cannot apply `{key}` without the components {missing}; {hint}", level="warning"))
+
+
+def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | None) -> list[Problem]:
+    problems = []
+    for number, phase in enumerate(playbook.phases):
+        place = ("phases", number)
+        for kind, key, names, known in (
+            ("component", "components", phase.components, COMPONENTS),
+            ("check", "checks", phase.checks, CHECKS),
+            ("check", "gates", phase.gates, CHECKS),
+            ("guard", "guards", phase.guards, GUARDS),
+            ("order", "last", (phase.last,) if phase.last else (), LEADERS),
+        ):
+            problems += [
+                document.problem(
+                    _location(document, place, key), f"there is no {kind} {name!r}", f"known: {', '.join(known)}"
+                )
+                for name in names
+                if name not in known
+            ]
+        if cluster is not None:
+            problems += [
+                document.problem(
+                    (*place, "hosts"),
+                    f"{word!r} is neither a role nor a host of the inventory",
+                    f"roles: {', '.join(SELECTORS)}",
+                )
+                for word in unknown_selectors(phase.hosts, cluster)
+            ]
+    return problems
+
+
+def _location(document: Document, phase: Location, field: str) -> Location:
+    """Return the location of a phase's field, under the alias that the file uses for it."""
+    alias = Phase.model_fields[field].validation_alias
+    keys = [str(key) for key in alias.choices] if isinstance(alias, AliasChoices) else []
+    return (*phase, next((key for key in keys if document.position((*phase, key)) != document.position(phase)), field))

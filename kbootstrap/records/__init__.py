@@ -1,0 +1,1 @@
+"""What kbootstrap records about a cluster: its operations, inventories, maintenance and issued kubeconfigs."""

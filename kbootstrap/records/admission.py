@@ -1,0 +1,94 @@
+"""Decide whether an operation may start while others are unfinished. Pure logic without side effects."""
+
+from collections.abc import Mapping, Sequence
+from collections.abc import Set as AbstractSet
+
+from kbootstrap.errors import Advice, Command, PreflightFailed
+from kbootstrap.records.record import Unfinished
+from kbootstrap.records.request import Kind, Request, request_of
+
+RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
+DEPARTURES = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
+REPAIRS = frozenset({Kind.UP, Kind.NODE_FENCE, *DEPARTURES, *RESTORES})
+ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
+
+_NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
+_ADOPTIONS = frozenset({Kind.ADOPT, Kind.ADOPT_UNDO})
+
+_BLOCKS: Mapping[Kind, AbstractSet[Kind]] = {
+    Kind.UPGRADE: ROLLOUTS - {Kind.UPGRADE},
+    **dict.fromkeys((Kind.PATCH, Kind.REBOOT), frozenset({Kind.UPGRADE, Kind.ROTATE})),
+    **dict.fromkeys(DEPARTURES, ROLLOUTS | {Kind.NODE_DRAIN}),
+    **dict.fromkeys((*_ADOPTIONS, Kind.UNKNOWN), ROLLOUTS),
+    **dict.fromkeys((*RESTORES, Kind.RESET), _NEED_ETCD),
+}
+"""What must wait for each kind of unfinished operation. Drills wait for all that are not paused."""
+
+_TAKES_OVER: Mapping[Kind, AbstractSet[Kind]] = {
+    Kind.UP: {Kind.NODE_DRAIN, Kind.RESET_HOSTS, Kind.BACKUP_SETUP, Kind.RENEW_SCHEDULED, Kind.PLAYBOOK},
+    Kind.NODE_DRAIN: {Kind.NODE_RESUME},
+    Kind.NODE_FENCE: {Kind.NODE_DRAIN, Kind.NODE_RESUME},
+    Kind.NODE_RESUME: {Kind.NODE_DRAIN, Kind.NODE_FENCE},
+    **dict.fromkeys((*DEPARTURES, Kind.RESET, Kind.RESET_HOSTS), frozenset(Kind)),
+    **dict.fromkeys(RESTORES, RESTORES | {Kind.UP, Kind.RESET, Kind.RESET_HOSTS, Kind.RESTORE_OBJECTS, Kind.ETCD}),
+    **dict.fromkeys(_ADOPTIONS, _ADOPTIONS),
+}
+"""The unfinished operations that each kind completes or makes obsolete on its hosts, besides those of its own kind."""
+
+
+def admit(unfinished: Sequence[Unfinished], request: Request, resumed: str = "") -> tuple[Unfinished, ...]:
+    """Return the unfinished operations that the request takes over, or raise PreflightFailed if it must wait.
+
+    `resumed` is the run that `kbootstrap resume` continues. The newest operation can always be continued.
+    """
+    if resumed and all(one.run != resumed for one in unfinished):
+        hint = Advice("{} shows what is left", "status")
+        raise PreflightFailed("another run has just taken over the operation", hint=hint, code="operation-taken-over")
+    taken = tuple(one for one in unfinished if _takes_over(request, one) or (resumed and one.run == resumed))
+    for one in reversed(unfinished):
+        if one in taken and one.kind == request.kind:
+            break  # it was admitted beside the older ones
+        if one not in taken and _blocks(one, request.kind):
+            raise PreflightFailed(
+                f"{one.description}; `{request.kind}` must wait for it, and nothing was changed",
+                hint=way_on(unfinished),
+                code="operation-unfinished",
+            )
+    return taken
+
+
+def are_admitted(unfinished: Sequence[Unfinished], commands: Sequence[Command]) -> bool:
+    """Whether none of the commands must wait for an unfinished operation."""
+    try:
+        for request in filter(None, map(request_of, commands)):
+            admit(unfinished, request)
+    except PreflightFailed:
+        return False
+    return True
+
+
+def way_on(unfinished: Sequence[Unfinished]) -> Advice:
+    """Return the commands that end the newest of the unfinished operations."""
+    newest = unfinished[-1]
+    if newest.kind == Kind.UNKNOWN:
+        return Advice("{} writes a new record; {} shows the last runs", "resume --abandon", "history")
+    which = "it" if len(unfinished) == 1 else f"the newest operation, `{newest.kind}`"
+    resume = Advice("{} continues ", "resume") + which
+    if newest.rollback:
+        return resume + Advice("; {} reverts it", "resume --rollback")
+    if newest.kind in (Kind.ROTATE, *RESTORES):
+        return resume
+    return resume + Advice("; {} leaves the hosts as they are", "resume --abandon")
+
+
+def _blocks(one: Unfinished, kind: Kind) -> bool:
+    return kind in _BLOCKS.get(one.kind, ()) or (kind == Kind.DRILL and not one.paused)
+
+
+def _takes_over(request: Request, one: Unfinished) -> bool:
+    if request.kind == one.kind == Kind.RESTORE_OBJECTS:  # restores of different objects are independent
+        return request.arguments == one.arguments
+    if request.kind == one.kind == Kind.REGISTRY:  # so are `clean` and `restore`
+        return request.arguments[:2] == one.arguments[:2]
+    covers = not request.hosts or (bool(one.hosts) and {*one.hosts} <= {*request.hosts})
+    return covers and (one.kind == request.kind or one.kind in _TAKES_OVER.get(request.kind, ()))

@@ -1,1 +1,0 @@
-"""Connect to many hosts in parallel and gather their facts."""

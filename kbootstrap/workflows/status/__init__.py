@@ -1,1 +1,0 @@
-"""`status`: the cluster's health, its problems, and the next step for each."""

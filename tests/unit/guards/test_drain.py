@@ -1,0 +1,247 @@
+"""Draining a node: who owns the cordon, what a failed drain leaves, and which budget it reports."""
+
+import json
+import re
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+
+import pytest
+
+from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
+from kbootstrap.facts.kubernetes.nodes import CORDONED
+from kbootstrap.guards.blockers import AllowedLosses
+from kbootstrap.guards.drain import drained
+from kbootstrap.model.sections.settings import Timeouts, Upgrades
+from tests.golden.contexts import TOPOLOGIES
+from tests.unit.guards.stage import BROKEN, RUN, Stage
+from tests.unit.guards.workload import Object, admission, budget, expect_workload, pod, webhook
+
+VIP = TOPOLOGIES["vip"]
+STATE = ".*kubectl .* get node w1 .*"
+DRAIN = ".*kubectl .* drain w1 .*"
+PATCH = ".*kubectl .* patch node w1 .*"
+BUDGET_ERROR = (
+    'error when evicting pods/"web-5d8f-x2x4z" -n "default" (will retry after 5s): '
+    "Cannot evict pod as it would violate the pod's disruption budget."
+)
+
+
+pytestmark = pytest.mark.usefixtures("clock")
+
+
+def stage(
+    marks: str = "\t",
+    *,
+    drain: int = 0,
+    says: str = "",
+    pods: str = "",
+    budgets: Sequence[Object] = (),
+    webhooks: bytes = admission(),
+) -> Stage:
+    """Set up a node with this cordon state (as kubectl prints it) and this drain result. The API is queried on cp1."""
+    found = Stage(VIP)
+    expect_workload(found.hosts["cp1"], pods, budgets, webhooks)
+    found.expect(STATE, marks, on="cp1")
+    found.expect(PATCH, on="cp1")
+    found.expect(DRAIN, exit_code=drain, stderr=says, on="cp1")
+    return found
+
+
+def patches(of: Stage) -> list[object]:
+    """Return the changes to the node, in order."""
+    lines = [line for line in of.hosts["cp1"].commands if " patch node " in line]
+    words = [word for line in lines for word in shlex.split(line) if word.startswith("--patch=")]
+    return [json.loads(word.removeprefix("--patch=")) for word in words]
+
+
+CORDON = {"metadata": {"annotations": {CORDONED: RUN}}, "spec": {"unschedulable": True}}
+UNCORDON = {"metadata": {"annotations": {CORDONED: None}}, "spec": {"unschedulable": None}}
+
+
+def test_a_node_is_cordoned_drained_and_uncordoned() -> None:
+    found = stage()
+    with drained(found.ctx("w1")):
+        assert patches(found) == [CORDON]
+        assert (
+            " drain w1 --ignore-daemonsets --delete-emptydir-data --force --timeout=300s"
+            in found.hosts["cp1"].commands[-1]
+        )
+    assert patches(found) == [CORDON, UNCORDON]
+    assert list(found.ran) == ["cp1"]
+
+
+def test_the_api_is_queried_on_another_host() -> None:
+    found = Stage(VIP)
+    expect_workload(found.hosts["cp2"])
+    found.expect(".*kubectl .* cp1 .*", "\t", on="cp2")
+    with drained(found.ctx("cp1")):
+        pass
+    assert list(found.ran) == ["cp2"]
+
+
+@pytest.mark.parametrize(
+    "marks",
+    [
+        "true\t20261120-000000-0000",  # by an interrupted kbootstrap run
+        "\t20261120-000000-0000",  # by an interrupted run, and uncordoned since
+        "\t",
+        "",
+    ],
+)
+def test_a_cordon_from_an_earlier_run_is_taken_over(marks: str) -> None:
+    found = stage(marks)
+    with drained(found.ctx("w1")):
+        pass
+    assert patches(found) == [CORDON, UNCORDON]
+    assert found.notes == []
+
+
+def test_a_users_cordon_stays() -> None:
+    found = stage("true\t")
+    with drained(found.ctx("w1")):
+        pass
+    assert patches(found) == []
+    assert any(" drain w1 " in line for line in found.hosts["cp1"].commands)
+    assert found.notes == ["is already cordoned and stays cordoned"]
+
+
+def test_work_that_fails_leaves_the_node_cordoned() -> None:
+    found = stage()
+    with pytest.raises(CommandFailed, match="could not restart it"), drained(found.ctx("w1")):
+        raise BROKEN
+    assert patches(found) == [CORDON]
+
+
+def blocked(pods: str, budgets: list[Object], marks: str = "\t") -> tuple[CheckFailed, Stage]:
+    """Return the error of a failed drain with these pods and budgets."""
+    found = stage(marks, drain=1, says=BUDGET_ERROR, pods=pods, budgets=budgets)
+    with pytest.raises(CheckFailed) as caught, drained(found.ctx("w1")):
+        raise AssertionError("the work was begun")
+    return caught.value, found
+
+
+def test_a_failed_drain_uncordons_and_names_the_budget() -> None:
+    failure, found = blocked(pod("web-5d8f-x2x4z"), [budget("web", "web", 0), budget("db", "db", 0)])
+    assert (failure.host, failure.message) == ("w1", "could not be drained")
+    assert failure.output == f"PodDisruptionBudget default/web needs 2 healthy pods and has 2\n{BUDGET_ERROR}"
+    assert "relax the budget" in (failure.hint or "")
+    assert patches(found) == [CORDON, UNCORDON]
+
+
+def test_a_failed_drain_keeps_a_users_cordon() -> None:
+    _, found = blocked(pod("web-5d8f-x2x4z"), [budget("web", "web", 0)], marks="true\t")
+    assert patches(found) == []
+
+
+@pytest.mark.parametrize(
+    "pods",
+    [pod("web-1", node="w2"), pod("web-1", kind="DaemonSet"), pod("web-1", namespace="other"), pod("db-1"), ""],
+)
+def test_budgets_of_other_pods_are_not_named(pods: str) -> None:
+    failure, _ = blocked(pods, [budget("web", "web", 0)])
+    assert failure.output == BUDGET_ERROR
+    assert "fix the problems above" in (failure.hint or "")
+
+
+def test_a_budget_that_allows_an_eviction_is_not_reported() -> None:
+    failure, _ = blocked(pod("web"), [budget("web", "web", 1)])
+    assert failure.output == BUDGET_ERROR
+
+
+def test_an_owner_kind_with_the_prefix_node_is_evicted() -> None:
+    failure, _ = blocked(pod("web", kind="NodePoolWorker"), [budget("web", "web", 0)])
+    assert "default/web" in (failure.output or "")
+
+
+def test_a_drain_without_an_api_uncordons_if_it_can() -> None:
+    """The reported error is the drain's."""
+    found = Stage(VIP)
+    host = found.hosts["cp1"]
+    expect_workload(host)
+    host.expect(re.compile(STATE), "\t")
+    host.expect(re.compile(PATCH))
+    host.expect(re.compile(PATCH), exit_code=1, stderr="connection refused")
+    host.expect(re.compile(DRAIN), error=Unreachable("the connection was lost", host="cp1"))
+    with pytest.raises(Unreachable, match="the connection was lost"), drained(found.ctx("w1")):
+        raise AssertionError("the work was begun")
+
+
+@pytest.mark.parametrize("failing", [STATE, PATCH])
+def test_a_node_that_cannot_be_read_or_cordoned_is_not_worked_on(failing: str) -> None:
+    found = Stage(VIP)
+    found.expect(failing, exit_code=1, stderr='nodes "w1" not found', on="cp1")
+    found.expect(STATE, "\t", on="cp1")
+    with pytest.raises(CommandFailed, match="the node cannot be"), drained(found.ctx("w1")):
+        raise AssertionError("the work was begun")
+    assert not any(" drain " in line for line in found.hosts["cp1"].commands)
+
+
+@pytest.mark.parametrize(("scale", "seconds"), [(1, 30), (8, 240)])
+def test_the_timeout_comes_from_the_inventory(scale, seconds) -> None:
+    given = {"upgrades": Upgrades(drain_seconds=30), "timeouts": Timeouts(scale=scale)}
+    cluster = replace(VIP, settings=VIP.settings.model_copy(update=given))
+    found = Stage(cluster)
+    expect_workload(found.hosts["cp1"])
+    found.expect(STATE, "\t", on="cp1")
+    found.expect(PATCH, on="cp1")
+    found.expect(DRAIN, on="cp1")
+    with drained(found.ctx("w1")):
+        assert f"--timeout={seconds}s" in found.hosts["cp1"].commands[-1]
+
+
+def test_without_a_control_plane_the_api_cannot_be_queried() -> None:
+    with (
+        pytest.raises(CheckFailed, match="no control-plane host is connected"),
+        drained(Stage(VIP, ["w1"]).ctx("w1")),
+    ):
+        raise AssertionError("the work was begun")
+
+
+@pytest.mark.parametrize(
+    ("pods", "webhooks", "says"),
+    [
+        (pod("web-1", empty_dirs="cache"), admission(), "has data in an emptyDir"),
+        (pod("alone", kind=""), admission(), "has no controller"),
+        (pod("hook-1", namespace="guard"), admission(webhook()), "pods.guard.example"),
+    ],
+)
+def test_pods_created_during_the_run_are_protected(pods: str, webhooks: bytes, says: str) -> None:
+    found = stage(pods=pods, webhooks=webhooks)
+    with pytest.raises(CheckFailed, match="none was evicted") as caught, drained(found.ctx("w1")):
+        raise AssertionError("the work was begun")
+    assert says in (caught.value.output or "")
+    assert not any(" drain " in line for line in found.hosts["cp1"].commands)
+    assert patches(found) == [CORDON, UNCORDON]
+
+
+def test_allowed_losses_are_evicted() -> None:
+    found = stage(pods=pod("web-1", empty_dirs="cache") + pod("alone", kind=""))
+    with drained(replace(found.ctx("w1"), allowed=AllowedLosses(force=True, delete_emptydir_data=True))):
+        assert " drain w1 " in found.hosts["cp1"].commands[-1]
+
+
+def test_uncordoning_is_retried_while_a_webhook_recovers() -> None:
+    found = Stage(VIP)
+    host = found.hosts["cp1"]
+    expect_workload(host)
+    host.expect(re.compile(STATE), "\t")
+    host.expect(re.compile(DRAIN))
+    for ends in (0, 1, 1, 0):
+        host.expect(re.compile(PATCH), exit_code=ends, stderr="failed calling webhook")
+    with drained(found.ctx("w1")):
+        pass
+    assert patches(found) == [CORDON, *[UNCORDON] * 3]
+
+
+def test_a_node_that_stays_cordoned_has_a_next_step() -> None:
+    found = Stage(VIP)
+    host = found.hosts["cp1"]
+    expect_workload(host)
+    host.expect(re.compile(STATE), "\t")
+    host.expect(re.compile(DRAIN))
+    for ends in (0, 1):
+        host.expect(re.compile(PATCH), exit_code=ends, stderr="failed calling webhook")
+    with pytest.raises(CommandFailed) as caught, drained(found.ctx("w1")):
+        pass
+    assert "`kbootstrap up` uncordons" in (caught.value.hint or "")

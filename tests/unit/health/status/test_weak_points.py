@@ -1,0 +1,58 @@
+"""`status` warns of nodes without their own CoreDNS pod, and of what the cluster is not protected from."""
+
+from dataclasses import replace
+from datetime import timedelta
+
+import pytest
+
+from kbootstrap.components.failover import MARKER
+from kbootstrap.facts.installed.certificates import Expiry
+from kbootstrap.facts.installed.renewal import Renewal
+from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
+from kbootstrap.facts.system.paths import PathStat, PathState
+from kbootstrap.health.rules.weak_points import unprotected, weak_points
+from kbootstrap.health.status.status import build_full_status
+from kbootstrap.pki import paths
+from tests.unit.health.status.test_runtime import NODES, seen
+from tests.unit.health.status.test_status import CLUSTER, NOW, view
+from tests.unit.health.status.test_status import status as status_of
+
+DEAD = replace(NODES["w1"], ready="Unknown")
+
+
+@pytest.mark.parametrize(
+    ("marker", "pods", "nodes", "expected"),
+    [
+        ("file", None, (), "is missing"),
+        ("file", Replicas(4, 3), (), "has 3 of 4 pods ready"),
+        ("file", Replicas(4, 3), (DEAD,), ""),
+        ("file", Replicas(4, 4), (), ""),
+        ("absent", None, (), ""),
+    ],
+)
+def test_local_dns(marker, pods, nodes, expected):
+    facts = {PathState(MARKER.path): PathStat(marker), ApiState(): replace(view(*nodes), local_dns=pods)}
+    status = build_full_status(CLUSTER, seen({host.name: facts for host in CLUSTER.control_planes}), {}, NOW)
+    found = [one.message.partition(",")[0] for one in weak_points(status, CLUSTER.settings) if one.where == "CoreDNS"]
+    assert found == ([f"the DaemonSet coredns-local {expected}"] if expected else [])
+
+
+def ca(days):
+    return Expiry(paths.CA_CERTIFICATE, "CN=ca", NOW + timedelta(days=days), NOW)
+
+
+@pytest.mark.parametrize(
+    ("changed", "codes"),
+    [
+        ({}, []),
+        ({"renewal_timers": {"cp1": ""}}, ["renewal-disabled"]),
+        ({"renewal_timers": {}, "renewal": Renewal(NOW, "root@ops")}, []),
+        ({"first_ca": ca(200)}, ["ca-short-lived"]),
+        ({"first_ca": ca(3650)}, []),
+        ({"control_planes": ("cp1",), "members": {"cp1": None}}, ["control-plane-single"]),
+        ({"members": {"etcd1": None}}, ["etcd-single-member"]),
+    ],
+)
+def test_what_is_unprotected(changed, codes):
+    found = unprotected(replace(status_of(), **changed), CLUSTER.settings)
+    assert [one.code for one in found] == ["backup-disabled", *codes]

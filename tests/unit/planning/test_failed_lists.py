@@ -1,0 +1,42 @@
+"""A plan says so if the API of an existing cluster did not list its objects."""
+
+import pytest
+
+from kbootstrap.components.cluster.inventory_objects import LastAppliedRecords
+from kbootstrap.components.cluster.node_labels import ClusterNodes
+from kbootstrap.components.cluster.registrations import SavedNodes
+from kbootstrap.components.etcd.members import HAS_DATA
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.node_ports import NodePorts
+from kbootstrap.facts.kubernetes.objects import Ingresses
+from kbootstrap.facts.kubernetes.releases import RELEASES, ApiVersions
+from kbootstrap.health.status.foreign import NetworkDaemonSets
+from kbootstrap.planning.failed_lists import warn_of_failed_lists
+
+LISTS = (LastAppliedRecords, ClusterNodes, SavedNodes, NodePorts, Ingresses, ApiVersions, NetworkDaemonSets)
+
+
+def warnings(*hosts):
+    events = []
+    warn_of_failed_lists({f"cp{number}": Facts(facts) for number, facts in enumerate(hosts)}, events.append)
+    return [event.text for event in events]
+
+
+@pytest.mark.parametrize("fact", [RELEASES, *(kind() for kind in LISTS)], ids=lambda fact: type(fact).__name__)
+def test_a_failed_list_is_not_an_empty_one(fact):
+    for output in (b"", b'{"kind":"Status","code":429}\n', b'{"kind":"List","items":[{"meta'):
+        assert fact.value(output) is None
+    empty = fact.value(b'{"kind":"List","items":null}\n')
+    assert empty is not None
+    assert len(empty) == 0
+
+
+def test_the_warning_names_the_lists_that_no_host_could_read():
+    first = {HAS_DATA: True, RELEASES: None, ClusterNodes(): None, SavedNodes(): frozenset()}
+    [text] = warnings(first, {HAS_DATA: True, RELEASES: ()})
+    assert text.startswith("the API did not list nodes, so the plan may be incomplete")
+
+
+def test_no_warning_for_a_new_cluster_or_a_working_api():
+    assert warnings({HAS_DATA: False, ClusterNodes(): None}) == []
+    assert warnings({HAS_DATA: True, ClusterNodes(): {}}) == []

@@ -1,0 +1,68 @@
+"""Changing the NodePort range: Services outside it are reported until the apiservers are updated."""
+
+import json
+from typing import ClassVar
+
+import pytest
+
+from kbootstrap.components.control_plane.kube_apiserver import FLAGS
+from kbootstrap.events import Event, Note
+from kbootstrap.facts.fact import Facts
+from kbootstrap.planning.transitions.services import FLAG, warn_of_node_ports
+from tests.golden import contexts
+from tests.local_host import LocalConnection, api_says
+
+
+def service(name: str, **spec: object) -> dict[str, object]:
+    return {"metadata": {"namespace": "shop", "name": name}, "spec": spec}
+
+
+SERVICES = [
+    service("db", ports=[{"port": 5432}]),
+    service("web", ports=[{"port": 80, "nodePort": 32100}, {"port": 443, "nodePort": 30443}]),
+    service("tcp", ports=[{"port": 80, "nodePort": 30080}], healthCheckNodePort=31555),
+    service("elsewhere"),
+]
+
+
+class Host(LocalConnection):
+    """Build a host whose apiserver lists these Services."""
+
+    response: ClassVar = {"kind": "ServiceList", "items": SERVICES}
+
+    def run_script(self, script: str, **more: object) -> object:
+        return super().run_script(api_says(json.dumps(self.response)) + script, **more)
+
+
+def warnings_for(wanted: str, was: str | None = "30000-32767", **settings: object) -> list[str]:
+    """Return the notes for the given ranges of the inventory and the apiservers."""
+    cluster = contexts.cluster(
+        contexts.TOPOLOGIES["vip"].hosts,
+        {"endpoint": {"vip": "198.18.0.100"}, "network": {"node_ports": wanted}, **settings},
+    )
+    events: list[Event] = []
+    seen = {"w1": Facts({}), "cp1": Facts({FLAGS: {FLAG: (was,)} if was else {}})}
+    warn_of_node_ports(cluster, {"cp1": Host("cp1")}, seen, events.append)
+    return [event.text for event in events if isinstance(event, Note)]
+
+
+def test_services_outside_a_new_range_are_reported() -> None:
+    [text] = warnings_for("30000-31000")
+    assert "outside of network.node_ports 30000-31000: shop/tcp 31555, shop/web 32100." in text
+
+
+@pytest.mark.parametrize(
+    ("wanted", "was"), [("30000-32767", "30000-32767"), ("30000-31000", None), ("30000-32200", "30000-32767")]
+)
+def test_no_warning_when_no_port_is_outside_or_nothing_changes(wanted: str, was: str | None) -> None:
+    assert warnings_for(wanted, was) == []
+
+
+def test_a_failed_list_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Host, "response", {"kind": "Status", "code": 429})
+    [text] = warnings_for("30000-31000")
+    assert "did not list Services" in text
+
+
+def test_a_range_in_extra_args_suppresses_the_warning() -> None:
+    assert warnings_for("30000-31000", kube_apiserver={"extra_args": {FLAG: "30000-32767"}}) == []
