@@ -2,17 +2,20 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import cast
 
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
 from kbootstrap.health.preflight.checks import preflight_facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
-from kbootstrap.planning.initial_facts import gather_initial_facts
+from kbootstrap.operations.runner.run import Mode, Run
+from kbootstrap.planning.component import Scope
+from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.planner import PlanContext, build_plan
 from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 
 
@@ -32,12 +35,13 @@ def plan_ctx(cluster: Cluster, connections: Mapping[str, Connection], playbook: 
     """Plan `up` or another playbook, without the checks that only decide whether a run may start."""
     wanted = {name: preflight_facts(cluster, cluster.host(name)) for name in connections}
     gathered = gather_initial_facts(cluster, connections, wanted)
-    return build_plan(cluster, connections, gathered, playbook or builtin_playbook("up"), Path(), ignore)
+    return build_plan(Scope(cluster, connections, facts_of(gathered), playbook or builtin_playbook("up"), ignore))
 
 
 def as_up(cluster: Cluster, connections: Mapping[str, Connection]) -> PlanContext:
     """Plan `up`, gathering all the facts that a real run does."""
-    return check_and_plan(cluster, connections, PlaybookRequest(builtin_playbook("up")), ignore)
+    run = Run(cluster, connections, Request(Kind.UP), new_owner(Kind.UP), ignore, Mode.PLAN)
+    return check_and_plan(run, PlaybookRequest(builtin_playbook("up")))
 
 
 def record(

@@ -53,6 +53,8 @@ class KbootstrapError(Exception):
     exit_code = 1
     code = "failed"
     problems: tuple["Problem", ...] = ()
+    nothing_changed = False
+    """Whether it has stopped an operation before its first change. Only the runner sets it."""
 
     def __init__(
         self,

@@ -30,6 +30,7 @@ class HostContext:
 
     - `facts`: gathered on connecting to the host (see facts/system/identity.py); not the facts that steps request.
     - `artifacts`: by name, e.g. "kubelet".
+    - `keys`: the cluster's CAs and keys; None on another tool's hosts, which keep their own.
     - `pulls`: the references of the system images that this node pulls itself.
     - `chart_images`: the references of the images of the add-ons' charts; None if the charts are unavailable.
     - `packages`: the .debs that this host would need from the artifact server; None if it has its own package sources.
@@ -52,7 +53,7 @@ class HostContext:
     facts: Facts
     release: ReleaseSet
     artifacts: Mapping[str, Artifact]
-    pki: Pki
+    keys: Pki | None
     now: datetime
     packages: tuple[Artifact, ...] | None = None
     files: Mapping[Path, bytes] = field(default_factory=dict, repr=False)
@@ -86,6 +87,13 @@ class HostContext:
             return copy
 
     @property
+    def pki(self) -> Pki:
+        """The cluster's CAs and keys, for the components that only kbootstrap's own hosts get."""
+        if self.keys is None:
+            raise LookupError(f"{self.host.name} belongs to another tool, which has its keys")
+        return self.keys
+
+    @property
     def settings(self) -> Settings:
         """The host's settings, with the overrides of its groups and its own."""
         return self.cluster.settings_for(self.host)
@@ -94,6 +102,3 @@ class HostContext:
     def distro(self) -> Distro:
         """The host's family of distributions."""
         return distro_of(self.facts[Identity()])
-
-
-Component = Callable[[HostContext], list[Step]]

@@ -86,6 +86,11 @@ class Plan:
         """The digests of all artifacts that the hosts will fetch."""
         return frozenset(sha256 for task in self.tasks for change in task.changes for sha256 in change.artifact_digests)
 
+    @property
+    def effects(self) -> list[Effect]:
+        """The effects of all changes, in the order of the changes."""
+        return [effect for task in self.tasks for change in task.changes for effect in change.effects]
+
     def hosts_with(self, effect: Effect) -> list[str]:
         """Return the hosts on which a change has this effect, in order."""
         return [*dict.fromkeys(task.host for task in self.tasks for change in task.changes if effect in change.effects)]

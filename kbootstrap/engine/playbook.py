@@ -108,6 +108,11 @@ class Playbook(Section):
                 raise ValueError(f"phase {phase.phase!r}: when_changed names {unknown[0]!r}, which is not a phase")
         return self
 
+    @property
+    def components(self) -> frozenset[str]:
+        """The names of the components in all phases."""
+        return frozenset(name for phase in self.phases for name in phase.components)
+
     def prerequisites(self, phase: Phase) -> tuple[tuple[str, ...], tuple[str, ...]]:
         """Return the phases that `phase` waits for on the same host, and on all hosts."""
         if phase.after is None and phase.after_all is None:

@@ -93,7 +93,7 @@ def require_drains(cluster: Cluster, connections: Mapping[str, Connection], drai
     problems = drain_blockers(cluster, connections, drains, emit)
     if problems:
         raise PreflightFailed(
-            f"{', '.join(drains.names)} cannot be drained safely; nothing was changed",
+            f"{', '.join(drains.names)} cannot be drained safely",
             problems,
             hint="fix the problems above or allow them with the flags they name, then run the same command again",
         )

@@ -88,7 +88,7 @@ def require_all(failures: Mapping[str, KbootstrapError], hint: str = "fix access
     if len(failures) == 1:
         raise next(iter(failures.values()))
     if failures:
-        message = f"{len(failures)} hosts cannot be reached; nothing was changed"
+        message = f"{len(failures)} hosts cannot be reached"
         raise HostsFailed(message, list(failures.values()), hint=hint)
 
 

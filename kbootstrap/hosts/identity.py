@@ -92,7 +92,7 @@ def refusal(problems: Iterable[Problem]) -> PreflightFailed:
     """Return the error for hosts that are not what the inventory says."""
     groups = grouped(problems, lambda problem: (problem.code or "", problem.message))
     merged = [Problem.of(named(one.where for one in same), *key, same[0].hint) for key, same in groups.items()]
-    message = "the inventory does not match the identity of the hosts; nothing was changed"
+    message = "the inventory does not match the identity of the hosts"
     return PreflightFailed(message, merged, code=merged[0].code)
 
 

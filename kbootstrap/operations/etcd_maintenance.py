@@ -71,10 +71,10 @@ class Maintenance:
         others = [host.name for host in cluster.hosts if not host.is_etcd]
         return Needs(optional=others, including=[host.name for host in cluster.hosts])
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         if drained := [entry for name, entry in run.maintenance.items() if run.cluster.host(name).is_etcd]:
             raise maintenance_error(drained)
-        return Proposal([maintenance_stage(run, self)])
+        return Proposal(run, [maintenance_stage(run, self)])
 
 
 def maintenance_stage(run: Run, wanted: Maintenance) -> Stage:
@@ -88,13 +88,13 @@ def maintenance_stage(run: Run, wanted: Maintenance) -> Stage:
     def checks(task: Task) -> Sequence[Check]:
         return [below_quota(quota, wanted, layout_of(cluster).etcdctl)] if task.phase == "quota" and quota else []
 
-    def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
+    def guards(run: Run, task: Task) -> Sequence[AbstractContextManager[None]]:
         host = cluster.host(task.host)
         stops_apiserver = kube_apiserver.UNIT in defrag.units_to_stop(cluster, host) and not plan.tasks_of("disarm")
         ctx = GuardContext(cluster, host, run.connections, run.owner.run, run.emit)
         return [out_of_balancers(ctx)] if stops_apiserver else []
 
-    return script_stage(run, plan, checks, guards)
+    return script_stage(plan, checks, guards)
 
 
 def _checked_plan(cluster: Cluster, connections: Mapping[str, Connection], wanted: Maintenance, emit: Sink) -> Plan:
@@ -144,7 +144,7 @@ def _read_members(hosts: Mapping[str, Connection], fact: EtcdStatus) -> dict[str
     if any(status.has_alarm(AlarmKind.CORRUPT) for status in statuses.values()):
         problems.append(Problem("etcd has a CORRUPT alarm"))
     if problems:
-        raise PreflightFailed("etcd is not healthy; nothing was changed", problems, hint=RETRY_HINT)
+        raise PreflightFailed("etcd is not healthy", problems, hint=RETRY_HINT)
     return statuses
 
 
@@ -161,7 +161,7 @@ def _require_defragmentable(cluster: Cluster, hosts: Mapping[str, Connection]) -
     problems = [Problem(f"{name}: {result.errors}") for name, result in results.items() if not result.ok]
     if problems:
         hint = Advice("{} shows the cluster's health; run the same command again after the repair", "status")
-        raise PreflightFailed("etcd cannot be defragmented safely; nothing was changed", problems, hint=hint)
+        raise PreflightFailed("etcd cannot be defragmented safely", problems, hint=hint)
 
 
 def _require(cluster: Cluster, hosts: Mapping[str, Connection], check: Check, failure: str) -> None:
@@ -175,7 +175,7 @@ def _require(cluster: Cluster, hosts: Mapping[str, Connection], check: Check, fa
         return None
 
     if problems := [found for found in on_all(hosts, problem).values() if found]:
-        raise PreflightFailed(f"{failure}; nothing was changed", problems, hint=check.hint)
+        raise PreflightFailed(failure, problems, hint=check.hint)
 
 
 def recorded(revision: int) -> Check:
@@ -223,6 +223,7 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
         + ("; another member becomes the leader" if moves else "")
         + (f"; stops {' and '.join(stopped)} meanwhile" if stopped else "; requests to it wait meanwhile"),
         disrupts=True,
+        effects=etcd.STOPS,
         extra_seconds=defrag.MEMBER_SECONDS,
     )
 

@@ -14,7 +14,7 @@ from kbootstrap.model.reference.openings import host_openings, manages_firewall
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.operations.runner.proposal import Needs, Proposal
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.operations.runner.stages import apply_late_plan, playbook_stage
+from kbootstrap.operations.runner.stages import playbook_stage
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.planning.playbooks import warn_of_unapplied_settings
 from kbootstrap.planning.saved_plan import SavedPlan, require_same_plan
@@ -42,24 +42,18 @@ class Converge:
         peers = firewall_peers(cluster, request.playbook, request.limit)
         return Needs(request.limit, including=request.including, peers=peers)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         cluster = run.cluster
         warn_of_absent_peers(run, self.playbook_request.playbook)
         warn_of_unapplied_settings(cluster, self.playbook_request.playbook, run.emit)
-        plan_ctx = check_and_plan(cluster, run.connections, replace(self.playbook_request, limit=run.limit), run.emit)
+        plan_ctx = check_and_plan(run, replace(self.playbook_request, limit=run.limit))
         if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
             raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory
         plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, run.peers))
         if self.approved is not None:
             require_same_plan(self.approved, cluster, plan_ctx.plan)
         stage = playbook_stage(run, cluster, plan_ctx)
-        return Proposal([stage], around=lambda: self.health(cluster, run.connections, plan_ctx, run.emit))
-
-
-def converge_now(run: Run, cluster: Cluster, request: PlaybookRequest) -> Plan:
-    """Plan and apply a playbook in the middle of a run, on the connected hosts of `cluster`."""
-    connections = {host.name: run.connections[host.name] for host in cluster.hosts if host.name in run.connections}
-    return apply_late_plan(run, cluster, check_and_plan(cluster, connections, request, run.emit))
+        return Proposal(run, [stage], around=lambda run: self.health(cluster, run.connections, plan_ctx, run.emit))
 
 
 def firewall_peers(cluster: Cluster, playbook: Playbook, limit: Sequence[str]) -> list[str]:

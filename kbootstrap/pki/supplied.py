@@ -91,7 +91,7 @@ def replacement_cas(pki: Pki, cluster: Cluster, keys: Collection[Key]) -> dict[K
         except InvalidInput as error:
             problems.append(Problem(error.message, hint=error.hint))
     if problems:
-        raise InvalidInput("the inventory's CAs cannot be rotated to; nothing was changed", problems)
+        raise InvalidInput("the inventory's CAs cannot be rotated to", problems)
     return supplied
 
 

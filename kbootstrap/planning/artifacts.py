@@ -247,7 +247,7 @@ def hosts_supplied_from_here(
         why = "its package sources do not respond" if source == "auto" else "`artifacts.packages` rules out its sources"
         needs = {name: f", and it needs {' '.join(packages)}" for name, packages in (missing or {}).items()}
         raise PreflightFailed(
-            "this machine and bundles supply packages only to Debian and Ubuntu; nothing was changed",
+            "this machine and bundles supply packages only to Debian and Ubuntu",
             [Problem(f"{name}: {why}{needs.get(name, '')}") for name in refused],
             hint="give the hosts a repository (a mirror, or the installation image) and use"
             " `artifacts: {packages: auto}`, or install the packages by hand",

@@ -80,7 +80,7 @@ class ChartPlanner:
                 section = "addons" if key.name in self.addon_charts else "charts"
                 problems.append(Problem(f"{section}.{key.name}: {error.message}", hint=error.hint))
         if problems:
-            raise InvalidInput("the inventory's charts cannot be installed; nothing was done", problems)
+            raise InvalidInput("the inventory's charts cannot be installed", problems)
         releases.sort(key=lambda release: not _is_cloud_controller(self.cluster, release))
         return (*(Uninstall(key, before, tuple(releases)) for key, before in removed.items()), *releases)
 

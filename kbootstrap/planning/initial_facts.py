@@ -5,10 +5,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.components.control_plane import kube_controller_manager
-from kbootstrap.components.host.apparmor import APPARMOR_FACTS
-from kbootstrap.components.node.drop_ins import DropIns
-from kbootstrap.components.node.flannel import pod_cidr_fact
 from kbootstrap.components.node.markers import MARKER_FACTS
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Fact, Facts, read_facts
@@ -16,6 +12,7 @@ from kbootstrap.facts.installed.pki import pki_facts
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.planning.order import RECORDED_ORDER
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -40,13 +37,22 @@ def gather_initial_facts(
     def read(name: str, connection: Connection) -> InitialFacts:
         host = cluster.host(name)
         before = time.time()
-        common: tuple[Fact[Any], ...] = (Identity(), InstalledPackages(), RECORDED_ORDER, *pki_facts(host))
-        common += (*MARKER_FACTS, DropIns()) if host.is_node else MARKER_FACTS
-        common += APPARMOR_FACTS if host.is_node else ()
-        common += (RELEASES, kube_controller_manager.FLAGS) if host.is_control_plane else ()
-        common += (pod_cidr_fact(host),) if host.is_node and cluster.settings.network.former_pods else ()
-        facts = read_facts(connection, (*common, *(more or {}).get(name, ())))
+        common: tuple[Fact[Any], ...] = (
+            Identity(),
+            InstalledPackages(),
+            RECORDED_ORDER,
+            *pki_facts(host),
+            *MARKER_FACTS,
+        )
+        declared = (fact for component in COMPONENTS.values() for fact in component.facts(cluster, host))
+        common += (RELEASES,) if host.is_control_plane else ()
+        facts = read_facts(connection, (*common, *declared, *(more or {}).get(name, ())))
         after = time.time()
         return InitialFacts(facts, facts[Identity()].clock - (before + after) / 2, (after - before) / 2)
 
     return on_all(connections, read)
+
+
+def facts_of(gathered: Mapping[str, InitialFacts]) -> dict[str, Facts]:
+    """Return the facts by host."""
+    return {name: initial.facts for name, initial in gathered.items()}

@@ -1,18 +1,18 @@
 """The checks of KMS plugins before a plan makes apiservers depend on them, and the steps that are left to the user."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 
-from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.errors import PreflightFailed, Problem
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.kms import ABSENT, DENIED, NOT_V2, KmsFailures, failure_of
+from kbootstrap.model.cluster import Host
 from kbootstrap.pki.encryption import SECRETS, Provider
 from kbootstrap.pki.kms import configured_encryption, former_plugins
 from kbootstrap.pki.paths import RUNNING_ENCRYPTION_CONFIG
-from kbootstrap.transport.connection import Connection
+from kbootstrap.planning.component import Draft
 from kbootstrap.transport.parallel import on_all
 
 _HIDDEN = ("/tmp", "/var/tmp", "/home", "/root", "/run/user", str(RUNNING_ENCRYPTION_CONFIG.parent))  # noqa: S108
@@ -25,15 +25,13 @@ _HINTS = {
 }
 
 
-def check_kms(contexts: Mapping[str, HostContext], connections: Mapping[str, Connection], emit: Sink) -> None:
+def check_kms(draft: Draft) -> Draft:
     """Raise PreflightFailed if an apiserver would get a plugin that does not work: it would never become ready."""
-    control_planes = {name: ctx for name, ctx in contexts.items() if ctx.host.is_control_plane}
-    needed = {name: plugins for name, ctx in control_planes.items() if (plugins := _new_plugins(ctx))}
-    found = on_all(
-        {name: connections[name] for name in needed},
-        lambda name, host: [*_problems(contexts[name], needed[name], host)],
-    )
-    problems = [problem for name in needed for problem in found[name]]
+    scope = draft.scope
+    hosts = [host for host in map(scope.cluster.host, scope.targets) if host.is_control_plane]
+    needed = {host.name: plugins for host in hosts if (plugins := _new_plugins(draft, host))}
+    by_host = on_all(needed, lambda name, plugins: [*_problems(draft, scope.cluster.host(name), plugins)])
+    problems = [problem for of_host in by_host.values() for problem in of_host]
     if fatal := [problem for problem in problems if problem.fatal]:
         raise PreflightFailed(
             "an apiserver is not ready without the KMS plugins that its Secrets may need",
@@ -41,42 +39,44 @@ def check_kms(contexts: Mapping[str, HostContext], connections: Mapping[str, Con
             hint="then run the same command again; `kbootstrap manual hardening kms` shows how to start a plugin",
         )
     for problem in problems:
-        emit(Note(f"{problem.text}; {problem.hint}", level="warning"))
-    for note in dict.fromkeys(note for ctx in control_planes.values() for note in _notes(ctx)):
-        emit(note)
+        scope.emit(Note(f"{problem.text}; {problem.hint}", level="warning"))
+    for note in dict.fromkeys(_notes(draft) if hosts else ()):
+        scope.emit(note)
+    return draft
 
 
-def _new_plugins(ctx: HostContext) -> list[Provider]:
+def _new_plugins(draft: Draft, host: Host) -> list[Provider]:
     """Return the plugins that a host's apiserver does not use yet. One that it uses may be what the run repairs."""
-    loaded = ctx.pki.loaded_encryption.get(ctx.host.name) if _has_apiserver(ctx) else None
+    loaded = draft.pki.loaded_encryption.get(host.name) if _has_apiserver(draft, host) else None
     used = {one.socket for one in loaded.plugins} if loaded else set()
-    return [one for one in configured_encryption(ctx.pki, ctx.cluster).plugins if one.socket not in used]
+    return [one for one in configured_encryption(draft.pki, draft.scope.cluster).plugins if one.socket not in used]
 
 
-def _has_apiserver(ctx: HostContext) -> bool:
-    return bool(ctx.facts.get(kube_apiserver.FLAGS, {}))
+def _has_apiserver(draft: Draft, host: Host) -> bool:
+    return bool(draft.scope.facts[host.name].get(kube_apiserver.FLAGS, {}))
 
 
-def _problems(ctx: HostContext, plugins: list[Provider], connection: Connection) -> Iterator[Problem]:
+def _problems(draft: Draft, host: Host, plugins: list[Provider]) -> Iterator[Problem]:
     fact = KmsFailures(tuple(one.socket for one in plugins))
-    failures = read_facts(connection, (fact,))[fact]
+    failures = read_facts(draft.scope.connections[host.name], (fact,))[fact]
+    services = draft.scope.cluster.settings_for(host).host.services
     for plugin in plugins:
         why = failures.get(plugin.socket, "")
         hint = _HINTS.get(why, "repair the plugin, or its access to the KMS")
         if hidden := next((path for path in _HIDDEN if PurePosixPath(plugin.socket).is_relative_to(path)), None):
             why, hint = f"the apiserver's unit cannot use {hidden}", "move the socket, for example to /run/kms"
-        is_expected = why == ABSENT and bool(ctx.settings.host.services) and not _has_apiserver(ctx)
+        is_expected = why == ABSENT and bool(services) and not _has_apiserver(draft, host)
         if is_expected:
             hint = "one of host.services must start it"
-        elif why == ABSENT and ctx.settings.host.services and ctx.pki.loaded_encryption:
+        elif why == ABSENT and services and draft.pki.loaded_encryption:
             hint += "; if it is new in host.services, first run `up` without the change of kube_apiserver.kms"
         if what := failure_of(plugin, {plugin.socket: why}):
-            yield Problem.of(ctx.host.name, "kms-plugin-unusable", what, hint, warning=is_expected)
+            yield Problem.of(host.name, "kms-plugin-unusable", what, hint, warning=is_expected)
 
 
-def _notes(ctx: HostContext) -> Iterator[Note]:
-    setting, now = ctx.cluster.settings.kube_apiserver.kms, ctx.pki.encryption
-    wanted = configured_encryption(ctx.pki, ctx.cluster)
+def _notes(draft: Draft) -> Iterator[Note]:
+    setting, now = draft.scope.cluster.settings.kube_apiserver.kms, draft.pki.encryption
+    wanted = configured_encryption(draft.pki, draft.scope.cluster)
     writer, was = wanted.providers(SECRETS)[0], now.providers(SECRETS)[0]
     if setting is None and writer.kms:
         yield Note(
@@ -86,7 +86,7 @@ def _notes(ctx: HostContext) -> Iterator[Note]:
     former = former_plugins(wanted, setting)
     for plugin in former:
         yield Note(f"keep the KMS plugin {plugin.name} running until {_ROTATE} has rewritten its Secrets")
-    if writer.kms and writer != was and ctx.pki.loaded_encryption and not former:
+    if writer.kms and writer != was and draft.pki.loaded_encryption and not former:
         yield Note(f"existing Secrets do not use the KMS until {_ROTATE} rewrites them")
     if any(one == writer and one.socket != writer.socket for one in now.plugins):
         text = f"the plugin at {writer.socket} must have the key that {writer.name} has used so far"

@@ -5,19 +5,12 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.control_plane.kube_apiserver import AUDIT_POLICY, issuer_ca
-from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.flag_files import SECTIONS, files_directory
 from kbootstrap.transport.connection import Connection
-
-APPLICATIONS = frozenset({"inventory-objects", "charts", "custom-objects", "pod-network", "registry-images"})
-"""The components that read add-ons, charts and manifests. They prune together, so none is planned without the rest."""
-
-_AFTER_POD_NETWORK = frozenset({"cleanup", "firewall-cleanup", "cni-migration", "pod-cidr-migration"})
-"""The components that remove what a pod network with outdated settings may still use."""
 
 
 def require_files(cluster: Cluster, *section: str) -> None:
@@ -65,16 +58,6 @@ def _daemon_files(cluster: Cluster, host: Host) -> Iterator[tuple[Path | None, P
         yield settings.kube_apiserver.audit_policy, AUDIT_POLICY, "kube_apiserver"
         for name, issuer in settings.authentication.issuers.items():
             yield issuer.ca_file, issuer_ca(name), "authentication"
-
-
-def host_phases(playbook: Playbook, cluster: Cluster) -> Playbook:
-    """Return the playbook with empty phases in place of those that need the add-ons, charts and manifests."""
-    needing = APPLICATIONS | _AFTER_POD_NETWORK if cluster.settings.network.cni_entry else APPLICATIONS
-    phases = tuple(
-        phase if needing.isdisjoint(phase.components) else phase.model_copy(update={"components": (), "checks": ()})
-        for phase in playbook.phases
-    )
-    return playbook.model_copy(update={"phases": phases})
 
 
 @dataclass(frozen=True, slots=True)

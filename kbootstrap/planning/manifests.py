@@ -46,7 +46,7 @@ def load_user_objects(cluster: Cluster, cache: Cache, emit: Sink) -> dict[str, t
             reading.problems += [Problem(item.message, f"manifests.{name}", hint=item.hint) for item in found]
     problems = [problem for reading in readings.values() for problem in reading.problems]
     if problems:
-        raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
+        raise InvalidInput("the inventory's manifests cannot be applied", problems)
     return {name: tuple(reading.objects) for name, reading in readings.items()}
 
 

@@ -67,7 +67,7 @@ def require_version_in_use(wanted: Version, in_use: Collection[Version]) -> None
     """Raise PreflightFailed unless the inventory's version of Kubernetes is in use. It never advises a downgrade."""
     if wanted in in_use:
         return
-    message, newest = f"{_difference(wanted, in_use)}; nothing was changed", max(in_use)
+    message, newest = f"{_difference(wanted, in_use)}", max(in_use)
     if wanted < newest:
         hint = Advice(f"set `kubernetes: {newest}` in the inventory, as {{}} does", f"upgrade --to {newest}")
         raise PreflightFailed(message, hint=hint, code="version-older")

@@ -6,7 +6,6 @@ from pathlib import Path
 from pydantic import AliasChoices, ValidationError
 
 from kbootstrap.checks.catalogue import CHECKS
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
 from kbootstrap.errors import InvalidInput, Problem
@@ -16,29 +15,8 @@ from kbootstrap.hosts.leaders import LEADERS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.yaml.document import Document, Location, read_document
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.resources import directory
-
-COMPONENTS_OF_SETTINGS = {
-    "addons": ("inventory-objects", "charts", "custom-objects", "monitoring-agents", "network-policies"),
-    "applications": ("edge",),
-    "backup.recipients": ("backup",),
-    "backup.volumes": ("volume-backup",),
-    "charts": ("charts",),
-    "etcd.defrag": ("etcd-defrag",),
-    "host.disks": ("disks", "etcd-disk", "node-disks"),
-    "host.firewall": ("firewall", "firewall-cleanup"),
-    "manifests": ("inventory-objects", "custom-objects"),
-    "network.cni": ("pod-network",),
-    "network.former_cni": ("cni-migration",),
-    "network.former_domains": ("token-issuer",),
-    "network.former_pods": ("node-cidrs", "pod-cidr-migration"),
-    "network.former_services": ("service-cidrs",),
-    "registry": ("registry", "registry-images"),
-    "tenants": ("inventory-objects",),
-}
-"""The components that `up` has for each optional setting."""
-_CORE = frozenset({"pki", "host", "etcd", "kube-apiserver", "kubelet"})
-"""A playbook with these components stands in for `up`."""
 
 
 def builtin_playbook(name: str) -> Playbook:
@@ -62,10 +40,12 @@ def load_playbook(path: Path, cluster: Cluster | None = None) -> Playbook:
 
 def warn_of_unapplied_settings(cluster: Cluster, playbook: Playbook, emit: Sink) -> None:
     """Name each setting of the inventory for which a copy of `up`, as from an earlier release, lacks a component."""
-    present, defaults = {name for phase in playbook.phases for name in phase.components}, Settings()
-    for key, needed in COMPONENTS_OF_SETTINGS.items() if present >= _CORE else ():
-        value, missing = attrgetter(key), ", ".join(name for name in needed if name not in present)
-        if missing and any(value(settings) != value(defaults) for settings in cluster.all_settings):
+    absent = {name: COMPONENTS[name] for name in sorted(COMPONENTS.keys() - playbook.components)}
+    if any(component.is_core for component in absent.values()):
+        return
+    for key in sorted({key for component in absent.values() for key in component.settings}):
+        value, missing = attrgetter(key), ", ".join(name for name in absent if key in absent[name].settings)
+        if any(value(settings) != value(Settings()) for settings in cluster.all_settings):
             hint = f"copy their phases from {directory('playbooks') / 'up.yml'}, or run `kbootstrap up`"
             emit(Note(f"the playbook cannot apply `{key}` without the components {missing}; {hint}", level="warning"))
 

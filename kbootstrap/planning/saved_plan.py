@@ -56,7 +56,7 @@ def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None
     removed = [f"- {line}" for line in approved.changes if line not in current.changes]
     new = [f"+ {line}" for line in current.changes if line not in approved.changes]
     raise PlanOutdated(
-        f"the hosts or the inventory have changed since the plan was created ({approved.made}); nothing was done",
+        f"the hosts or the inventory have changed since the plan was created ({approved.made})",
         # Only the end of a long output is shown, and what the user has approved matters most.
         output="\n".join(new + removed) or "the same changes, with different content",
         hint="create a new plan and review it",

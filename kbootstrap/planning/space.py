@@ -32,7 +32,7 @@ def require_space(plan: Plan, artifacts: Iterable[Artifact], hosts: InstalledArt
                 problems.append(Problem(message, where=name))
     if problems:
         raise PreflightFailed(
-            "the binaries, images and packages do not fit on the hosts; nothing was changed",
+            "the binaries, images and packages do not fit on the hosts",
             problems,
             hint="free space there: `crictl rmi --prune`, `journalctl --vacuum-size=100M`, or delete the versions in"
             " /opt/kbootstrap/*/ that `current` does not link to",

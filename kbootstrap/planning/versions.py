@@ -145,12 +145,12 @@ def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts], away: 
     if wrong:
         where = ", ".join(f"{host} {version}" for host, version in wrong.items())
         raise PreflightFailed(
-            f"etcd cannot go to {wanted} in one step ({where}); nothing was changed",
+            f"etcd cannot go to {wanted} in one step ({where})",
             hint="etcd moves one minor version at a time: set the next one in `artifacts.versions` first",
         )
     if away and (others := [version for version in versions.values() if version.series != wanted.series]):
         raise PreflightFailed(
-            f"etcd cannot go from {others[0]} to {wanted} without {', '.join(away)}; nothing was changed",
+            f"etcd cannot go from {others[0]} to {wanted} without {', '.join(away)}",
             hint=f"until all members are back, set `artifacts: {{versions: {{etcd: {others[0]}}}}}`",
         )
 

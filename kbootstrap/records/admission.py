@@ -50,7 +50,7 @@ def admit(unfinished: Sequence[Unfinished], request: Request, resumed: str = "")
             break  # it was admitted beside the older ones
         if one not in taken and _blocks(one, request.kind):
             raise PreflightFailed(
-                f"{one.description}; `{request.kind}` must wait for it, and nothing was changed",
+                f"{one.description}; `{request.kind}` must wait for it",
                 hint=way_on(unfinished),
                 code="operation-unfinished",
             )

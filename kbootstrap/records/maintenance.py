@@ -75,4 +75,4 @@ def require_in_service(seen: Mapping[str, Facts], names: Collection[str]) -> Non
 def maintenance_error(entries: Sequence[Maintenance]) -> PreflightFailed:
     """Return the error for a run that would have to change these hosts."""
     problems = [Problem(f"{entry.host} was drained by {entry.who}", hint=entry.advice) for entry in entries]
-    return PreflightFailed("this command cannot change hosts that are in maintenance; nothing was changed", problems)
+    return PreflightFailed("this command cannot change hosts that are in maintenance", problems)

@@ -8,6 +8,7 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.masking.text import mask
+from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change, Paths, fingerprint
 
 
@@ -21,6 +22,7 @@ class Command:
     inputs: tuple[PurePosixPath, ...] = ()
     shown: bool = True
     """Whether a plan shows the script."""
+    effects: frozenset[Effect] = frozenset()
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (Succeeds(self.unless),)
@@ -29,7 +31,7 @@ class Command:
         if seen[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
         shown = mask(self.script) if self.shown else ""
-        return Change(self.title, self.script, fingerprint("command", self.script), diff=shown)
+        return Change(self.title, self.script, fingerprint("command", self.script), diff=shown, effects=self.effects)
 
 
 def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:

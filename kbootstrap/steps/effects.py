@@ -1,11 +1,18 @@
-"""What a change does to its host, as values that guards can read."""
+"""What a change does. Effects select a run's safety checks: see operations/runner/preconditions.py."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Restarts:
-    """Interrupts a running systemd unit."""
+    """Restarts a running systemd unit on the host, with the inventory's settings."""
+
+    unit: str
+
+
+@dataclass(frozen=True, slots=True)
+class Stops:
+    """Takes a daemon on the host out of service for a while, and leaves its settings as they are."""
 
     unit: str
 
@@ -23,4 +30,11 @@ class RemovesMember:
     healthy: bool
 
 
-Effect = Restarts | Wipes | RemovesMember
+@dataclass(frozen=True, slots=True)
+class Evicts:
+    """Drains these batches of nodes. A phase with the guard `drained` need not declare it."""
+
+    batches: tuple[frozenset[str], ...]
+
+
+Effect = Restarts | Stops | Wipes | RemovesMember | Evicts

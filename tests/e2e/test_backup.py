@@ -183,8 +183,9 @@ def test_wrong_credentials(testbed: Testbed, store: ObjectStore) -> None:
     testbed.ssh("cp1", f"sed -i s/{SECRET_KEY}/wrong/ {RCLONE}")
     outcome = testbed.run("backup", "run").expect(1, "offsite: cannot be written", "credentials are refused")
     assert SECRET_KEY not in outcome.text
-    testbed.run("up").expect()
-    assert places(testbed)[before] == PLACES
+    testbed.run("up").expect()  # it takes a backup, since the last one has failed
+    copies = places(testbed)
+    assert ("offsite" in copies[before], copies[max(copies)]) == (True, PLACES)
     require_nothing_half_made(testbed, store)
 
 

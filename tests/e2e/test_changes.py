@@ -67,7 +67,9 @@ def test_immutable_settings_are_refused_before_anything_changes(shared: Testbed)
     before = running_units(shared)
     shared.write({"network": {"pods": "10.200.0.0/16", "services": "10.97.0.0/16", "cni": "none"}})
     for command in ("plan", "up"):
-        outcome = shared.run(command).expect(5, "network.pods", "network.services", "network.cni", "nothing was done")
+        outcome = shared.run(command).expect(
+            5, "network.pods", "network.services", "network.cni", "nothing was changed"
+        )
         assert "10.244.0.0/16" in outcome.text
     shared.write({})
     assert running_units(shared) == before

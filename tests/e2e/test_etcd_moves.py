@@ -154,3 +154,4 @@ def test_a_rolled_back_member_is_replaced(testbed: Testbed) -> None:
     testbed.run("node", "replace", "cp1", "--yes").expect(5, "kbootstrap node replace cp1 --force")
     testbed.note(testbed.run("node", "replace", "cp1", "--force", "--yes", "--no-verify").expect().timing)
     require_members(testbed, STACKED)
+    testbed.run("backup", "run").expect()  # the only one may have been on cp1

@@ -186,7 +186,7 @@ HOST_FAULTS = (
         "cp1",
         "mkdir -p /etc/kubernetes/manifests; touch /etc/kubernetes/manifests/etcd.yaml",
         "rm -r /etc/kubernetes",
-        "has static pods",
+        "has a control plane's static pods",
         "kubeadm reset",
     ),
 )

@@ -114,7 +114,7 @@ def test_nodes_migrate_while_applications_keep_serving(addons_journey: Testbed) 
     testbed.ssh("cp1", "kubectl rollout status deployment/relay --timeout=120s", timeout=130)
     assert set(ranges(testbed)) == set(testbed.nodes)
     testbed.write({"network": {"pods": str(NEW)}})
-    testbed.run("up").expect(5, f"former_pods: [{OLD}]", "nothing was done")
+    testbed.run("up").expect(5, f"former_pods: [{OLD}]", "nothing was changed")
 
     testbed.write({"network": {"pods": str(NEW), "former_pods": [str(OLD)]}})
     probe = Names("", PORT, "", hosts=tuple(str(host.address) for host in testbed.spec.hosts.values()), interval=0.1)

@@ -85,7 +85,7 @@ def test_a_backup_of_each_release_is_restored(testbeds: TestbedFactory, identity
 
 def test_a_saved_plan_is_refused_when_it_would_do_something_else(taken: Testbed) -> None:
     taken.run("up", "--plan", str(taken.directory / "old.plan")).expect(
-        1, "since the plan was created", "nothing was done"
+        1, "since the plan was created", "nothing was changed"
     )
 
 

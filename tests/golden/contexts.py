@@ -14,7 +14,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
@@ -29,6 +28,7 @@ from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, secretbox
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.pki.keys import private_pem
 from kbootstrap.planning.artifacts import wanted_artifacts
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.step import Step
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
@@ -343,4 +343,4 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         "reboot": False,  # leaves nothing on a host
     }
     place = ctx(of, name)
-    return [(component, make(place)) for component, make in COMPONENTS.items() if needed.get(component, True)]
+    return [(name, component.steps(place)) for name, component in COMPONENTS.items() if needed.get(name, True)]

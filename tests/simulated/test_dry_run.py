@@ -116,10 +116,9 @@ def test_a_drill_needs_permission_and_a_steady_cluster(sim):
 
 
 def test_backup_prune_plan_keeps_its_exit_code(sim, monkeypatch):
-    def propose(operation, run):
+    def propose(_operation, run):
         assert run.dry_run
-        operation.dropped = [("cp1", "b1")]
-        return Proposal(())
+        return Proposal(run, (), summary=[("cp1", "b1")])
 
     monkeypatch.setattr(PruneBackups, "propose", propose)
     assert [sim.run(f"backup prune {flag}").code for flag in ("--dry-run", "--plan")] == [2, 0]

@@ -82,8 +82,9 @@ def test_meetings(operation):
 
 
 def _lock_and_write(run, *more, real=runner._lock):
-    real(run, *more)
+    run = real(run, *more)
     run.connections["cp1"].run("touch /var/lib/kbootstrap/early")
+    return run
 
 
 GUARDS = {
@@ -103,7 +104,7 @@ GUARDS = {
         "at most 3 advised commands",
     ),
     "the age of the inventory": (
-        (runner, "require_current_inventory", lambda _run: None),
+        (runner, "require_current_inventory", lambda run: run),
         ("rollback", "backup", YESTERDAY, "resume"),
         "no kubelet is newer than an apiserver",
     ),

@@ -91,22 +91,22 @@ def test_a_damaged_record_admits_repairs_until_it_is_abandoned(small):
 @pytest.mark.parametrize(
     ("error", "code", "journal"),
     [
-        (PreflightFailed("too late; nothing was changed"), 7, ("failed", "too late")),
+        (PreflightFailed("too late"), 7, ("failed", "too late")),
         (KeyError("a secret"), 70, ("failed", "kbootstrap ended with KeyError")),
         (KeyboardInterrupt(), 130, ("interrupted", "")),
     ],
 )
 def test_a_failure_is_recorded_until_a_run_ends_it(small, monkeypatch, error, code, journal):
-    def fail():
+    def fail(_run):
         raise error
 
-    monkeypatch.setattr(Converge, "propose", lambda _, run: Proposal([action(run, "work", "fail", fail)]))
+    monkeypatch.setattr(Converge, "propose", lambda _, run: Proposal(run, [action("work", "fail", fail)]))
     outcome = small.run("up")
     assert (outcome.code, last_run(small)) == (code, journal)
     assert "nothing was changed" not in outcome.text
     assert outcome.text.count("resume") == 1
     assert [one["error"] for one in record(small)["operations"]] == [journal[1]]
-    monkeypatch.setattr(Converge, "propose", lambda *_: Proposal(()))
+    monkeypatch.setattr(Converge, "propose", lambda _, run: Proposal(run, ()))
     small.ok("resume")
     assert (record(small)["operations"], last_run(small)) == ([], ("ok", ""))
 
@@ -116,7 +116,7 @@ def test_data_is_lost_only_if_that_is_confirmed(small, monkeypatch):
 
     def propose(operation, run):
         return Proposal(
-            [script_stage(run, Plan(operation.playbook_request.playbook, (Task("nodes", "w1", (change,)),)))]
+            run, [script_stage(Plan(operation.playbook_request.playbook, (Task("nodes", "w1", (change,)),)))]
         )
 
     monkeypatch.setattr(Converge, "propose", propose)

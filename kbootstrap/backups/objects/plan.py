@@ -78,7 +78,7 @@ def plan_objects(
         if not (deletions := list(planner.pending_deletions())):
             return planner.plan(plan_volumes)
         if time.monotonic() >= deadline:
-            raise PreflightFailed("objects to restore are still being deleted; nothing was changed", deletions)
+            raise PreflightFailed("objects to restore are still being deleted", deletions)
         if not announced:
             emit(Note(f"waiting up to {seconds:.0f} s: {deletions[0].message}"))
             announced = True

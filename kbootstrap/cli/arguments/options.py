@@ -87,7 +87,7 @@ def load(
     if (tool := cluster.settings.managed_by) and not foreign:
         raise PreflightFailed(
             f"{tool} manages {cluster.name} (`cluster.managed_by`), and this command is for clusters that kbootstrap"
-            " manages: each tool would overwrite the other's files; nothing was changed",
+            " manages: each tool would overwrite the other's files",
             hint=Advice(
                 f"use {tool}, or take the cluster over: {{}}; `kbootstrap manual kubeadm` lists what works now",
                 "adopt --dry-run",

@@ -1,7 +1,7 @@
 """`kbootstrap access`: list and revoke the issued kubeconfigs."""
 
 import json
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import typer
 from rich.markup import escape
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.operations.runner.proposal import Operation
     from kbootstrap.records.access.store import Records
+
+S = TypeVar("S")
 
 STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable": "yellow"}
 
@@ -90,9 +92,7 @@ def revoke(
     from kbootstrap.operations.certificates.revocation import Revoke
 
     cluster = options.load(inventory, prompts=not yes)
-    operation = Revoke(name)
-    change_access("access revoke", cluster, operation)
-    done = operation.result
+    done = change_access("access revoke", cluster, Revoke(name))
     if json_:
         typer.echo(json.dumps(to_value(done)))
         return CheckFailed.exit_code if done.irrevocable else 0
@@ -113,10 +113,10 @@ def revoke(
     return CheckFailed.exit_code if done.irrevocable else 0
 
 
-def change_access(command: str, cluster: "Cluster", operation: "Operation") -> None:
+def change_access(command: str, cluster: "Cluster", operation: "Operation[S]") -> S:
     """Run an operation on kubeconfigs, with progress on standard error. Dead hosts are given up on quickly."""
     from kbootstrap.hosts.gather import with_short_timeout
     from kbootstrap.operations.runner.runner import Operator, run_operation
 
     with show_progress(Output(stderr=True), f"{command} {cluster.name}") as emit:
-        run_operation(with_short_timeout(cluster), operation, Operator(emit))
+        return run_operation(with_short_timeout(cluster), operation, Operator(emit)).summary

@@ -14,7 +14,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.private import private_dir
 
 if TYPE_CHECKING:
-    from kbootstrap.operations.adoption.adopt import Adopt
+    from kbootstrap.operations.adoption.adopt import AdoptionSummary
     from kbootstrap.operations.runner.proposal import Outcome, Proposal
 
 LAST_STEP = (
@@ -53,8 +53,9 @@ def adopt(
         return screen.report(screen.operate(f"adopt --undo {cluster.name}", cluster, UndoAdoption(tuple(limit or ()))))
     has_stages, lists_last = False, dry_run and not json_  # else the long plan would scroll the differences away
 
-    def show(_run: object, proposal: "Proposal") -> None:
+    def show(proposal: "Proposal[AdoptionSummary]") -> None:
         nonlocal has_stages
+        adoption = proposal.summary
         for line in () if lists_last else _differences(adoption):
             screen.print(line)
         if not (has_stages := bool(proposal.stages)):
@@ -63,8 +64,9 @@ def adopt(
             screen.print(f"kbootstrap takes over all hosts; `kbootstrap adopt --dry-run` shows how. {LAST_STEP}")
 
     with private_dir() as scratch:
-        adoption = Adopt(inventory, scratch, tuple(limit or ()), tuple(discard or ()))
-        outcome = screen.operate(f"adopt {cluster.name}", cluster, adoption, yes=yes, show=show)
+        operation = Adopt(inventory, scratch, tuple(limit or ()), tuple(discard or ()))
+        outcome = screen.operate(f"adopt {cluster.name}", cluster, operation, yes=yes, show=show)
+    adoption = outcome.summary
     code = screen.report(outcome if verbose or json_ else _without_diffs(outcome), inventory=adoption.inventory)
     if dry_run:
         if adoption.inventory and not limit:
@@ -79,7 +81,7 @@ def adopt(
     return code
 
 
-def _differences(adoption: "Adopt") -> Iterator[str]:
+def _differences(adoption: "AdoptionSummary") -> Iterator[str]:
     """Yield the settings that change, by daemon and hosts, and the files that the inventory lacks."""
     from kbootstrap.layouts.comparison import ABSENT
 
@@ -97,7 +99,7 @@ def _differences(adoption: "Adopt") -> Iterator[str]:
         yield escape(f"  {path} on {named(host for host, _ in same)}")
 
 
-def _without_diffs(outcome: "Outcome") -> "Outcome":
+def _without_diffs(outcome: "Outcome[AdoptionSummary]") -> "Outcome[AdoptionSummary]":
     """Return the outcome without its diffs, which have some 700 lines for each host."""
     plan = outcome.plan
     tasks = (replace(task, changes=tuple(replace(one, diff="") for one in task.changes)) for task in plan.tasks)

@@ -66,11 +66,11 @@ def run(
     if not layout_of(cluster).converges:
         operation.needs(cluster)  # rejects a wrong limit before the installation
         screen.operate(title, cluster, InstallBackups(Request(Kind.BACKUP_SETUP, "backup run")))
-    screen.operate(title, cluster, operation)
+    created = screen.operate(title, cluster, operation).summary
     Output(stderr=json_, aside=True).print(screen.timings.table())
     if json_:
-        typer.echo(json.dumps(operation.created))
-    for host, backup in operation.created.items():
+        typer.echo(json.dumps(created))
+    for host, backup in created.items():
         screen.print(f"{escape(backup)} is on {escape(host)}; kbootstrap backup list shows its copies.")
     if notice := backup_notice(cluster.settings.kube_apiserver.kms):
         screen.print(escape(notice))
@@ -224,9 +224,7 @@ def prune(
     from kbootstrap.operations.backup.operations import PruneBackups
 
     cluster = options.load(inventory, foreign=True)
-    operation = PruneBackups()
-    _screen(dry_run=plan or dry_run).operate(f"backup prune {cluster.name}", cluster, operation)
-    dropped = operation.dropped
+    dropped = _screen(dry_run=plan or dry_run).operate(f"backup prune {cluster.name}", cluster, PruneBackups()).summary
     code = CHANGES_PENDING if dry_run and dropped else 0
     if json_:
         typer.echo(json.dumps([{"place": place, "id": backup} for place, backup in dropped]))
@@ -259,9 +257,8 @@ def schedule(
     console = Output()
     if when is not None or off:
         operation = ScheduleBackups(inventory, when)
-        _screen().operate(f"backup schedule {cluster.name}", cluster, operation)
-        if operation.next_run:
-            console.print(f"Next: {escape(operation.next_run)}")
+        if next_run := _screen().operate(f"backup schedule {cluster.name}", cluster, operation).summary:
+            console.print(f"Next: {escape(next_run)}")
         cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup schedule {cluster.name}") as emit:
         next_runs = next_backup_times(cluster, emit)

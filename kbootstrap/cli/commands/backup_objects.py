@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from kbootstrap.backups.objects.api import Key
     from kbootstrap.backups.objects.readiness import Workload
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.restore.objects import ObjectRestore
+    from kbootstrap.operations.restore.objects import ObjectRestore, RestoredObjects
+    from kbootstrap.operations.runner.proposal import Proposal
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
@@ -119,21 +120,24 @@ def diff(
 
 
 def restore_objects(
-    cluster: "Cluster", restore: "ObjectRestore", screen: Screen, *, yes: bool, allow_data_loss: bool = False
+    cluster: "Cluster", operation: "ObjectRestore", screen: Screen, *, yes: bool, allow_data_loss: bool = False
 ) -> int:
     """Run a restore of objects or its dry run, print the result, and return the exit code."""
+    shown: list[RestoredObjects] = []
+
+    def show(proposal: "Proposal[RestoredObjects]") -> None:
+        shown.append(proposal.summary)
+        show_object_plan(proposal.summary, screen)
+
     try:
-        plan = screen.operate(
-            "restore of objects",
-            cluster,
-            restore,
-            yes=yes,
-            show=lambda *_: show_object_plan(restore, screen),
-            allow_data_loss=allow_data_loss,
-        ).plan
+        outcome = screen.operate(
+            "restore of objects", cluster, operation, yes=yes, show=show, allow_data_loss=allow_data_loss
+        )
     except KbootstrapError:  # damaged files are reported last
-        show_workloads(restore.workloads, screen)
+        for restore in shown:
+            show_workloads(restore.workloads, screen)
         raise
+    plan, restore = outcome.plan, outcome.summary
     value = object_plan_value(restore) | {"losses": plan.losses, "withheld": plan.skipped_losses}
     if screen.dry_run:
         typer.echo(json.dumps(value) if screen.json_ else "Dry run: nothing was changed.")
@@ -170,7 +174,7 @@ def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
     ]
 
 
-def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
+def show_object_plan(restore: "RestoredObjects", screen: Screen) -> None:
     """Print what a restore of objects will do, in order. With --json, the prompt's stream is standard error."""
     console = Output(stderr=screen.json_)
     console.print(f"From [bold]{escape(restore.moment)}[/]:")
@@ -195,7 +199,7 @@ def show_object_plan(restore: "ObjectRestore", screen: Screen) -> None:
     show_losses(LOSES_DATA, restore.losses, console)
 
 
-def object_plan_value(restore: "ObjectRestore") -> dict[str, object]:
+def object_plan_value(restore: "RestoredObjects") -> dict[str, object]:
     """Return the plan of a restore of objects as a JSON value."""
     return {
         "backup": restore.moment,

@@ -90,7 +90,7 @@ def renew(
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
     from kbootstrap.operations.certificates.renew import Renew
-    from kbootstrap.operations.certificates.scheduled import ScheduledRenewal
+    from kbootstrap.operations.certificates.scheduled import ScheduledRenewal, recorded_renewal
 
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if scheduled and (everything or limit):
@@ -100,8 +100,7 @@ def renew(
     title = f"certs renew {cluster.name}"
     if not scheduled:
         return screen.report(screen.operate(title, cluster, Renew(tuple(limit or ()), everything), yes=True))
-    operation = ScheduledRenewal()
-    with nullcontext() if dry_run else operation.recording_result(cluster):
+    with nullcontext(ScheduledRenewal()) if dry_run else recorded_renewal(cluster) as operation:
         outcome = screen.operate(title, cluster, operation, yes=True)
     return screen.report(outcome)
 

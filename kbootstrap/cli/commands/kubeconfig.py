@@ -189,9 +189,7 @@ def kubeconfig(
         if output != options.STDIO:
             notes.extend(_write(text, path, merge=merge, is_default=output is None, force=force))
 
-    issued = IssueKubeconfig(wanted, deliver)
-    change_access("kubeconfig", cluster, issued)
-    text, record = issued.text, issued.record
+    text, record = change_access("kubeconfig", cluster, IssueKubeconfig(wanted, deliver))
     if not revocable:
         what = "bypasses RBAC (--break-glass) and cannot" if is_superuser else "cannot"
         notes.append(Note(f"this kubeconfig {what} be revoked; it works until {record.expires}", level="warning"))

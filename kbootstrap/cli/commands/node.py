@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.operations.nodes.assessment import NodeAssessment
     from kbootstrap.operations.nodes.departure import Departure
-    from kbootstrap.operations.runner.proposal import Proposal
+    from kbootstrap.operations.runner.proposal import Outcome, Proposal
 
 Names = Annotated[
     list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.", autocompletion=completion.hosts)
@@ -89,12 +89,13 @@ def fence(
     cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
     screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
 
-    def show(_run: object, proposal: "Proposal") -> None:
+    def show(proposal: "Proposal[list[str]]") -> None:
         steps = "; ".join(change.title for task in proposal.plan.tasks for change in task.changes)
         screen.print(f"[bold]{name}[/] ({cluster.host(name).address}): {steps}.")
-        screen.print(f"Pods: {', '.join(operation.pods) or 'none'}.")
+        screen.print(f"Pods: {', '.join(proposal.summary) or 'none'}.")
 
-    code = screen.report(screen.operate(f"node fence {name}", cluster, operation, yes=yes, show=show))
+    outcome = screen.operate(f"node fence {name}", cluster, operation, yes=yes, show=show)
+    code = screen.report(outcome)
     if not dry_run:
         screen.print(f"[bold]{name}[/] is fenced. After you power it on, run `kbootstrap node resume {name}`.")
     return code
@@ -151,9 +152,10 @@ def replace(
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     request = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    if pending := _operate(cluster, Departure(request), screen, yes=yes):
+    outcome = _operate(cluster, Departure(request), screen, yes=yes)
+    if pending := screen.report(outcome):
         return pending
-    return verify_repair(cluster, screen.run, json_=json_) if verify else 0
+    return verify_repair(cluster, outcome.run, json_=json_) if verify else 0
 
 
 def remove(
@@ -190,28 +192,28 @@ def remove(
     if inventory != options.STDIO:
         _require_valid_without(inventory, written)
     screen, edited = Screen(dry_run=dry_run, verbose=verbose, json_=json_), list[bool]()
-    operation = Departure(request)
-    if written and not keep_inventory:
-        operation.edit_inventory = lambda emit: edited.append(_edit_inventory(inventory, written, emit))
-    if pending := _operate(cluster, operation, screen, yes=yes):
+
+    def edit(emit: Sink) -> None:
+        edited.append(_edit_inventory(inventory, written, emit))
+
+    outcome = _operate(cluster, Departure(request, edit if written and not keep_inventory else None), screen, yes=yes)
+    if pending := screen.report(outcome):
         return pending
     if any(edited):
         screen.print(escape(f"Removed {', '.join(written)} from {inventory}."))
-    return verify_repair(rest, screen.run, json_=json_) if verify else 0
+    return verify_repair(rest, outcome.run, json_=json_) if verify else 0
 
 
-def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> int:
-    """Run a removal or replacement. Return 0, or the exit code of a dry run."""
+def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> "Outcome[NodeAssessment]":
     request = operation.node_request
-    outcome = screen.operate(
+    return screen.operate(
         f"{request.kind} {', '.join(request.names)}",
         cluster,
         operation,
         yes=yes,
-        show=lambda *_: _show_steps(cluster, operation.assessment, screen),
+        show=lambda proposal: _show_steps(cluster, proposal.summary, screen),
         allowed=request.allowed,
     )
-    return screen.report(outcome)
 
 
 def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> None:
@@ -259,7 +261,7 @@ def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
         )
     except InvalidInput as error:
         raise InvalidInput(
-            f"without {', '.join(names)} the inventory would not be valid; nothing was changed",
+            f"without {', '.join(names)} the inventory would not be valid",
             error.problems,
             hint=Advice(
                 "remove more hosts in the same command; for a lost host, provide a new machine and run {}",

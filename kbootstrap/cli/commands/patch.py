@@ -46,17 +46,17 @@ def patch(
     from kbootstrap.probes.reports.report import Report
 
     cluster = options.with_batch_sizes(options.load(inventory), batch)
-    operation = Patch(tuple(limit or ()), security_only, reboot, probes=probes)
+    operation = Patch(tuple(limit or ()), security_only, reboot, probes)
     allowed = AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     outcome = screen.operate(f"patch {cluster.name}", cluster, operation, allowed=allowed)
-    within_budget = True
-    if operation.recording and operation.recording.from_pods:
-        facts = (("cluster", cluster.name), ("run", operation.run_id))
-        report = Report.of(f"Patching of {cluster.name}", facts, operation.recording.observation())
-        show_report(report, state_dir(cluster.name) / f"{operation.run_id}.html", screen.console, json_=json_)
+    within_budget, recording, run_id = True, outcome.summary.recording, outcome.run.owner.run
+    if recording and recording.from_pods:
+        facts = (("cluster", cluster.name), ("run", run_id))
+        report = Report.of(f"Patching of {cluster.name}", facts, recording.observation())
+        show_report(report, state_dir(cluster.name) / f"{run_id}.html", screen.console, json_=json_)
         within_budget = report.summary.unnoticed
-    code = screen.report(outcome, updates=to_value(operation.updates))
+    code = screen.report(outcome, updates=to_value(outcome.summary.updates))
     if not (reboot or dry_run or json_):
         screen.print("Reboots were deferred: `kbootstrap reboot --only-needed` reboots the hosts that need one.")
     return code if within_budget else CheckFailed.exit_code

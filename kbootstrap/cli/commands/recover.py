@@ -14,7 +14,7 @@ from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
 
 if TYPE_CHECKING:
-    from kbootstrap.operations.restore.recover import Recover
+    from kbootstrap.operations.restore.recover import RecoverySummary
 
 
 def register(app: typer.Typer) -> None:
@@ -58,26 +58,26 @@ def recover(
 
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
     screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
-    recovery = Recover(tuple(dict.fromkeys(without or ())), survivor)
 
-    def show() -> None:
+    def show(recovery: "RecoverySummary") -> None:
         for line in _summary(recovery, dry_run=dry_run):
             screen.print(line)
 
-    outcome = screen.replace_data(cluster, recovery, show, yes=yes)
+    outcome = screen.replace_data(cluster, Recover(tuple(dict.fromkeys(without or ())), survivor), show, yes=yes)
+    recovery = outcome.summary
     if dry_run:
         return screen.report(outcome)
     record, advice = recovery.record, _advice(recovery, len(cluster.etcd_members), layout_of(cluster).tool)
     text = f"Cluster [bold]{escape(cluster.name)}[/] recovered from {record.survivor} in {screen.seconds:.1f} s."
     result = {"survivor": record.survivor, "members": record.members, "without": recovery.without, "advice": advice}
     screen.show_result("Recovered", cluster, text, **result)
-    code = verify_repair(screen.run.cluster, screen.run, json_=json_) if verify else 0
+    code = verify_repair(outcome.run.cluster, outcome.run, json_=json_) if verify else 0
     for line in advice:
         screen.print(escape(line))
     return code
 
 
-def _summary(recovery: "Recover", *, dry_run: bool) -> list[str]:
+def _summary(recovery: "RecoverySummary", *, dry_run: bool) -> list[str]:
     """Return the lines of Rich markup that say what the recovery does."""
     record = recovery.record
     lines = [escape(survivor.describe()) for survivor in recovery.survivors]
@@ -100,7 +100,7 @@ def _summary(recovery: "Recover", *, dry_run: bool) -> list[str]:
     return lines
 
 
-def _advice(recovery: "Recover", wanted: int, tool: str) -> list[str]:
+def _advice(recovery: "RecoverySummary", wanted: int, tool: str) -> list[str]:
     """Return the steps that lead back to the hosts in the inventory; empty if none was abandoned."""
     if not recovery.without:
         return []

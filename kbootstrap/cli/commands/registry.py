@@ -41,10 +41,10 @@ def clean(
     from kbootstrap.operations.registry.clean import Clean
 
     cluster = _with_registry(options.load(inventory))
-    cleaning = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=min(untagged, MAX_DAYS)))
+    operation = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=min(untagged, MAX_DAYS)))
     screen = Screen(dry_run=dry_run, verbose=False, json_=json_ and dry_run)
     screen.console = Output(stderr=json_)  # the result is one JSON value, without events
-    screen.operate(f"registry clean {cluster.name}", cluster, cleaning)
+    cleaning = screen.operate(f"registry clean {cluster.name}", cluster, operation).summary
     if dry_run:
         for image in cleaning.images:
             screen.print(f"Delete the untagged image {escape(image)}.")

@@ -15,9 +15,8 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.grouping import grouped
 
 if TYPE_CHECKING:
-    from kbootstrap.operations.reset.reset import Reset
+    from kbootstrap.operations.reset.reset import Reset, ResetSummary
     from kbootstrap.operations.runner.proposal import Proposal
-    from kbootstrap.operations.runner.run import Run
 
 
 def register(app: typer.Typer) -> None:
@@ -48,31 +47,31 @@ def reset(
     operation = Reset(cluster, tuple(limit or ()), keep_data, packages)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
 
-    def show(run: "Run", proposal: "Proposal") -> None:
-        for warning in _warnings(operation, run) if proposal.plan.changes and (dry_run or not yes) else ():
+    def show(proposal: "Proposal[ResetSummary]") -> None:
+        for warning in _warnings(operation, proposal) if proposal.plan.changes and (dry_run or not yes) else ():
             screen.print(warning)
 
     outcome = screen.operate(f"reset {cluster.name}", cluster, operation, yes=yes, show=show)
     if dry_run:
         return screen.report(outcome)
-    changes = outcome.plan.changes
+    changes, summary = outcome.plan.changes, outcome.summary
     if json_:
-        typer.echo(json.dumps({"changes": changes, "untouched": operation.untouched, "left": operation.leftovers}))
+        typer.echo(json.dumps({"changes": changes, "untouched": summary.untouched, "left": summary.leftovers}))
     else:
-        _print_outcome(operation, changes, screen.console)
+        _print_outcome(summary, changes, screen.console)
     return 0
 
 
-def _warnings(operation: "Reset", run: "Run") -> Iterator[str]:
-    touched = [name for name in operation.names if name not in operation.untouched]
-    yield f"This removes the cluster [bold]{escape(run.identity.name)}[/] from {escape(', '.join(touched))}."
+def _warnings(operation: "Reset", proposal: "Proposal[ResetSummary]") -> Iterator[str]:
+    touched = [name for name in operation.names if name not in proposal.summary.untouched]
+    yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(', '.join(touched))}."
     if not operation.keep_data:
         yield "[bold red]All its data will be lost[/], unless you pass --keep-data."
     if not operation.is_whole:
         yield "The rest of the cluster will still list these hosts as nodes and etcd members."
 
 
-def _print_outcome(done: "Reset", changes: int, console: Output) -> None:
+def _print_outcome(done: "ResetSummary", changes: int, console: Output) -> None:
     if done.untouched:
         console.print(f"Nothing to remove on {', '.join(done.untouched)}.", markup=False)
     console.print(f"{pluralize(changes, 'change')}.")

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, redirect_stdout
 from datetime import timedelta
 from io import StringIO
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import typer
 from rich.markup import escape
@@ -32,10 +32,11 @@ from kbootstrap.events import Note
 
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.restore.restore import Restore
-    from kbootstrap.operations.restore.undo import Undo
+    from kbootstrap.operations.restore.earlier import Earlier
+    from kbootstrap.operations.restore.restore import RestoreSummary
     from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
-    from kbootstrap.operations.runner.run import Run
+
+S = TypeVar("S")
 
 
 def register(app: typer.Typer) -> None:
@@ -138,26 +139,25 @@ def restore(
         partial = ObjectRestore(select(), scope, overwrite, node, suspend_cronjobs=suspend_cronjobs, wait=verify)
         return restore_objects(cluster, partial, screen, yes=yes, allow_data_loss=allow_data_loss)
     if undo:
-        undoing = Undo(abandoned)
-        outcome = screen.replace_data(cluster, undoing, lambda: _show_undo(undoing, screen), yes=yes)
-        result = "rolled back" if undoing.earlier else ""
-    else:
-        selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
-        restoring = Restore(selection, abandoned, snapshot, suspend_cronjobs, force)
-        outcome = screen.replace_data(cluster, restoring, lambda: _show(restoring, screen), yes=yes)
-        result = "" if restoring.completes else "restored"
-        if restoring.record.kubernetes and not dry_run:
-            write_version(inventory, options.parse_version(restoring.record.kubernetes), screen.console, json_=json_)
-    if dry_run:
-        return screen.report(outcome)
-    return _conclude(screen, outcome, result, verify=verify and bool(result or not undo))
+        undone = screen.replace_data(cluster, Undo(abandoned), lambda earlier: _show_undo(earlier, screen), yes=yes)
+        return _conclude(
+            screen, undone, "rolled back" if undone.summary else "", verify=verify and bool(undone.summary)
+        )
+    selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
+    operation = Restore(selection, abandoned, snapshot, suspend_cronjobs, force)
+    outcome = screen.replace_data(cluster, operation, lambda summary: _show(summary, abandoned, screen), yes=yes)
+    if (version := outcome.summary.record.kubernetes) and not dry_run:
+        write_version(inventory, options.parse_version(version), screen.console, json_=json_)
+    return _conclude(screen, outcome, "restored" if outcome.summary.data else "", verify=verify)
 
 
-def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verify: bool) -> int:
+def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
     from kbootstrap.operations.restore.workloads import restored_workloads
 
-    cluster = screen.run.cluster
+    if screen.dry_run:
+        return screen.report(outcome)
+    cluster = outcome.run.cluster
     if result:
         screen.show_result(
             "Restored", cluster, f"Cluster [bold]{escape(cluster.name)}[/] {result} in {screen.seconds:.1f} s."
@@ -169,7 +169,7 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome", result: str, *, verif
         return 0
     report = StringIO()  # scripts expect it on the last line of the JSON
     with redirect_stdout(report) if screen.json_ else nullcontext():
-        code = verify_repair(cluster, screen.run, json_=screen.json_)
+        code = verify_repair(cluster, outcome.run, json_=screen.json_)
     try:  # only now: at first, the workloads' status is the backup's
         with screen.progress("workloads") as emit:
             workloads = restored_workloads(cluster, emit)
@@ -186,15 +186,15 @@ class RestoreScreen(Screen):
     """The output that `restore` and `recover` share."""
 
     def replace_data(
-        self, cluster: "Cluster", operation: "Operation", show: Callable[[], None], *, yes: bool
-    ) -> "Outcome":
+        self, cluster: "Cluster", operation: "Operation[S]", show: Callable[[S], None], *, yes: bool
+    ) -> "Outcome[S]":
         """Run an operation that replaces etcd's data. `show` says what it does."""
         from kbootstrap.operations.restore.stages import drained_hosts
         from kbootstrap.operations.runner.proposal import Prompt
 
-        def review(run: "Run", proposal: "Proposal") -> None:
-            show()
-            if proposal.prompt == Prompt.CLUSTER_NAME and (drained := drained_hosts(run)):
+        def review(proposal: "Proposal[S]") -> None:
+            show(proposal.summary)
+            if proposal.prompt == Prompt.CLUSTER_NAME and (drained := drained_hosts(proposal.run)):
                 self.warn(f"The maintenance of {', '.join(drained)} ends: all services start there, and pods return.")
 
         return self.operate(operation.request.kind.command, cluster, operation, yes=yes, show=review)
@@ -217,19 +217,19 @@ class RestoreScreen(Screen):
             self.print(text)
 
 
-def _show(restore: "Restore", screen: RestoreScreen) -> None:
-    if restore.completes:
+def _show(restore: "RestoreSummary", without: tuple[str, ...], screen: RestoreScreen) -> None:
+    if (data := restore.data) is None:
         screen.print(
             f"Resuming the restore of {escape(restore.record.arguments)} that started at {restore.record.began}."
             " etcd already has its data, and keeps all writes since."
         )
         return
-    manifest, lost = restore.manifest, restore.loss
+    manifest, lost = data.manifest, data.loss
     age = timedelta(seconds=max(0, round(lost.age_seconds)))
     what = f"created {manifest.made:%Y-%m-%d %H:%M:%S} UTC ({age} ago) on {manifest.host}, revision {manifest.revision}"
-    heading = f"[bold]{escape(manifest.id)}[/] from {escape(restore.source)}: {escape(what)}"
-    if restore.moment:
-        heading = f"The cluster as of [bold]{escape(restore.moment)}[/], {age} ago, from {escape(restore.source)}"
+    heading = f"[bold]{escape(manifest.id)}[/] from {escape(data.source)}: {escape(what)}"
+    if data.moment:
+        heading = f"The cluster as of [bold]{escape(data.moment)}[/], {age} ago, from {escape(data.source)}"
     screen.print(
         f"{heading}, {manifest.db_bytes / 1e6:.1f} MB, etcd {manifest.etcd}, Kubernetes {manifest.kubernetes}."
     )
@@ -241,7 +241,7 @@ def _show(restore: "Restore", screen: RestoreScreen) -> None:
         )
         if earlier.is_replaced:
             screen.print("To finish that one and keep the writes since, run `kbootstrap resume` instead.")
-    if restore.fresh:
+    if data.is_bare:
         screen.print("The hosts have no etcd data: they will be set up with the keys from the backup.")
     elif lost.revisions is not None:
         screen.print(f"[bold red]All writes since the backup will be lost: {lost.revisions} revisions[/] of etcd.")
@@ -251,24 +251,24 @@ def _show(restore: "Restore", screen: RestoreScreen) -> None:
         )
     if restore.record.kubernetes:
         screen.warn(f"All hosts will run Kubernetes {restore.record.kubernetes}. Nodes are not drained first.")
-    for warning in restore.warnings:
+    for warning in data.warnings:
         screen.warn(warning)
-    if not restore.fresh:
+    if not data.is_bare:
         screen.print(f"The old data stays in etcd's data directory, as {restore.record.aside}; --undo restores it.")
-    if restore.without:
+    if without:
         screen.print(
-            f"Abandoned: {escape(', '.join(restore.without))}. Wipe them before they rejoin the network:"
+            f"Abandoned: {escape(', '.join(without))}. Wipe them before they rejoin the network:"
             " their etcd still holds the old cluster."
         )
 
 
-def _show_undo(undo: "Undo", screen: Screen) -> None:
-    if undo.earlier is None:
+def _show_undo(earlier: "Earlier | None", screen: Screen) -> None:
+    if earlier is None:
         screen.print("etcd has the data from before the unfinished restore, so there is nothing to put back.")
         return
-    record = undo.earlier.record
+    record = earlier.record
     screen.print(f"This rolls etcd back to before the restore of {escape(record.arguments)} ({record.began}).")
-    if not undo.earlier.may_have_writes:
+    if not earlier.may_have_writes:
         screen.print("The API is not using the restored data, so no write is lost.")
     else:
         screen.print("[bold red]All writes since the restore will be lost[/]; a copy is kept next to the data.")

@@ -16,6 +16,7 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, Command, InvalidInput, PreflightFailed, advised_commands
 
 if TYPE_CHECKING:
+    from kbootstrap.operations.runner.proposal import Proposal
     from kbootstrap.records.record import Unfinished
 
 _UNDO = ("restore", "--undo")
@@ -66,17 +67,17 @@ def resume(
     screen, lookup = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Resumption(abandon, rollback)
     aside = Output(stderr=True, aside=True)
 
-    def show(*_: object) -> None:
-        for one in lookup.found[-1:]:
-            aside.print(f"{one.description}.", markup=False)
+    def show(proposal: "Proposal[None]") -> None:
+        for newest in proposal.run.unfinished[-1:]:
+            aside.print(f"{newest.description}.", markup=False)
 
     if abandon:
-        screen.operate(f"resume {cluster.name}", cluster, lookup, yes=yes, show=show)
+        outcome = screen.operate(f"resume {cluster.name}", cluster, lookup, yes=yes, show=show)
     else:  # a dry run, which refuses while the operation still runs
-        run_operation(cluster, lookup, Operator(options.print_note, Mode.DRY_RUN, review=show))
-    if abandon or not lookup.found:
-        return _show_result(lookup.found, screen)
-    *older, newest = lookup.found
+        outcome = run_operation(cluster, lookup, Operator(options.print_note, Mode.DRY_RUN, review=show))
+    if abandon or not outcome.run.unfinished:
+        return _show_result(outcome.run.unfinished, screen)
+    *older, newest = outcome.run.unfinished
     arguments = newest.rollback if rollback else newest.arguments
     flags = {"--dry-run": dry_run, "--verbose": verbose, "--yes": yes, "--json": json_}
     code = _run(context, newest, arguments, [*more, "--inventory", str(inventory)], flags)
@@ -111,7 +112,7 @@ def _run(
     # A host must not make this machine run just any command, approve one, or write a file.
     is_own = arguments[0] == operation.kind.command or (operation.kind == "recover" and arguments[:2] == _UNDO)
     if not is_own or any(word.startswith("-") and word not in portable for word in rest):
-        message = f"`{shlex.join(arguments)}` is not a command that kbootstrap records; nothing was changed"
+        message = f"`{shlex.join(arguments)}` is not a command that kbootstrap records"
         raise PreflightFailed(message, hint=_ABANDON, code="record-invalid")
     Output(stderr=True, aside=True).print(f"Command: kbootstrap {shlex.join(arguments)}", markup=False)
     if flags["--dry-run"] and "--dry-run" not in known:

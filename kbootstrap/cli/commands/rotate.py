@@ -14,8 +14,7 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
 
 if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.rotation.rotate import Rotate
+    from kbootstrap.operations.rotation.rotate import Rotation
 
 
 class Keys(StrEnum):
@@ -63,16 +62,18 @@ def rotate(
     from kbootstrap.operations.rotation.rotate import Rotate
 
     cluster = options.load(inventory)
-    rotation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
+    operation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     title = f"rotate {keys} of {cluster.name}"
-    screen.operate(title, cluster, rotation, yes=yes, show=lambda *_: _show_plan(cluster, rotation, screen))
+    outcome = screen.operate(
+        title, cluster, operation, yes=yes, show=lambda proposal: _show_plan(proposal.summary, screen)
+    )
     if dry_run:
         return screen.show_preview(None, {})
-    _show_result(rotation, screen)
+    _show_result(outcome.summary, screen)
     return 0
 
 
-def _show_plan(cluster: "Cluster", rotation: "Rotate", screen: Screen) -> None:
+def _show_plan(rotation: "Rotation", screen: Screen) -> None:
     planned, record = rotation.planned, rotation.record
     if planned is None:
         screen.print("The keys are replaced already.")
@@ -81,16 +82,16 @@ def _show_plan(cluster: "Cluster", rotation: "Rotate", screen: Screen) -> None:
         screen.print(f"Resumes the rotation of {record.started:%Y-%m-%d %H:%M} UTC at its stage `{record.stage}`.")
     _show_list("Replaces:", planned.replaced, screen)
     screen.print("In each of the stages `trust`, `switch` and `drop`, their daemons restart one host at a time.")
-    if len(cluster.control_planes) == 1:
+    if len(rotation.hosts.cluster.control_planes) == 1:
         screen.print("With one control-plane host, the API is unavailable during each restart.")
     _show_list("Also applies these pending changes:", planned.pending, screen)
-    if not rotation.force:
+    if not rotation.options.force:
         _show_list("Stops after `trust` until these pods have restarted:", planned.stranded, screen)
     _show_list("Loses access when the old keys are dropped:", planned.clients, screen)
 
 
-def _show_result(rotation: "Rotate", screen: Screen) -> None:
-    keys, stage, seconds = rotation.name, rotation.record.stage, screen.seconds
+def _show_result(rotation: "Rotation", screen: Screen) -> None:
+    keys, stage, seconds = rotation.options.name, rotation.record.stage, screen.seconds
     if screen.json_:
         outcome = {"stage": stage, "clients": rotation.clients, "backup": rotation.final_backup}
         typer.echo(json.dumps({"event": "Finished", "seconds": round(seconds, 2), **outcome}))

@@ -5,7 +5,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 import typer
 from rich.markup import escape, render
@@ -47,7 +47,8 @@ if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
     from kbootstrap.operations.runner.losses import Confirm
     from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
-    from kbootstrap.operations.runner.run import Run
+
+S = TypeVar("S")
 
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 LOSES_DATA = "Loses data; applied only if confirmed at the prompt or with --allow-data-loss:"
@@ -56,9 +57,6 @@ SKIPPED = "Skipped to avoid data loss; apply with `kbootstrap up --allow-data-lo
 
 class Screen:
     """The output of a command that changes hosts, and of its dry run."""
-
-    run: "Run"
-    """The last operation's run, once it has a proposal."""
 
     def __init__(self, *, dry_run: bool, verbose: bool, json_: bool) -> None:
         self.dry_run, self.verbose, self.json_ = dry_run, verbose, json_
@@ -91,13 +89,13 @@ class Screen:
         self,
         title: str,
         cluster: "Cluster",
-        operation: "Operation",
+        operation: "Operation[S]",
         *,
         yes: bool = False,
-        show: "Callable[[Run, Proposal], None] | None" = None,
+        show: "Callable[[Proposal[S]], None] | None" = None,
         allow_data_loss: bool = False,
         allowed: "AllowedLosses | None" = None,
-    ) -> "Outcome":
+    ) -> "Outcome[S]":
         """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
         from kbootstrap.guards.blockers import NO_LOSSES
         from kbootstrap.operations.runner.proposal import Prompt
@@ -107,17 +105,16 @@ class Screen:
         began, resumed = time.monotonic(), RESUMED.get()
         RESUMED.set("")
 
-        def review(run: "Run", proposal: "Proposal") -> None:
+        def review(proposal: "Proposal[S]") -> None:
             nonlocal began
-            self.run = run
             prompt = Prompt.NONE if yes or self.dry_run else proposal.prompt
             if show is None and prompt == Prompt.NONE:
                 return
             display.close()
             if show is not None:
-                show(run, proposal)
+                show(proposal)
             if prompt == Prompt.CLUSTER_NAME:
-                self.confirm_name(run.identity.name)
+                self.confirm_name(proposal.run.identity.name)
             elif prompt == Prompt.YES_NO or (prompt == Prompt.ON_TERMINAL and self._is_terminal()):
                 self._show_summary()
                 typer.confirm("Continue?", abort=True, err=self.json_)
@@ -140,7 +137,7 @@ class Screen:
             finally:
                 self.seconds = time.monotonic() - began
 
-    def report(self, outcome: "Outcome", **details: object) -> int:
+    def report(self, outcome: "Outcome[object]", **details: object) -> int:
         """Print the result of `operate`, and return the exit code. `details` are more keys for a dry run's JSON."""
         if self.dry_run:
             return self.show_preview(outcome.plan, outcome.evictions, **details)
@@ -182,7 +179,9 @@ class Screen:
             raise typer.Abort
 
 
-def plan_operation(cluster: "Cluster", operation: "Operation", allowed: "AllowedLosses | None" = None) -> "Outcome":
+def plan_operation(
+    cluster: "Cluster", operation: "Operation[S]", allowed: "AllowedLosses | None" = None
+) -> "Outcome[S]":
     """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
     from kbootstrap.guards.blockers import NO_LOSSES
     from kbootstrap.operations.runner.run import Mode

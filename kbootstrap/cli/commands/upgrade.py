@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kbootstrap.model.versions import Version
     from kbootstrap.operations.runner.proposal import Proposal
     from kbootstrap.operations.runner.run import Run
-    from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade
+    from kbootstrap.operations.upgrade.upgrade import Rollout, UpgradeSummary
     from kbootstrap.probes.recording import Observation
     from kbootstrap.probes.reports.report import Report
 
@@ -84,7 +84,6 @@ def upgrade(
 
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
-    from kbootstrap.engine.journal import state_dir
     from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.upgrade import upgrade as workflow
 
@@ -110,7 +109,7 @@ def upgrade(
             if dry_run
             else plan_operation(cluster, operation, allowed)
         )
-        rollout = replace(operation.rollout, plan=planned.plan, evictions=planned.evictions)
+        rollout = replace(planned.summary.rollout, plan=planned.plan, evictions=planned.evictions)
         if json_:
             typer.echo(json.dumps({**plan_value(rollout.plan), **_rollout_value(rollout)}))
         else:
@@ -118,41 +117,63 @@ def upgrade(
         return CHANGES_PENDING if rollout.plan.changes else 0
     if report is not None:
         options.write(report, "")  # fail before changing anything if the report cannot be written
-    failure = None
+    proposals: list[Proposal[UpgradeSummary]] = []
+
+    def show(proposal: "Proposal[UpgradeSummary]") -> None:
+        proposals.append(proposal)
+        _announce_rollback(screen, proposal)
+
+    conclude = partial(_conclude, screen, None if keep_inventory else inventory, report)
     try:
-        show = partial(_announce_rollback, screen, operation)
         outcome = screen.operate(title, cluster, operation, yes=yes, show=show, allowed=allowed)
     except KbootstrapError as error:
-        failure = error
-    console, unnoticed = screen.console, True
-    if operation.is_applied and not keep_inventory:  # even if the cluster is not healthy afterward
-        write_version(inventory, operation.rollout.route.target, console, json_=json_)
-    if operation.recording is not None:
-        seen = _report(cluster, operation, operation.recording.observation(), failure)
-        unnoticed = seen.summary.unnoticed
-        show_report(seen, report or state_dir(cluster.name) / f"{operation.run_id}.html", console, json_=json_)
-    if operation.snapshot:
-        Output(stderr=True).print(
-            f"To return to the data and the version from before the upgrade, and lose all writes since:"
-            f" `kbootstrap restore {operation.snapshot}`",
-            markup=False,
-        )
-    if failure is not None:
-        raise failure
+        for proposal in proposals:
+            conclude(proposal.run, proposal.summary, error)
+        raise
+    unnoticed = conclude(outcome.run, outcome.summary, None)
+    console, rollout, target = screen.console, outcome.summary.rollout, outcome.summary.rollout.route.target
     screen.report(outcome)
-    target = operation.rollout.route.target
     if not json_:
         console.print(f"Cluster [bold]{escape(cluster.name)}[/] runs Kubernetes {target}.")
-        _show_left_behind(operation.rollout, console)
-    healthy = not verify or _verify(replace(cluster, kubernetes=target), operation.rollout, json_=json_)
+        _show_left_behind(rollout, console)
+    healthy = not verify or _verify(replace(cluster, kubernetes=target), rollout, json_=json_)
     return 0 if unnoticed and healthy else CheckFailed.exit_code
 
 
-def _announce_rollback(screen: Screen, operation: "Upgrade", run: "Run", proposal: "Proposal") -> None:
-    if (route := operation.rollout.route).is_downgrade:
+def _conclude(
+    screen: Screen,
+    inventory: Path | None,
+    report: Path | None,
+    run: "Run",
+    summary: "UpgradeSummary",
+    failure: KbootstrapError | None,
+) -> bool:
+    """Update the inventory and write the report, also after a failure. Return whether clients noticed nothing."""
+    from kbootstrap.engine.journal import state_dir
+
+    unnoticed = True
+    if summary.is_applied and inventory:  # even if the cluster is not healthy afterward
+        write_version(inventory, summary.rollout.route.target, screen.console, json_=screen.json_)
+    if summary.recording is not None:
+        impact = _report(run.cluster, summary.rollout, run.owner.run, summary.recording.observation(), failure)
+        unnoticed = impact.summary.unnoticed
+        show_report(
+            impact, report or state_dir(run.cluster.name) / f"{run.owner.run}.html", screen.console, json_=screen.json_
+        )
+    if summary.snapshot:
+        Output(stderr=True).print(
+            f"To return to the data and the version from before the upgrade, and lose all writes since:"
+            f" `kbootstrap restore {summary.snapshot}`",
+            markup=False,
+        )
+    return unnoticed
+
+
+def _announce_rollback(screen: Screen, proposal: "Proposal[UpgradeSummary]") -> None:
+    if (route := proposal.summary.rollout.route).is_downgrade:
         screen.print(
-            f"Cluster [bold]{escape(run.identity.name)}[/] goes back from Kubernetes {route.origin} to {route.target}:"
-            f" {describe_size(proposal.plan)}."
+            f"Cluster [bold]{escape(proposal.run.identity.name)}[/] goes back from Kubernetes {route.origin} to"
+            f" {route.target}: {describe_size(proposal.plan)}."
         )
 
 
@@ -170,10 +191,12 @@ def _show_left_behind(rollout: "Rollout", console: Output) -> None:
         console.print(f"Left behind: {rollout.left_behind}. To catch up: {command}.", markup=False)
 
 
-def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: KbootstrapError | None) -> "Report":
+def _report(
+    cluster: "Cluster", rollout: "Rollout", run_id: str, seen: "Observation", failure: KbootstrapError | None
+) -> "Report":
     from kbootstrap.probes.reports.report import Report
 
-    route = done.rollout.route
+    route = rollout.route
     facts = (
         ("cluster", cluster.name),
         ("Kubernetes", f"{route.origin} -> {route.target}"),
@@ -181,7 +204,7 @@ def _report(cluster: "Cluster", done: "Upgrade", seen: "Observation", failure: K
             "hosts",
             f"{pluralize(len(cluster.control_planes), 'control plane')}, {pluralize(len(cluster.nodes), 'node')}",
         ),
-        ("run", done.run_id),
+        ("run", run_id),
         ("outcome", str(failure) if failure else "done"),
     )
     return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)

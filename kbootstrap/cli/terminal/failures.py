@@ -29,8 +29,12 @@ def code_label(code: str | None) -> str:
     return f" [dim]{escape(f'[{code}]')}[/]" if code else ""
 
 
+def _outcome(error: KbootstrapError) -> str:
+    return "; nothing was changed" if error.nothing_changed else ""
+
+
 def _lines(error: KbootstrapError) -> Iterator[str]:
-    yield f"[bold red]error:[/] {escape(str(error))}{code_label(error.code)}"
+    yield f"[bold red]error:[/] {escape(str(error))}{_outcome(error)}{code_label(error.code)}"
     if isinstance(error, HostsFailed):
         for failure in error.failures:
             yield from (f"  {line}" for line in _lines(failure))
@@ -58,7 +62,7 @@ def _problem_lines(number: int, problem: Problem) -> Iterator[str]:
 def _value(error: KbootstrapError) -> dict[str, object]:
     value: dict[str, object] = {
         "type": type_name(type(error)),
-        "message": error.message,
+        "message": error.message + _outcome(error),
         "host": error.host,
         "command": error.command,
         "output": error.output,

@@ -88,7 +88,7 @@ def _entries(ctx: HostContext) -> dict[str, tuple[Object, ...]]:
     known |= {ObjectKey.of(item): runtime_classes.ENTRY for item in classes}
     problems = [*_problems(ctx, known), *outdated_crds(ctx)]
     if problems:
-        raise InvalidInput("the inventory's manifests cannot be applied; nothing was done", problems)
+        raise InvalidInput("the inventory's manifests cannot be applied", problems)
     own = {TENANTS: tenants, ADMINS_ENTRY: admins, runtime_classes.ENTRY: classes}
     return {**addons, **{name: objects for name, objects in own.items() if objects}, **ctx.manifests}
 
@@ -144,7 +144,7 @@ def _addon_objects(ctx: HostContext, known: ObjectOrigins) -> dict[str, tuple[Ob
         for file, text in addon_files.manifests(ctx, addon).items():
             reading.parse(text, f"the add-on {addon.name}, {file}")
         if reading.problems:
-            raise InvalidInput(f"the add-on {addon.name} cannot be rendered; nothing was done", reading.problems)
+            raise InvalidInput(f"the add-on {addon.name} cannot be rendered", reading.problems)
         if reading.objects:
             found[addon.name] = tuple(reading.objects)
     return found

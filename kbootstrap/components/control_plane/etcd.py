@@ -18,11 +18,15 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render_file
+from kbootstrap.steps.effects import Stops
 from kbootstrap.steps.file import Directory, File, Link
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
 UNIT = "etcd.service"
+
+STOPS = frozenset({Stops(UNIT)})
+"""The effects of a change that takes the host's member out of service."""
 USER = "etcd"
 DATA = PurePosixPath("/var/lib/etcd")
 MEMBER_MARKER = STATE_DIR / "etcd-member"

@@ -1,6 +1,6 @@
 """etcd's alarms. A run disarms one only when its cause is gone."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.context import HostContext
@@ -43,11 +43,34 @@ def require_clearable_alarms(
     cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
 ) -> None:
     """Raise PreflightFailed if an etcd member's data has diverged, or its database exceeds the inventory's quota."""
-    corrupt = corrupt_members(cluster, connections, seen)
-    problems = [NO_TRUSTED_MEMBER] if corrupt is None else [divergence_problem(corrupt)] if corrupt else []
-    problems += _over_quota(cluster, _statuses(cluster, seen))
+    refuse_unwritable([*corruption_problems(cluster, connections, seen), *quota_problems(cluster, seen)])
+
+
+def refuse_unwritable(problems: Sequence[Problem]) -> None:
+    """Raise PreflightFailed if there is a reason why etcd would reject writes."""
     if problems:
-        raise PreflightFailed("etcd would reject writes; nothing was changed", problems)
+        raise PreflightFailed("etcd would reject writes", problems)
+
+
+def corruption_problems(
+    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+) -> list[Problem]:
+    """Report the cause of a CORRUPT alarm, if there is one."""
+    corrupt = corrupt_members(cluster, connections, seen)
+    return [NO_TRUSTED_MEMBER] if corrupt is None else [divergence_problem(corrupt)] if corrupt else []
+
+
+def quota_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Problem]:
+    """Report the databases that do not fit into the inventory's quota."""
+    quota = etcd.quota_bytes(cluster)
+    return [
+        Problem(
+            f"{name}: etcd's database has {status.db_bytes} bytes, and etcd.quota_bytes is {quota}",
+            hint=etcd.quota_hint(status.db_bytes),
+        )
+        for name, status in _statuses(cluster, seen).items()
+        if quota and status.db_bytes >= quota * (NOSPACE_THRESHOLD if status.has_alarm(AlarmKind.NOSPACE) else 1)
+    ]
 
 
 def has_corrupt_alarm(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
@@ -90,15 +113,3 @@ def divergence_problem(hosts: Collection[str]) -> Problem:
 
 def _statuses(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, MemberStatus]:
     return {name: status for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
-
-
-def _over_quota(cluster: Cluster, statuses: Mapping[str, MemberStatus]) -> list[Problem]:
-    quota = etcd.quota_bytes(cluster)
-    return [
-        Problem(
-            f"{name}: etcd's database has {status.db_bytes} bytes, and etcd.quota_bytes is {quota}",
-            hint=etcd.quota_hint(status.db_bytes),
-        )
-        for name, status in statuses.items()
-        if quota and status.db_bytes >= quota * (NOSPACE_THRESHOLD if status.has_alarm(AlarmKind.NOSPACE) else 1)
-    ]

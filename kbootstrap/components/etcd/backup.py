@@ -168,7 +168,7 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
 
 def _key_digests(ctx: HostContext) -> Step:
     """Write checksums of the PKI files, so that a backup detects a damaged certificate or key without parsing it."""
-    if not ctx.host.is_control_plane or not layout_of(ctx.cluster).converges:
+    if not ctx.host.is_control_plane or ctx.keys is None:
         return Absent(KEY_DIGESTS)
     files = (file for file in pki_files(ctx.pki) if file.path not in (paths.ENCRYPTION_CONFIG, paths.ROTATION))
     lines = "".join(f"{hashlib.sha256(file.content).hexdigest()}  {file.path}\n" for file in files)
@@ -176,7 +176,7 @@ def _key_digests(ctx: HostContext) -> Step:
 
 
 def _sealed_keys(ctx: HostContext, wanted: Backup) -> list[Step]:
-    if ctx.host.is_control_plane or not layout_of(ctx.cluster).converges:
+    if ctx.host.is_control_plane or ctx.keys is None:
         return [Absent(SEALED_KEYS), Absent(SEALED_DIGEST)]
     members = {str(file.path).lstrip("/"): file.content for file in pki_files(ctx.pki)}
     return [SealedArchive(SEALED_KEYS, SEALED_DIGEST, members, wanted.recipients)]

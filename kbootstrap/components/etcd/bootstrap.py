@@ -70,7 +70,7 @@ def joining_hosts(
     if lost := [member.host for member in current if member.condition is MemberState.LOST]:
         cause = "was it reinstalled, or is a disk not mounted?"
         raise PreflightFailed(
-            "etcd members have lost their data; nothing was changed",
+            "etcd members have lost their data",
             [Problem(f"{name}: is an etcd member but has no data: {cause}") for name in lost],
             hint=Advice("{} removes the lost member and adds the host again", ("node", "replace", *lost)),
             code="etcd-data-lost",
@@ -85,7 +85,7 @@ def joining_hosts(
         )
         if isinstance(change, UnsafeChange):
             raise PreflightFailed(
-                f"{', '.join(sorted(new))} cannot join etcd now; nothing was changed",
+                f"{', '.join(sorted(new))} cannot join etcd now",
                 [*unknown_members(cluster, current), Problem(change.reason, hint=_MEMBER_HINT)],
             )
     return frozenset(in_progress | new)
@@ -107,7 +107,7 @@ def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], empty: Coll
             problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(found)})"))
     if problems:
         raise PreflightFailed(
-            f"{', '.join(sorted(empty))} would start a new, empty etcd, but a cluster may exist; nothing was changed",
+            f"{', '.join(sorted(empty))} would start a new, empty etcd, but a cluster may exist",
             problems[:MAX_LISTED_HOSTS],
             hint="if etcd's data is on other hosts, keep them in the inventory under their old addresses and run"
             f" without --limit (to give up such hosts: {readd_hint('HOSTS')}); if a disk is not mounted at {etcd.DATA},"
@@ -120,7 +120,7 @@ def _require_listed(current: Collection[Member], with_data: set[str]) -> None:
     unlisted = sorted(with_data - {member.host for member in current})
     if current and unlisted:
         raise PreflightFailed(
-            "etcd hosts have data but are not members of the cluster; nothing was changed",
+            "etcd hosts have data but are not members of the cluster",
             [Problem(f"{name}: {etcd.DATA}/member is from a removed member or another cluster") for name in unlisted],
             hint=Advice(
                 f"{{}} resets them; or on each: {SET_DATA_ASIDE}; then {{}} adds them as new members",

@@ -33,6 +33,7 @@ from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Leaving, MemberState
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.effects import RemovesMember
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.steps.unit import RetiredUnit
 
@@ -97,6 +98,7 @@ def _removal(ctx: HostContext) -> list[Step]:
             "uninstall etcd",
             f"rm -f {' '.join(map(str, _FILES))}\nrm -rf {ETCD.current.parent}",
             unless=f"[ ! -d {ETCD.current.parent} ]",
+            effects=frozenset({RemovesMember(ctx.host.name, ctx.host.name in ctx.leaving.healthy)}),
         ),
     ]
 
@@ -114,7 +116,7 @@ def leaving_members(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collect
     needed = names | {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
     if names and needed & {*wanted} and (missing := sorted(needed - {*wanted})):
         raise PreflightFailed(
-            f"moving etcd off {', '.join(sorted(names))} also needs {', '.join(missing)}; nothing was changed",
+            f"moving etcd off {', '.join(sorted(names))} also needs {', '.join(missing)}",
             hint="run without --limit; for a dead host, provide a freshly installed machine at its address",
         )
     healthy = frozenset(member.host for member in listed if member.is_healthy_voter)
@@ -128,7 +130,7 @@ def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     if (old or new) and any(facts[IN_USE] for facts in seen.values()):
         lost = [member.host for member in members(cluster, seen) if member.condition is MemberState.LOST]
         raise PreflightFailed(
-            "etcd is not on the hosts that the inventory names; nothing was changed",
+            "etcd is not on the hosts that the inventory names",
             [
                 *(Problem(f"{name}: has etcd's data, but not the etcd role") for name in old),
                 *(Problem(f"{name}: has the etcd role, but no data") for name in new),
@@ -143,7 +145,7 @@ def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     clusters = grouped(ids, ids.__getitem__)
     if len(clusters) > 1:
         raise PreflightFailed(
-            "the hosts run more than one etcd cluster; nothing was changed",
+            "the hosts run more than one etcd cluster",
             [Problem(f"{', '.join(hosts)}: cluster {number:x}") for number, hosts in clusters.items()],
             hint="`etcdctl get /registry --prefix --count-only -w fields` on a host counts its objects; on the hosts of"
             f" the cluster that you give up: `systemctl disable --now {etcd.UNIT}`; then run the command again",
@@ -153,8 +155,7 @@ def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     known |= {str(cluster.host(name).address) for name in ids}
     if listed and used and not used & known and SERVERS_FLAG not in cluster.settings.kube_apiserver.extra_args:
         raise PreflightFailed(
-            f"the apiservers use etcd at {', '.join(sorted(used))}, but the inventory's hosts run another etcd cluster;"
-            " nothing was changed",
+            f"the apiservers use etcd at {', '.join(sorted(used))}, but the inventory's hosts run another etcd cluster",
             hint="to keep the cluster in use, have its hosts in the inventory, start their members and stop the"
             f" others; to switch to the other one, run `rm {kube_apiserver.FLAGS.path}` on the control-plane hosts",
         )

@@ -59,28 +59,37 @@ def api_nodes(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[NodeState, .
     return next((view.nodes for view in views if view is not None), ())
 
 
-def require_known_members(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    """Warn about etcd members and nodes that are not in the inventory, and explain how to remove them.
-
-    Raises PreflightFailed if etcd has no quorum without them, if a member is registered at a different address, or
-    if a node has lost its role.
-    """
-    _require_addresses(cluster, seen, emit)
+def require_known_members(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+    """Raise PreflightFailed if a member has another address than in the inventory, or the inventory has no quorum."""
     voters, unknown = voters_and_unknown(cluster, seen)
+    if len(voters) > 1 and (problems := [address_problem(*moved) for moved in moved_members(cluster, seen)]):
+        raise PreflightFailed("etcd would lose members whose inventory address differs", problems)
     known = [member for member in voters if member not in unknown]
     if voters and len(known) < quorum(len(voters)):
         names = " ".join(member.host for member in unknown)
         raise PreflightFailed(
             f"etcd needs {quorum(len(voters))} of its {len(voters)} members, but the inventory has only"
-            f" {len(known)}: it lacks {names}; nothing was changed",
+            f" {len(known)}: it lacks {names}",
             hint=readd_hint(names),
         )
-    descriptions = _describe_unknown(cluster, unknown, seen)
-    if former := [host.name for host in cluster.hosts if host.name in descriptions]:
+
+
+def require_node_roles(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+    """Raise PreflightFailed if a node of the cluster has lost the roles that make it one."""
+    nodes = {node.name for node in api_nodes(cluster, seen)}
+    if former := [host.name for host in cluster.hosts if host.name in nodes and not host.is_node]:
         raise PreflightFailed(
-            "hosts would keep running pods without a role that makes them nodes; nothing was changed",
+            "hosts would keep running pods without a role that makes them nodes",
             [Problem(f"{name} is a node of the cluster", hint=role_change_hint(name)) for name in former],
         )
+
+
+def warn_of_unknown_hosts(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Warn of etcd members and nodes that are not in the inventory, and explain how to remove them."""
+    for host, member in moved_members(cluster, seen):  # a single member's peer URL is unused until another joins
+        update = f"etcdctl member update {member.id:x} --peer-urls={etcd.peer_url(host)}"
+        emit(Note(f"its etcd member has a different address; before adding members: {update}", host.name, "warning"))
+    descriptions = _describe_unknown(cluster, voters_and_unknown(cluster, seen)[1], seen)
     for name, what in islice(descriptions.items(), NAMED):
         emit(Note(f"{name} is {what} of the cluster but not in the inventory: {removal_hint(name)}", level="warning"))
     if len(descriptions) > NAMED:
@@ -109,17 +118,6 @@ def address_problem(host: Host, member: ListedMember) -> Problem:
             ("node", "replace", host.name, "--force"),
         ),
     )
-
-
-def _require_addresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
-    voters, _ = voters_and_unknown(cluster, seen)
-    found = list(moved_members(cluster, seen))
-    if found and len(voters) > 1:
-        problems = [address_problem(host, member) for host, member in found]
-        raise PreflightFailed("etcd would lose members whose inventory address differs; nothing was changed", problems)
-    for host, member in found:  # a single member's peer URL is unused until another joins
-        update = f"etcdctl member update {member.id:x} --peer-urls={etcd.peer_url(host)}"
-        emit(Note(f"its etcd member has a different address; before adding members: {update}", host.name, "warning"))
 
 
 def voters_and_unknown(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[list[Member], list[Member]]:

@@ -208,9 +208,8 @@ QUORUM_LOSS = Drill(
 
 def _recover(ctx: DrillContext) -> None:
     """Rebuild etcd from the surviving members as an operator would."""
-    recovery = Recover()
     with _rebuilding(ctx, QUORUM_RECOVERY):
-        run_operation(ctx.cluster, recovery, Operator(ctx.timeline.emit))
+        recovery = run_operation(ctx.cluster, Recover(), Operator(ctx.timeline.emit)).summary
     ctx.timeline.note(EventKind.NOTE, f"recovered from {recovery.record.backup}")
 
 

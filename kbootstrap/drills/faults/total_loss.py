@@ -26,7 +26,8 @@ from kbootstrap.drills.run.arm import arm, drill_marker
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.restore.restore import Restore
+from kbootstrap.operations.restore.restore import Restore, RestoreSummary
+from kbootstrap.operations.runner.proposal import Proposal
 from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.probes.throttle import IDLE_RATE
 from kbootstrap.records.restore_record import IN_PROGRESS
@@ -101,16 +102,18 @@ def _restore(ctx: DrillContext, identity: Path) -> None:
             ctx.targets, lambda _name, host: host.run(IS_STOPPED).require("etcd is running: nothing is restored")
         )
 
-    def review(*_: object) -> None:
+    def review(proposal: Proposal[RestoreSummary]) -> None:
         postpone_undo()
-        _require_recent(ctx, restore.manifest.made, fault_at)
+        if data := proposal.summary.data:
+            _require_recent(ctx, data.manifest.made, fault_at)
         ctx.durable_until = fault_at - MAX_LAG_SECONDS
 
     postpone_undo()
     with _select_latest(ctx, identity) as selection, ctx.unlocked():
         restore, command = Restore(selection), ("restore", "--identity", str(identity), "--from", str(selection.origin))
-        run_operation(ctx.cluster, restore, Operator(ctx.timeline.emit, arguments=command, review=review))
-    ctx.timeline.note(EventKind.NOTE, f"restored {restore.moment or restore.manifest.id} from {restore.source}")
+        outcome = run_operation(ctx.cluster, restore, Operator(ctx.timeline.emit, arguments=command, review=review))
+    if data := outcome.summary.data:
+        ctx.timeline.note(EventKind.NOTE, f"restored {data.moment or data.manifest.id} from {data.source}")
 
 
 def _lose_all(ctx: DrillContext) -> Fault:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 
@@ -82,16 +82,15 @@ def run_drill(cluster: Cluster, drill: Drill, options: DrillOptions, emit: Sink)
     Raises unexpected errors, and KeyboardInterrupt if interrupted before any change.
     """
     state = DrillState(drill, cluster, new_owner(f"{DRILL_PREFIX}{drill.name}"), Timeline(emit))
-    operation = _DrillOperation(state, options)
     try:
         with interruptible():
-            run_operation(cluster, operation, Operator(emit))
+            [result] = run_operation(cluster, _DrillOperation(state, options), Operator(emit)).summary
     except KbootstrapError as error:
         if not isinstance(error, DrillRefused) and state.timeline.first(EventKind.FAULT) is not None:
             raise
         state.problems += (str(error), *(problem.message for problem in error.problems), *filter(None, [error.hint]))
         return replace(state.result(Verdict.REFUSED), possible=not isinstance(error, NotPossible))
-    return operation.result
+    return result
 
 
 def check_drills(cluster: Cluster, drills: Sequence[Drill], options: DrillOptions) -> None:
@@ -108,13 +107,12 @@ def check_drills(cluster: Cluster, drills: Sequence[Drill], options: DrillOption
         raise PreflightFailed(message, problems, hint=error.hint, code=error.code) from error
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class _DrillOperation:
     """One drill. It is not recorded as unfinished: each host undoes its own fault if the run is lost."""
 
     state: DrillState
     options: DrillOptions
-    result: DrillResult = field(init=False)
 
     @property
     def request(self) -> Request:
@@ -127,8 +125,8 @@ class _DrillOperation:
         names = [host.name for host in cluster.hosts]
         return Needs(optional=names, including=names)  # the steady state names those that are missing
 
-    def propose(self, run: Run) -> Proposal:
-        state = self.state
+    def propose(self, run: Run) -> Proposal[list[DrillResult]]:
+        state, results = self.state, list[DrillResult]()
         state.owner, state.timeline.emit = run.owner, run.emit
         require_steady([f"{host} is unreachable: {failure.message}" for host, failure in run.unreachable.items()])
         left = read_markers(run.connections)
@@ -145,19 +143,19 @@ class _DrillOperation:
                 )
             return _steady_status(run, state.drill.recovery_timeout)
 
-        def measure() -> None:
-            self._measure(run, status or undo_former())
+        def measure(run: Run) -> None:
+            results.append(self._measure(run, status or undo_former()))
 
-        return Proposal([action(run, "drill", state.drill.title, measure, reported=False)])
+        return Proposal(run, [action("drill", state.drill.title, measure, reported=False)], summary=results)
 
-    def _measure(self, run: Run, status: Status) -> None:
+    def _measure(self, run: Run, status: Status) -> DrillResult:
         cluster, state, key = run.cluster, self.state, self.options.identity
         ctx = DrillContext(
             cluster, run.connections, run.owner, state.timeline, power_of(cluster), status, run.locks, key
         )
         ctx.holders = frozenset(status.vip_holders)
         state.setting = describe_settings(cluster, status)
-        self.result = _measure_fault(ctx, state, self.options, run.emit)
+        return _measure_fault(ctx, state, self.options, run.emit)
 
 
 def _steady_status(run: Run, timeout: float) -> Status:

@@ -101,7 +101,7 @@ def require_preflight(cluster: Cluster, gathered: Mapping[str, InitialFacts], em
     problems = [finding for finding in found if finding.fatal]
     if problems:
         raise PreflightFailed(
-            "the hosts failed the preflight checks; nothing was changed",
+            "the hosts failed the preflight checks",
             problems,
             hint="fix the problems above, then run the same command again",
         )

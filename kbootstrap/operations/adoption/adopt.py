@@ -6,7 +6,7 @@ last step, which replaces kube-proxy and CoreDNS, follows it.
 
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -18,7 +18,7 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, PreflightFailed
-from kbootstrap.events import Note, Sink, ignore
+from kbootstrap.events import Note, ignore
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.facts.system.command import Succeeds
@@ -39,22 +39,36 @@ from kbootstrap.operations.adoption.undo import require_before_last_step
 from kbootstrap.operations.backup.operations import TakeBackups
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.operations.runner.inventory_copy import storing_inventory
-from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.proposal import Applied, Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.recorder import ONE_WAY
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import apply_late_plan, playbook_stage
 from kbootstrap.pki.ca import Pki
-from kbootstrap.planning.initial_facts import InitialFacts, gather_initial_facts
+from kbootstrap.planning.component import Scope
+from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.planner import PlanContext, build_plan
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 BACKUP_AGE = timedelta(days=1)
 _LACKS_UP = Succeeds(f"[ -d {ARCHIVE} ] && [ ! -e {BASELINE} ]")
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class AdoptionSummary:
+    """What an adoption changes. It is empty if the inventory was already replaced."""
+
+    inventory: str = ""
+    """The new inventory."""
+    remaining: tuple[str, ...] = ()
+    """The hosts that kubeadm still has afterward."""
+    differences: Sequence[Difference] = ()
+    unmanaged: Sequence[tuple[str, str]] = ()
+    """Each host and path of a file that stays in use, although the inventory lacks it."""
+
+
+@dataclass(frozen=True, slots=True)
 class Adopt:
     """Takes over the hosts in the limit. Without a limit, it replaces the inventory at `path`, and does the last step.
 
@@ -65,21 +79,14 @@ class Adopt:
     scratch: Path
     limit: tuple[str, ...] = ()
     discarded: tuple[str, ...] = ()
-    inventory: str = field(default="", init=False)
-    """The new inventory; empty if the file has it already."""
-    remaining: tuple[str, ...] = field(default=(), init=False)
-    """The hosts that kubeadm still has afterward."""
-    differences: Sequence[Difference] = field(default=(), init=False)
-    unmanaged: Sequence[tuple[str, str]] = field(default=(), init=False)
-    """Each host and path of a file that stays in use, although the inventory lacks it."""
     request = Request(Kind.ADOPT)
 
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(optional=[host.name for host in cluster.hosts])
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[AdoptionSummary]:
         cluster, connections = run.cluster, run.connections
-        if layout_of(cluster).converges:
+        if not layout_of(cluster).tool:
             return _propose_rest(run)
         require_reachable(run, run.unreachable)
         require_before_last_step(run)
@@ -87,33 +94,33 @@ class Adopt:
         done, begun = found.hosts_with(IS_DONE), found.hosts_with(IN_ADOPTION)
         order = _order(cluster, self.limit, done, begun)
         require_healthy(cluster, connections, set(begun) - set(done))
-        planned = _check_up(run, found.adopted, found.pki, run.emit)
-        pending = [name for name in order if name not in begun]
-        self.differences = planned_differences(found.draft.found, planned, connections, pending)
-        self.unmanaged = found.draft.unmanaged
+        planned = _check_up(run.of(found.adopted), found.pki)
+        differences = planned_differences(
+            found.draft.found, planned, connections, [name for name in order if name not in begun]
+        )
         if not begun:
             _require_backup(run)
-        self.inventory = found.adopted.inventory
-        self.remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
+        remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
+        summary = AdoptionSummary(found.adopted.inventory, remaining, differences, found.draft.unmanaged)
         limits = (word for name in (order if self.limit else ()) for word in ("--limit", name))
-        run.request = replace(run.request, rollback=("adopt", "--undo", *limits))
-        certificates = _plan(found.adopted, steps.CERTIFICATES, connections, found.gathered, found.pki, run.emit)
+        run = run.with_rollback(("adopt", "--undo", *limits))
+        certificates = _plan(run.of(found.adopted), steps.CERTIFICATES, found.facts, found.pki)
         stages = [playbook_stage(run, found.adopted, certificates), *(_turn(run, found, name) for name in order)]
         if self.limit:
-            return Proposal(stages)
+            return Proposal(run, stages, summary=summary)
         require_writable(self.path, found.draft.files)
-        stages.append(action(run, "inventory", f"replace {self.path}", lambda: self._commit(run, found)))
-        return _with_up(run, found.adopted, [*stages, _last_step(run)], Prompt.CLUSTER_NAME)
+        stages += [action("inventory", f"replace {self.path}", partial(self._commit, found)), _LAST_STEP]
+        return _with_up(run, found.adopted, stages, Prompt.CLUSTER_NAME, summary)
 
-    def _commit(self, run: Run, found: Survey) -> None:
+    def _commit(self, found: Survey, run: Run) -> Applied:
         """Pass the point of no return, unless the hosts have come to fail a check of `up`."""
-        _check_up(run, found.adopted, None, ignore)
+        _check_up(replace(run.of(found.adopted), emit=ignore), None)
         replace_inventory(self.path, found.adopted.inventory, found.draft.files)
-        run.cluster, run.request = load_inventory(self.path), replace(run.request, rollback=())
-        run.memory["last-step"] = "begun"  # stores the record at once, without its rollback
+        run.memory[ONE_WAY] = "begun"
+        return Applied(replace(run, cluster=load_inventory(self.path)))
 
 
-def _propose_rest(run: Run) -> Proposal:
+def _propose_rest(run: Run) -> Proposal[AdoptionSummary]:
     """Propose what is left of an adoption whose inventory no longer has `managed_by`."""
     wanted = (IS_FOREIGN, IS_DONE, steps.IS_FINAL, _LACKS_UP)
     seen = on_all(run.connections, lambda _name, host: read_facts(host, wanted))
@@ -125,16 +132,15 @@ def _propose_rest(run: Run) -> Proposal:
             hint=Advice("add `managed_by: kubeadm` again: {} removes it when all hosts are taken over", "adopt"),
         )
     if not (foreign or run.previous or any(facts[_LACKS_UP] for facts in seen.values())):
-        return Proposal(())
+        return Proposal(run, (), summary=AdoptionSummary())
     if not (foreign and any(facts[steps.IS_FINAL] for facts in seen.values())):  # else nodes may lack a kube-proxy
-        _check_up(run, run.cluster, None, run.emit)
-    return _with_up(run, run.cluster, [_last_step(run)] if foreign else [], Prompt.NONE)
+        _check_up(run, None)
+    return _with_up(run, run.cluster, [_LAST_STEP] if foreign else [], Prompt.NONE, AdoptionSummary())
 
 
-def _check_up(run: Run, adopted: Cluster, pki: Pki | None, emit: Sink) -> PlanContext:
+def _check_up(run: Run, pki: Pki | None) -> PlanContext:
     """Make all checks of the `up` that ends the adoption, and fetch its artifacts."""
-    request = PlaybookRequest(builtin_playbook("up"), limit=run.limit, assume=as_adopted, pki=pki)
-    planned = check_and_plan(adopted, run.connections, request, emit)
+    planned = check_and_plan(run, PlaybookRequest(builtin_playbook("up"), limit=run.limit, assume=as_adopted, pki=pki))
     if planned.skipped:
         raise planned.skipped
     return planned
@@ -149,9 +155,10 @@ def as_adopted(_host: str, facts: Facts) -> Facts:
 
 def _turn(run: Run, found: Survey, name: str) -> Stage:
     """Return the stage that takes over a host. It is planned again when it is due: earlier stages do a part of it."""
-    plan = partial(_plan, found.adopted, steps.TURN, {name: run.connections[name]}, found.gathered, found.pki, run.emit)
+    alone = replace(run, cluster=found.adopted, connections={name: run.connections[name]})
+    plan = partial(_plan, alone, steps.TURN, found.facts, found.pki)
 
-    def apply(_shown: Plan) -> Plan:
+    def apply(run: Run, _shown: Plan) -> Plan:
         done = apply_late_plan(run, found.adopted, plan())
         wait_until_healthy(run.cluster, run.connections, name, run.emit)
         return done
@@ -159,31 +166,30 @@ def _turn(run: Run, found: Survey, name: str) -> Stage:
     return Stage(plan().plan, apply)
 
 
-def _last_step(run: Run) -> Stage:
-    def work() -> Plan:
-        adopted = run.cluster
-        gathered = gather_initial_facts(adopted, run.connections)
-        planned = _plan(adopted, steps.LAST_STEP, run.connections, gathered, None, run.emit)
-        # Stored first: another machine needs it to resume.
-        with storing_inventory(run, adopted, run.connections, builtin_playbook("up")):
-            return apply_late_plan(run, adopted, planned)
-
-    return action(run, "last-step", "replace kube-proxy and CoreDNS", work, reported=False)
+def _last_step(run: Run) -> Plan:
+    planned = _plan(run, steps.LAST_STEP, facts_of(gather_initial_facts(run.cluster, run.connections)), None)
+    # Stored first: another machine needs it to resume.
+    with storing_inventory(run, run.cluster, run.connections, builtin_playbook("up")):
+        return apply_late_plan(run, run.cluster, planned)
 
 
-def _with_up(run: Run, adopted: Cluster, stages: Sequence[Stage], prompt: Prompt) -> Proposal:
+_LAST_STEP = action("last-step", "replace kube-proxy and CoreDNS", _last_step, reported=False)
+
+
+def _with_up(
+    run: Run, adopted: Cluster, stages: Sequence[Stage], prompt: Prompt, summary: AdoptionSummary
+) -> Proposal[AdoptionSummary]:
     """Propose the stages and then `up` and a backup. The health check follows the end of the operation."""
     health = ExitStack()
 
-    def work() -> Plan:
-        request = PlaybookRequest(builtin_playbook("up"), limit=run.limit)
-        planned = check_and_plan(run.cluster, run.connections, request, run.emit)
+    def work(run: Run) -> Plan:
+        planned = check_and_plan(run, PlaybookRequest(builtin_playbook("up"), limit=run.limit))
         health.enter_context(require_healthy_after(run.cluster, run.connections, planned, run.emit))
         return apply_late_plan(run, run.cluster, planned)
 
-    up = action(run, "up", "apply the inventory, as `up` does", work, reported=False)
+    up = action("up", "apply the inventory, as `up` does", work, reported=False)
     backup = TakeBackups().propose(run).stages if adopted.settings.backup.on else ()
-    return Proposal([*stages, up, *backup], prompt, around=lambda: health, health=adopted)
+    return Proposal(run, [*stages, up, *backup], prompt, summary=summary, around=lambda _run: health, health=adopted)
 
 
 def _order(cluster: Cluster, limit: Sequence[str], done: Collection[str], begun: Collection[str]) -> list[str]:
@@ -193,15 +199,10 @@ def _order(cluster: Cluster, limit: Sequence[str], done: Collection[str], begun:
     return [host.name for host in hosts if host.name in wanted and host.name not in done]
 
 
-def _plan(
-    cluster: Cluster,
-    playbook: Playbook,
-    connections: Mapping[str, Connection],
-    gathered: Mapping[str, InitialFacts],
-    pki: Pki | None,
-    emit: Sink,
-) -> PlanContext:
-    return build_plan(cluster, connections, gathered, playbook, Path(), emit, pki=pki, extra_steps=steps.adoption_steps)
+def _plan(run: Run, playbook: Playbook, facts: Mapping[str, Facts], pki: Pki | None) -> PlanContext:
+    return build_plan(
+        Scope(run.cluster, run.connections, facts, playbook, run.emit, pki=pki, extra_steps=steps.adoption_steps)
+    )
 
 
 def _require_backup(run: Run) -> None:
@@ -214,5 +215,5 @@ def _require_backup(run: Run) -> None:
         message = "there is no rehearsed backup of the last 24 hours"
         hint = Advice("{}, then {}", "backup run", "backup rehearse --identity backup.key")
         if not run.dry_run:
-            raise PreflightFailed(f"{message}; nothing was changed", hint=hint)
+            raise PreflightFailed(message, hint=hint)
         run.emit(Note(f"would block the run: {message}; {hint}", level="warning"))

@@ -26,7 +26,7 @@ from kbootstrap.operations.adoption.coredns import parse_corefile
 from kbootstrap.operations.adoption.findings import Findings
 from kbootstrap.operations.adoption.flags import daemons_of
 from kbootstrap.operations.adoption.translation import kubelet_config, proxy_config
-from kbootstrap.planning.planner import COREDNS, PlanContext
+from kbootstrap.planning.planner import PlanContext
 from kbootstrap.steps.file import File
 from kbootstrap.steps.host_files import AcquiredFile
 from kbootstrap.steps.step import Step
@@ -73,7 +73,7 @@ def planned_differences(
             pairs += _containerd(found.setups[name], files[name], dumps[name]) if dumps.get(name) else ()
         rows += ((name, row) for pair in pairs for row in _compare(*pair, ctx.host))
     for step in (step for own in steps.values() for step in own):
-        if isinstance(step, Manifests) and step.name == COREDNS:
+        if isinstance(step, Manifests) and step.name == "coredns":
             ours = {f"{one['kind']}/{one['metadata']['name']}": one for one in step.objects}
             rows += (("", row) for row in _compare(*_coredns(found.objects.named, ours)))
     return [
@@ -161,7 +161,7 @@ def _planned_containerd(connection: Connection, files: Files) -> dict[str, Any]:
     fact = ContainerdDump(to_toml(config))
     if not (dump := read_facts(connection, (fact,))[fact]):
         raise PreflightFailed(
-            f"containerd on {connection.name} rejects the planned configuration; nothing was changed",
+            f"containerd on {connection.name} rejects the planned configuration",
             hint=f"the files in {PurePosixPath(DROP_IN).parent} must be valid, and have `version = 3` or lower",
         )
     return dump

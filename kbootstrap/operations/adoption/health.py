@@ -38,7 +38,7 @@ def _problems(cluster: Cluster, connections: Mapping[str, Connection]) -> list[P
 def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], excused: Collection[str]) -> None:
     """Raise PreflightFailed unless all hosts are healthy, except those whose turn was interrupted."""
     if problems := [one for one in _problems(cluster, connections) if one.where not in excused]:
-        raise PreflightFailed("the cluster is not healthy; nothing was changed", problems)
+        raise PreflightFailed("the cluster is not healthy", problems)
 
 
 def wait_until_healthy(

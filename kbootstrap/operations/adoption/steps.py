@@ -1,13 +1,12 @@
 """The steps that hand a host from kubeadm to kbootstrap, and the script that hands it back."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from kbootstrap.components.binaries import CNI_PLUGINS, LOCAL_BIN
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster.core_addons import kubeadm_proxy
-from kbootstrap.components.context import Component, HostContext
+from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import authorization, etcd
 from kbootstrap.components.etcd import etcd_tools
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
@@ -25,6 +24,7 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.operations.adoption.containerd import DROP_IN
 from kbootstrap.operations.adoption.survey import DONE, SAVED_ETCD_KEY, apiserver_health
 from kbootstrap.pki import paths
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
@@ -81,7 +81,7 @@ def adoption_steps(phase: Phase, ctx: HostContext) -> Sequence[Step]:
 
 
 def _components(ctx: HostContext, *names: str) -> list[Step]:
-    return [step for name in names for step in COMPONENTS[name](ctx)]
+    return [step for name in names for step in COMPONENTS[name].steps(ctx)]
 
 
 def _kubelet_certificate(ctx: HostContext) -> list[Step]:
@@ -161,8 +161,8 @@ def _etcd(ctx: HostContext) -> list[Step]:
     is_owned = f'[ "$(stat --format=%U {etcd.DATA}/member)" = {etcd.USER} ] && [ -e {STAMPS / etcd.UNIT} ]'
     is_stopped = f"[ -e {STAMPS / etcd.UNIT} ] || ! systemctl is-active --quiet {etcd.UNIT}"
     return [
-        _stop_pods(etcd.UNIT),
-        Command(f"stop the former {etcd.UNIT}", f"systemctl stop {etcd.UNIT}", unless=is_stopped),
+        replace(_stop_pods(etcd.UNIT), effects=etcd.STOPS),
+        Command(f"stop the former {etcd.UNIT}", f"systemctl stop {etcd.UNIT}", unless=is_stopped, effects=etcd.STOPS),
         Command(f"give {etcd.DATA} to the user {etcd.USER}", own, unless=is_owned),
         *_units(ctx, etcd.UNIT),
     ]
@@ -204,7 +204,7 @@ def _quiet(title: str, script: str, unless: str) -> Command:
     return Command(title, script, unless, shown=False)
 
 
-_PHASES: Mapping[str, Component] = {
+_PHASES: Mapping[str, Callable[[HostContext], list[Step]]] = {
     "kubelet-certificates": _kubelet_certificate,
     "save": _save,
     "prepare": _prepare,
@@ -216,7 +216,7 @@ _PHASES: Mapping[str, Component] = {
     "node": _node,
     "done": _done,
     "daemon-set": _delete_daemon_set,
-    "kube-proxy": COMPONENTS["kube-proxy"],
+    "kube-proxy": COMPONENTS["kube-proxy"].steps,
     "dns": lambda ctx: _components(ctx, "kubeadm-dns", "coredns"),
     "archive": _archive,
 }

@@ -42,7 +42,7 @@ from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.pki.rotation import parse_valid
-from kbootstrap.planning.initial_facts import InitialFacts, gather_initial_facts
+from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.transport.connection import Connection
 
 HEADER = (
@@ -66,11 +66,11 @@ class Survey:
     adopted: Cluster
     draft: Draft = field(repr=False)
     pki: Pki = field(repr=False)
-    gathered: Mapping[str, InitialFacts] = field(repr=False)
+    facts: Mapping[str, Facts] = field(repr=False)
 
     def hosts_with(self, fact: Succeeds) -> list[str]:
         """The names of the hosts on which IN_ADOPTION or IS_DONE holds."""
-        return [name for name, initial in self.gathered.items() if initial.facts[fact]]
+        return [name for name, facts in self.facts.items() if facts[fact]]
 
 
 def survey(
@@ -89,7 +89,7 @@ def survey(
     if layout_of(cluster) != KUBEADM:
         raise _refusal(obstacles)
     gathered = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
-    seen = {name: initial.facts for name, initial in gathered.items()}
+    seen = facts_of(gathered)
     found = _findings(cluster, seen)
     translation = Translation(cluster, found, discarded, Path(f"{path.stem}.files"))
     temporary = Translation(cluster, found, discarded, scratch)
@@ -111,7 +111,7 @@ def survey(
         raise _refusal([*obstacles, *(_invalid(problem, text) for problem in error.problems)]) from None
     if obstacles:
         raise _refusal(obstacles)
-    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, seen), gathered)
+    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, seen), seen)
 
 
 def apiserver_health(cluster: Cluster, host: Host) -> Health:
@@ -180,4 +180,4 @@ def _refusal(obstacles: Sequence[Problem]) -> PreflightFailed:
         replace(same[0], where=named(one.where for one in same if one.where))
         for same in grouped(obstacles, lambda one: (one.message, one.hint)).values()
     ]
-    return PreflightFailed("kbootstrap cannot express all settings of this cluster; nothing was changed", problems)
+    return PreflightFailed("kbootstrap cannot express all settings of this cluster", problems)

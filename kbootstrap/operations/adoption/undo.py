@@ -1,8 +1,9 @@
 """`adopt --undo`: hand hosts back to kubeadm."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import apply_limit
@@ -35,28 +36,31 @@ class UndoAdoption:
     request = Request(Kind.ADOPT_UNDO)
 
     def needs(self, cluster: Cluster) -> Needs:
-        if layout_of(cluster).converges:
+        if not layout_of(cluster).tool:
             hint = Advice("an adoption cannot be undone after its last step has begun; {} completes that", "adopt")
             raise PreflightFailed(f"kbootstrap manages {cluster.name}", hint=hint, code="operation-one-way")
         return Needs(optional=[host.name for host in cluster.hosts])
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         wanted = [host.name for host in apply_limit(run.cluster, self.limit)]
         require_reachable(run, wanted)
         require_before_last_step(run)
         seen = on_all(run.connections, lambda _name, host: read_facts(host, (IN_ADOPTION, IS_DONE)))
         if any(facts[IN_ADOPTION] and not facts[IS_DONE] for name, facts in seen.items() if name not in wanted):
-            run.taken_over = tuple(one for one in run.taken_over if one.arguments == run.request.arguments)
+            same = tuple(other for other in run.taken_over if other.arguments == run.request.arguments)
+            run = replace(run, taken_over=same)
         begun = [name for name in reversed(wanted) if seen[name][IN_ADOPTION]]
         begun.sort(key=lambda name: (seen[name][IS_DONE], not run.cluster.host(name).is_control_plane))
         if begun:
             _require_quorum_without(run, begun[0])
         plans = {name: _plan(run.cluster.host(name)) for name in begun}
-        return Proposal([Stage(plan, partial(_undo_host, run, name)) for name, plan in plans.items()])
+        return Proposal(run, [Stage(plan, partial(_undo_host, name)) for name, plan in plans.items()])
 
 
 def _plan(host: Host) -> Plan:
-    change = Change("restore kubeadm's files and daemons", steps.undo_script(host), fingerprint("undo"))
+    change = Change(
+        "restore kubeadm's files and daemons", steps.undo_script(host), fingerprint("undo"), effects=etcd.STOPS
+    )
     return Plan(_PLAYBOOK, (Task("undo", host.name, (change,)),))
 
 
@@ -80,7 +84,7 @@ def _require_quorum_without(run: Run, host: str) -> None:
         raise PreflightFailed(f"etcd would lose its quorum without {host}", hint=hint)
 
 
-def _undo_host(run: Run, host: str, plan: Plan) -> None:
+def _undo_host(host: str, run: Run, plan: Plan) -> None:
     _require_quorum_without(run, host)
-    script_stage(run, plan).apply(plan)
+    script_stage(plan).apply(run, plan)
     wait_until_healthy(run.cluster, run.connections, host, run.emit, only_host=True)

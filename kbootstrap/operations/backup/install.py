@@ -35,11 +35,11 @@ from kbootstrap.operations.backup.operations import backup_needs
 from kbootstrap.operations.runner.proposal import Needs, Proposal
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import playbook_stage
-from kbootstrap.pki.create import create_pki
 from kbootstrap.planning import artifacts
 from kbootstrap.planning.binaries import choose_binaries, files_of
+from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.installed import InstalledArtifacts
-from kbootstrap.planning.planner import ExtraSteps, PlanContext
+from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.request import Request
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.step import Step
@@ -60,9 +60,9 @@ class InstallBackups:
     def needs(self, cluster: Cluster) -> Needs:
         return backup_needs(cluster, cluster.etcd_members, lock=True)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         members = reachable_members(run.cluster, run.connections, run.unreachable, ignore)
-        return Proposal([playbook_stage(run, run.cluster, _plan(run.cluster, members, run.emit))])
+        return Proposal(run, [playbook_stage(run, run.cluster, _plan(run.cluster, members, run.emit))])
 
 
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> PlanContext:
@@ -129,12 +129,10 @@ def plan_foreign(
 ) -> PlanContext:
     """Plan a playbook with `steps_of` instead of its components, which would write kbootstrap's keys and units."""
     now = datetime.now(UTC)
-    unused_pki, contexts, steps = create_pki(cluster.name, now, 1), {}, {}
+    contexts, steps = {}, {}
     for name, seen in facts.items():
         host, binaries = cluster.host(name), fetched.artifacts.get(name, {})
-        contexts[name] = HostContext(
-            cluster, host, seen, fetched.release, binaries, unused_pki, now, files=fetched.files
-        )
+        contexts[name] = HostContext(cluster, host, seen, fetched.release, binaries, None, now, files=fetched.files)
         phases = (phase for phase in playbook.phases if is_selected(phase.hosts, cluster, host))
         steps[name] = {phase.phase: steps_of(phase, contexts[name]) for phase in phases}
     found = on_all(connections, lambda name, host: read_facts(host, needed_facts(steps[name])))
@@ -145,5 +143,5 @@ def _etcd_version(cluster: Cluster, facts: Mapping[str, Facts]) -> str:
     """Return the version of a running member. Raises CheckFailed if there is none."""
     members = (seen[layout_of(cluster).etcd_status] for seen in facts.values())
     if (member := next(filter(None, members), None)) is None:
-        raise CheckFailed("no etcd member responds; nothing was changed", hint=Advice("{} shows why", "status"))
+        raise CheckFailed("no etcd member responds", hint=Advice("{} shows why", "status"))
     return member.version

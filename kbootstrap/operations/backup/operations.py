@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from typing import TypeVar
@@ -19,7 +19,6 @@ from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.hosts import backup_program
 from kbootstrap.hosts.backup_program import BACKUPS
-from kbootstrap.hosts.connected import Hosts
 from kbootstrap.hosts.leaders import leads_etcd
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
@@ -45,12 +44,11 @@ class CopyCheck:
     reason: str = ""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class TakeBackups:
-    """Backs up the volumes, if enabled, and then etcd, even if a volume fails. `created` gets etcd's backup IDs."""
+    """Backs up the volumes, if enabled, and then etcd, even if a volume fails. The summary gets etcd's backup IDs."""
 
     limit: tuple[str, ...] = ()
-    created: dict[str, str] = field(default_factory=dict)
     request = Request(Kind.BACKUP, "backup run")
 
     def needs(self, cluster: Cluster) -> Needs:
@@ -61,14 +59,17 @@ class TakeBackups:
             raise InvalidInput(message, hint="backups are taken on etcd members")
         return backup_needs(cluster, useful)
 
-    def propose(self, run: Run) -> Proposal:
-        return Proposal([action(run, "backup", "take a backup", lambda: self._take(run), reported=False)])
+    def propose(self, run: Run) -> Proposal[dict[str, str]]:
+        created: dict[str, str] = {}
+        return Proposal(
+            run, [action("backup", "take a backup", partial(self._take, created), reported=False)], summary=created
+        )
 
-    def _take(self, run: Run) -> None:
+    def _take(self, created: dict[str, str], run: Run) -> None:
         hosts, failures = apply_limit(run.cluster, self.limit), []
         try:
             back_up_volumes(
-                Hosts(run.cluster, run.connections, unreachable=run.unreachable),
+                run,
                 [host.name for host in hosts if backs_up_volumes(run.cluster, host)],
                 run.emit,
             )
@@ -77,10 +78,10 @@ class TakeBackups:
         try:
             if requested := [host.name for host in hosts if host.is_etcd]:
                 members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
-                self.created = _back_up_etcd(run.cluster, members, requested if self.limit else (), run.emit)
+                created |= _back_up_etcd(run.cluster, members, requested if self.limit else (), run.emit)
         except KbootstrapError as error:
             failures.append(error)
-        for host, backup in self.created.items() if failures else ():
+        for host, backup in created.items() if failures else ():
             run.emit(Note(f"etcd was backed up as {backup}", host))
         raise_failures(failures)
 
@@ -147,27 +148,27 @@ def _verify(connection: Connection, place: str, backup: str | None) -> list[Copy
     return results
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class PruneBackups:
-    """Deletes the backup copies outside the retention policy. `dropped` gets their locations and IDs."""
+    """Deletes the backup copies outside the retention policy. The summary gets their locations and IDs."""
 
-    dropped: list[tuple[str, str]] = field(default_factory=list)
     request = Request(Kind.BACKUP, "backup prune")
 
     def needs(self, cluster: Cluster) -> Needs:
         return backup_needs(cluster, cluster.etcd_members)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[list[tuple[str, str]]]:
         members = reachable_members(run.cluster, run.connections, run.unreachable, run.emit)
+        dropped: list[tuple[str, str]] = []
 
-        def prune() -> None:
-            self.dropped = _for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run))
-            self.dropped += _prune_append_only(run)
-            self.dropped += prune_volumes(run, dry_run=run.dry_run)
+        def prune(run: Run) -> None:
+            dropped.extend(_for_each_location(run.cluster, members, partial(_prune, dry_run=run.dry_run)))
+            dropped.extend(_prune_append_only(run))
+            dropped.extend(prune_volumes(run, dry_run=run.dry_run))
 
         if run.dry_run:  # a real run does not list first: a target that is down must not keep the hosts' disks full
-            prune()
-        return Proposal([action(run, "prune", "delete expired backups", prune, reported=False)])
+            prune(run)
+        return Proposal(run, [action("prune", "delete expired backups", prune, reported=False)], summary=dropped)
 
 
 def _prune_append_only(run: Run) -> list[tuple[str, str]]:

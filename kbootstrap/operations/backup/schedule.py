@@ -2,7 +2,6 @@
 
 import os
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 
 from kbootstrap.backups.hosts import require_configured
@@ -27,13 +26,15 @@ from kbootstrap.transport.connection import Connection
 _NEXT = "Next elapse: "
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class ScheduleBackups:
-    """Writes a schedule (None: on demand only) to the inventory file, and applies it to the hosts."""
+    """Writes a schedule (None: on demand only) to the inventory file, and applies it to the hosts.
+
+    The summary is the time of the next backup.
+    """
 
     file: Path
     schedule: str | None
-    next_run: str = ""
     request = Request(Kind.BACKUP_SETUP)
 
     def needs(self, cluster: Cluster) -> Needs:
@@ -41,19 +42,18 @@ class ScheduleBackups:
             require_configured(cluster)
         return self._installation(cluster).needs(cluster)
 
-    def propose(self, run: Run) -> Proposal:
-        if self.schedule is not None:
-            self.next_run = _next_run(next(iter(run.connections.values())), self.schedule)
+    def propose(self, run: Run) -> Proposal[str]:
+        next_run = "" if self.schedule is None else _next_run(next(iter(run.connections.values())), self.schedule)
         edits = []
         if text := with_schedule(self.file, self.schedule):
             document = parse_document(text.removeprefix(BYTE_ORDER_MARK).replace("\r\n", "\n"), self.file)
             edited = load_document(document, environ=os.environ, known=None, local=False, emit=ignore, files=False)
             settings = run.cluster.settings.model_copy(update={"backup": edited.settings.backup})
-            run.cluster = replace(run.cluster, settings=settings, inventory=edited.inventory)
-            edits.append(action(run, "inventory", f"edit {self.file}", partial(replace_text, self.file, text)))
-        return Proposal([*edits, *self._installation(run.cluster).propose(run).stages])
+            run = replace(run, cluster=replace(run.cluster, settings=settings, inventory=edited.inventory))
+            edits.append(action("inventory", f"edit {self.file}", lambda _run: replace_text(self.file, text)))
+        return Proposal(run, [*edits, *self._installation(run.cluster).propose(run).stages], summary=next_run)
 
-    def _installation(self, cluster: Cluster) -> Operation:
+    def _installation(self, cluster: Cluster) -> Operation[None]:
         if not layout_of(cluster).converges:
             return InstallBackups(self.request)
         return Converge(self.request, PlaybookRequest(builtin_playbook("backup")))

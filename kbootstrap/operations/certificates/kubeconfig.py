@@ -3,8 +3,9 @@
 import secrets
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 from kbootstrap.components.cluster.admin import ADMIN_GROUP
 from kbootstrap.engine.journal import current_time
@@ -63,34 +64,37 @@ def control_planes(run: Run) -> dict[str, Connection]:
     return found
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class IssueKubeconfig:
     """Issues a kubeconfig, and passes its text to `deliver`. It is revoked if that fails.
 
     It needs only SSH to one host. If the API is down, a revocable one gets its permissions from the next `up`.
+    The summary is the text and its record.
     """
 
     options: KubeconfigOptions
     deliver: Callable[[str], object] = lambda _text: None
-    text: str = field(init=False, repr=False)
-    record: IssuedKubeconfig = field(init=False)
     request = Request(Kind.ACCESS)
 
     def needs(self, cluster: Cluster) -> Needs:
         return access_needs(cluster)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[tuple[str, IssuedKubeconfig]]:
         ca, found = find_ca(control_planes(run)), read_records(run.cluster, control_planes(run))
         obstacle = _why_not_direct(run.cluster, found, self.options.user)
-        self.text, self.record = make_kubeconfig(run.cluster, ca, self.options, direct=obstacle is None)
-        if self.record.impersonates:
+        issued, record = make_kubeconfig(run.cluster, ca, self.options, direct=obstacle is None)
+        if record.impersonates:
             text = "this kubeconfig works in kubectl and Helm, but not in clients that ignore `as`, such as Python's"
             run.emit(Note(f"{text}: {obstacle}", level="warning"))
         title = f"issue a kubeconfig for {self.options.user}"
-        return Proposal([action(run, "issue", title, lambda: self._issue(run, found), reported=False)])
+        return Proposal(
+            run,
+            [action("issue", title, partial(self._issue, found, issued, record), reported=False)],
+            summary=(issued, record),
+        )
 
-    def _issue(self, run: Run, found: Records) -> None:
-        connections, record, emit = control_planes(run), self.record, run.emit
+    def _issue(self, found: Records, text: str, record: IssuedKubeconfig, run: Run) -> None:
+        connections, emit = control_planes(run), run.emit
         if record.revocable:
             try:
                 write_bindings(connections, found, [record])
@@ -99,7 +103,7 @@ class IssueKubeconfig:
                 warning = "this kubeconfig works only after the next `kbootstrap up`; --break-glass does not need that"
                 emit(Note(f"{reason}: {warning}", level="warning"))
         try:
-            self.deliver(self.text)
+            self.deliver(text)
         except KbootstrapError:
             if record.revocable:
                 with suppress(KbootstrapError):  # nobody has its key in any case

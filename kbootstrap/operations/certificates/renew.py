@@ -36,14 +36,15 @@ class Renew:
     def needs(self, cluster: Cluster) -> Needs:
         return self._up.needs(cluster)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         of_all = [one for one in run.taken_over if "--all" in one.arguments]
         if self.everything:
             first = _first_run(run, of_all[-1]) if of_all else run.owner.run
-            run.request = replace(run.request, target=first)
-            run.cluster = replace(run.cluster, certificates_since=run_start_time(first))
+            run = replace(
+                run.with_target(first), cluster=replace(run.cluster, certificates_since=run_start_time(first))
+            )
         elif of_all:
-            run.taken_over = tuple(one for one in run.taken_over if one not in of_all)
+            run = replace(run, taken_over=tuple(other for other in run.taken_over if other not in of_all))
             run.emit(Note(f"{of_all[-1].description}; `kbootstrap resume` continues it", level="warning"))
         return replace(self._up.propose(run), health=run.cluster)
 

@@ -1,6 +1,7 @@
 """`access revoke`: end the permissions of kubeconfigs."""
 
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import Advice, CheckFailed, InvalidInput, KbootstrapError
@@ -26,10 +27,10 @@ class Revocation:
 
     revoked: tuple[IssuedKubeconfig, ...]
     irrevocable: tuple[IssuedKubeconfig, ...]
-    unrecorded: tuple[str, ...]
+    unrecorded: list[str] = field(default_factory=list)
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Revoke:
     """Revokes the kubeconfigs of a user, or the one with this ID, unique user name or unique group.
 
@@ -37,13 +38,12 @@ class Revoke:
     """
 
     name: str
-    result: Revocation = field(init=False)
     request = Request(Kind.ACCESS)
 
     def needs(self, cluster: Cluster) -> Needs:
         return access_needs(cluster)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[Revocation]:
         found = require_records(run.cluster, control_planes(run))
         known = found.unexpired()
         named = [one for one in known if self.name in (one.user, one.id, one.identity, one.object_name)]
@@ -52,11 +52,19 @@ class Revoke:
             hint = f"did you mean {suggestion!r}?" if suggestion else Advice(f"see {{}}; {UNRECORDED}", "access list")
             raise InvalidInput(f"no unexpired kubeconfig has the user or ID {self.name!r}", hint=hint)
         title = f"revoke the kubeconfigs of {self.name}"
-        return Proposal([action(run, "revoke", title, lambda: self._revoke(run, found, named), reported=False)])
+        now = current_time()
+        summary = Revocation(
+            tuple(replace(record, revoked=record.revoked or now) for record in named if record.revocable),
+            tuple(record for record in named if not record.revocable and found.state(record) == "valid"),
+        )
+        return Proposal(
+            run,
+            [action("revoke", title, partial(self._revoke, found, named, summary), reported=False)],
+            summary=summary,
+        )
 
-    def _revoke(self, run: Run, found: Records, named: list[IssuedKubeconfig]) -> None:
-        connections, command, now = control_planes(run), ("access", "revoke", self.name), current_time()
-        revoked = tuple(replace(record, revoked=record.revoked or now) for record in named if record.revocable)
+    def _revoke(self, found: Records, named: list[IssuedKubeconfig], summary: Revocation, run: Run) -> None:
+        connections, command, revoked = control_planes(run), ("access", "revoke", self.name), summary.revoked
         write_locally(run.cluster, revoked)
         stored = write_to_hosts(connections, found, revoked)
         try:
@@ -77,9 +85,7 @@ class Revoke:
             )
         seconds = run.cluster.settings.timeouts.scaled(PROPAGATION_SECONDS)
         retry(lambda: self._require_enforcement(run, revoked), seconds, 0.5, CheckFailed)
-        irrevocable = tuple(record for record in named if not record.revocable and found.state(record) == "valid")
-        unrecorded = tuple(host.name for host in run.cluster.control_planes if host.name not in stored)
-        self.result = Revocation(revoked, irrevocable, unrecorded)
+        summary.unrecorded.extend(host.name for host in run.cluster.control_planes if host.name not in stored)
 
     def _require_enforcement(self, run: Run, revoked: tuple[IssuedKubeconfig, ...]) -> None:
         if hosts := ", ".join(still_allowed(run.cluster, control_planes(run), revoked)):

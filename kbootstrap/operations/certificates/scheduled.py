@@ -4,7 +4,8 @@ It works from what the last `up` recorded on each host and from the certificates
 and neither applies an edit of the inventory nor reverts a change on a host.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -67,41 +68,42 @@ _NODE_GROUPS = frozenset({"system:nodes"})
 _RECORD, _FILES = RecordedCredentials(), CertificateFiles()
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class ScheduledRenewal:
     """Renews the certificates that are nearly due on all reachable hosts."""
 
-    is_admitted: bool = False
+    on_admission: Callable[[], None] = lambda: None
     request = Request(Kind.RENEW_SCHEDULED)
 
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(optional=[host.name for host in cluster.hosts], if_lost=None, lock_wait=LOCK_WAIT)
 
-    def propose(self, run: Run) -> Proposal:
-        self.is_admitted = True
+    def propose(self, run: Run) -> Proposal[None]:
+        self.on_admission()
         control_planes(run)  # they have the CAs
-        seen = gather_facts_over(run.cluster, run.connections, _first_facts).seen
-        run.connections = {name: run.connections[name] for name in seen}
-        plan = _plan(run.cluster, run.connections, seen)
+        read = gather_facts_over(run.cluster, run.connections, _first_facts)
+        run = run.without(read.unread)
+        plan = _plan(run.cluster, run.connections, read.seen)
         if run.dry_run and not plan.changes:
             _require_renewed(run.cluster)
-        return Proposal([_stage(run, plan)])
+        return Proposal(run, [_stage(run, plan)])
 
-    @contextmanager
-    def recording_result(self, cluster: Cluster) -> Iterator[None]:
-        """Check the certificates after the run, which is the block, and record the result for `status`.
 
-        Raises Unreachable if a host is, and Unhealthy if a certificate expires that the run could not renew.
-        """
-        try:
-            yield
-            _require_renewed(cluster)
-        except KbootstrapError as error:
-            if self.is_admitted or isinstance(error, Locked):  # else the hosts may be another cluster's
-                reasons = [problem.text for problem in getattr(error, "problems", ())]
-                record_renewal(cluster, ": ".join((str(error), *reasons[:1])))
-            raise
-        record_renewal(cluster)
+@contextmanager
+def recorded_renewal(cluster: Cluster) -> Iterator[ScheduledRenewal]:
+    """Yield the operation. After the block has run it, check the certificates and record the result for `status`.
+
+    Raises Unreachable if a host is, and Unhealthy if a certificate expires that the run could not renew.
+    """
+    admitted = threading.Event()
+    try:
+        yield ScheduledRenewal(admitted.set)
+        _require_renewed(cluster)
+    except KbootstrapError as error:
+        if admitted.is_set() or isinstance(error, Locked):  # else the hosts may be another cluster's
+            record_renewal(cluster, ": ".join((str(error), *(problem.text for problem in error.problems[:1]))))
+        raise
+    record_renewal(cluster)
 
 
 def record_renewal(cluster: Cluster, error: str = "", who: str | None = None) -> None:
@@ -165,7 +167,7 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping
     # Certificates from a clock that is far ahead would not be valid yet, and those from one far behind not for long.
     offset = max(seen[host.name][Identity()].clock for host in cluster.control_planes if host.name in seen)
     if abs(offset := now.timestamp() - offset) > CLOCK_SKEW.total_seconds():
-        message = f"this machine's clock differs from the control plane's by {offset:.0f} s; nothing was renewed"
+        message = f"this machine's clock differs from the control plane's by {offset:.0f} s"
         raise PreflightFailed(message, hint="synchronize the clocks")
     up = with_batch_settings(builtin_playbook("up"), cluster.settings.upgrades)
     steps = {name: renewal_steps(cluster, cluster.host(name), seen[name], pki, now) for name in connections}
@@ -207,7 +209,7 @@ def _stage(run: Run, plan: Plan) -> Stage:
         names = [name for name in (*phase.checks, *phase.gates) if task.disrupts and name not in _SKIPPED_GATES]
         return applicable_checks(CheckContext(cluster, host, (host,)), names)
 
-    def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
+    def guards(run: Run, task: Task) -> Sequence[AbstractContextManager[None]]:
         ctx = GuardContext(cluster, cluster.host(task.host), connections, run.owner.run, run.emit)
         return [GUARDS[name](ctx) for name in plan.phase(task.phase).guards]
 
@@ -216,8 +218,8 @@ def _stage(run: Run, plan: Plan) -> Stage:
             with suppress(KbootstrapError):
                 host.run_script(drop_from_baseline(written))
 
-    def apply(confirmed: Plan) -> None:
+    def apply(run: Run, confirmed: Plan) -> None:
         on_all(connections, drop_renewed)
-        script_stage(run, confirmed, checks, guards).apply(confirmed)
+        script_stage(confirmed, checks, guards).apply(run, confirmed)
 
     return Stage(plan, apply)

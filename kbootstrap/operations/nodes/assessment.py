@@ -118,7 +118,7 @@ class NodeAssessment:
         """Raise PreflightFailed with all blocking problems, if any."""
         if self.problems:
             raise PreflightFailed(
-                f"`kbootstrap {self.request.command}` is not safe now; nothing was changed",
+                f"`kbootstrap {self.request.command}` is not safe now",
                 self.problems,
                 hint="fix the problems above, then run the same command again",
                 code="node-change-unsafe",

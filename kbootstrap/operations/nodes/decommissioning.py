@@ -45,8 +45,8 @@ def decommission(run: Run, ctx: GuardContext, *, graceful: bool) -> None:
         if ctx.host.is_etcd or read_facts(ctx.connection, (HAS_DATA,))[HAS_DATA]:  # it may have lost only the role
             remove_members(ctx.cluster, run.connections, {ctx.host.name}, ctx.emit)
         removal = ResetOptions(rejoins=run.request.kind == Kind.NODE_REPLACE)
-        reset = script_stage(run, plan_reset(ctx.cluster, {ctx.host.name: ctx.connection}, removal))
-        reset.apply(reset.plan)
+        reset = script_stage(plan_reset(ctx.cluster, {ctx.host.name: ctx.connection}, removal))
+        reset.apply(run, reset.plan)
         raise _SkipCleanup
 
 

@@ -4,7 +4,7 @@ The guards of a reboot move its clients away. Its daemons are then disabled, so 
 after a reboot of this host or of a proxy. Its etcd member keeps running: it can still help the quorum.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -14,11 +14,9 @@ from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.components.etcd.members import members, query_members, read_members
-from kbootstrap.engine.plan import Plan, Task
-from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import Advice, InvalidInput, KbootstrapError, PreflightFailed, Problem
-from kbootstrap.events import ChangeMade, Note, reported_phase
+from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.renewal import pause_timer
@@ -31,11 +29,12 @@ from kbootstrap.health.preflight.software import IS_MANAGED
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
-from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
+from kbootstrap.operations.runner.proposal import Needs, Proposal
 from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import steps_stage
 from kbootstrap.records.maintenance import record_maintenance
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.step import Change
+from kbootstrap.steps.effects import Evicts
 from kbootstrap.transport.parallel import on_all
 
 PHASE = "drain"
@@ -69,12 +68,12 @@ class Drain:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs((named_host(cluster, self.name).name,), including=(self.name,))
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         cluster, name, guards = run.cluster, self.name, ExitStack()
         ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit, run.allowed)
         if not read_facts(ctx.connection, (IS_MANAGED,))[IS_MANAGED]:
             hint = Advice("{} installs it", "up")
-            raise PreflightFailed(f"{name} is not installed; nothing was changed", hint=hint, code="node-not-installed")
+            raise PreflightFailed(f"{name} is not installed", hint=hint, code="node-not-installed")
         require_redundancy(ctx)
         warn_of_absence(ctx)
 
@@ -85,27 +84,15 @@ class Drain:
             record_maintenance(cluster, run.connections, Maintenance(name, run.owner.who, run.owner.since))
             guards.pop_all()  # without their cleanup, which would return the host to service
 
-        stage = steps_stage(ctx, PHASE, {**dict(_steps(ctx, guards)), "record it as in maintenance": record})
-        return Proposal([stage], drains=[{name}] if ctx.host.is_node else [], around=lambda: guards)
-
-
-def steps_stage(ctx: GuardContext, phase: str, steps: Mapping[str, Callable[[], object]]) -> Stage:
-    """Return a stage that calls the functions in `steps`, each as a change of the host with its key as the title."""
-
-    def apply(_plan: Plan) -> None:
-        with reported_phase(ctx.emit, phase, ctx.host.name):
-            for title, step in steps.items():
-                step()
-                ctx.emit(ChangeMade(phase, ctx.host.name, title))
-
-    task = Task(phase, ctx.host.name, tuple(Change(title, "", title) for title in steps))
-    return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (task,)), apply)
+        steps = {**dict(_steps(ctx, guards)), "record it as in maintenance": record}
+        stage = steps_stage(PHASE, name, steps, [Evicts((frozenset({name}),))] if ctx.host.is_node else [])
+        return Proposal(run, [stage], around=lambda _run: guards)
 
 
 def require_redundancy(ctx: GuardContext) -> None:
     """Raise PreflightFailed if etcd's quorum, the API or a virtual IP depends on the host."""
     if problems := [*_redundancy_problems(ctx)]:
-        message = f"the cluster cannot do without {ctx.host.name}; nothing was changed"
+        message = f"the cluster cannot do without {ctx.host.name}"
         raise PreflightFailed(message, problems, code="node-needed")
 
 

@@ -6,12 +6,13 @@ partition, a host shows none either.
 """
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from itertools import chain
 
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Advice, CheckFailed, CommandFailed, InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
@@ -28,7 +29,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.ports import KUBELET
 from kbootstrap.operations.nodes.drain import named_host, require_redundancy, warn_of_absence
 from kbootstrap.operations.nodes.out_of_service import PAUSE_SECONDS, read_node, set_taint, wait_for_pods
-from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
@@ -39,9 +40,6 @@ COMMAND_SECONDS = 120.0
 OFF_SECONDS = 20.0
 """How long the host may stay on after that command."""
 
-_Step = tuple[str, str, Callable[[], object]]
-"""A phase, its title and its work."""
-
 
 STATUS_SECONDS = 20.0
 """The timeout of `power.status`."""
@@ -49,14 +47,15 @@ RENEWAL_FRACTION = 0.3
 """The part of its lease's duration in which a kubelet renews it: a quarter, plus jitter and the request."""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Fence:
-    """Fences a node. `powered_off` is the operator's statement that its host is off."""
+    """Fences a node. `powered_off` is the operator's statement that its host is off.
+
+    The summary has the pods that leave the node.
+    """
 
     name: str
     powered_off: bool = False
-    pods: tuple[str, ...] = field(default=(), init=False)
-    """The pods that leave the node."""
 
     @property
     def request(self) -> Request:
@@ -69,11 +68,10 @@ class Fence:
             raise InvalidInput(f"{self.name} is not a node, so it has no pods to release", hint=f"nodes: {nodes}")
         return Needs((self.name,), optional=(self.name,), including=(self.name,))
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[list[str]]:
         # The runner must not write its records to a host without power: each attempt would wait for a timeout.
-        run.connections = others = dict(run.connections)
-        own = others.pop(self.name, None)
-        ctx = GuardContext(run.cluster, run.cluster.host(self.name), others, run.owner.run, run.emit)
+        own, run = run.connections.get(self.name), run.without([self.name])
+        ctx = GuardContext(run.cluster, run.cluster.host(self.name), run.connections, run.owner.run, run.emit)
         with _refusing():
             api, detail = read_node(ctx)
             if detail.node is None:
@@ -81,18 +79,23 @@ class Fence:
                 raise CheckFailed(f"the API has no node {self.name}", hint=hint, code="node-not-installed")
             if self.powered_off:
                 _check_statement(ctx, own)
-            steps = [] if self.powered_off else [*_power_steps(ctx, own)]
+            cut = [] if self.powered_off else [*_power_stages(ctx, own)]
         pods = [pod for pod in detail.pods if pod.is_workload]
-        self.pods = tuple(str(pod) for pod in pods if pod.must_leave)
         warn_of_absence(ctx)
         for text in _pod_warnings(api, self.name, pods):
             run.emit(Note(text, self.name, "warning"))
-        steps += [
-            ("confirm-off", "confirm that the host is off", partial(self._confirm_off, ctx, login=own is not None)),
-            ("taint", f"set the taint {OUT_OF_SERVICE.key}", partial(set_taint, ctx)),
-            ("release", "delete its pods", partial(wait_for_pods, ctx, force=True)),
+        stage = partial(action, host=self.name)
+        stages = [
+            *cut,
+            stage(
+                "confirm-off",
+                "confirm that the host is off",
+                lambda _run: self._confirm_off(ctx, login=own is not None),
+            ),
+            stage("taint", f"set the taint {OUT_OF_SERVICE.key}", lambda _run: set_taint(ctx)),
+            stage("release", "delete its pods", lambda _run: wait_for_pods(ctx, force=True)),
         ]
-        return Proposal([action(run, *step, host=self.name) for step in steps], Prompt.YES_NO)
+        return Proposal(run, stages, Prompt.YES_NO, summary=[str(pod) for pod in pods if pod.must_leave])
 
     def _confirm_off(self, ctx: GuardContext, *, login: bool) -> None:
         def check() -> None:
@@ -111,7 +114,7 @@ def _check_statement(ctx: GuardContext, own: Connection | None) -> None:
         )
 
 
-def _power_steps(ctx: GuardContext, own: Connection | None) -> Iterator[_Step]:
+def _power_stages(ctx: GuardContext, own: Connection | None) -> Iterator[Stage]:
     """Yield the power cut, unless the host is off already. Raises if it is unsafe, or could not be confirmed."""
     power, name = ctx.cluster.settings.power, ctx.host.name
     with _advising_manual_cut(ctx):
@@ -132,13 +135,13 @@ def _power_steps(ctx: GuardContext, own: Connection | None) -> Iterator[_Step]:
         ctx.emit(Note(f"is running, and loses unsaved data; `{drain} {name}` moves pods gracefully", name, "warning"))
     command = expand_command(power.turn_off, ctx.host)
 
-    def cut() -> None:
+    def cut(_run: Run) -> None:
         if own:
             own.close()
         with _advising_manual_cut(ctx):
             run_power_command(command, COMMAND_SECONDS * ctx.scale)
 
-    yield "power-off", "cut the power", cut
+    yield action("power-off", "cut the power", cut, host=name, effects=etcd.STOPS)
 
 
 def _require_none(ctx: GuardContext, evidence: Iterator[str]) -> None:
@@ -169,7 +172,7 @@ def _refusing() -> Iterator[None]:
     try:
         yield
     except (CheckFailed, CommandFailed) as error:
-        refusal = PreflightFailed(f"{error}; nothing was changed", hint=error.hint, code=error.code)
+        refusal = PreflightFailed(str(error), hint=error.hint, code=error.code)
         refusal.command, refusal.output = error.command, error.output
         raise refusal from error
 

@@ -18,12 +18,12 @@ from kbootstrap.guards.drain import uncordon_drained
 from kbootstrap.guards.lvs import return_to_lvs
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.nodes.drain import named_host, steps_stage
+from kbootstrap.operations.nodes.drain import named_host
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, remove_taint
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.operations.runner.stages import playbook_stage
+from kbootstrap.operations.runner.stages import playbook_stage, steps_stage
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.admission import way_on
 from kbootstrap.records.maintenance import end_maintenance, record_maintenance
@@ -48,31 +48,31 @@ class Resume:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs((named_host(cluster, self.name).name,), including=(self.name,))
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         cluster, name, entry = run.cluster, self.name, run.maintenance.get(self.name)
         for one in run.unfinished:
             if one.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in one.hosts:
-                message = f"{one.description}; nothing was changed"
+                message = one.description
                 raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-unfinished")
         ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
         title = "remove the out-of-service taint once its former pods are gone"
-        untaint = [action(run, "untaint", title, partial(remove_taint, ctx), host=name)] if may_be_fenced(ctx) else []
+        untaint = [action("untaint", title, lambda _run: remove_taint(ctx), host=name)] if may_be_fenced(ctx) else []
         if not (entry or untaint):
             run.emit(Note("is not in maintenance, and not fenced", name))
         if not layout_of(cluster).converges:
-            return Proposal(untaint)
+            return Proposal(run, untaint)
         request = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
-        catch_up = playbook_stage(run, cluster, check_and_plan(cluster, run.connections, request, run.emit))
-        last = steps_stage(ctx, PHASE, dict(_steps(ctx)))
+        catch_up = playbook_stage(run, cluster, check_and_plan(run, request))
+        last = steps_stage(PHASE, name, dict(_steps(ctx)))
         if entry is None:
             last = last if run.taken_over else replace(last, plan=replace(last.plan, tasks=()))
-            return Proposal([catch_up, *untaint, last])
+            return Proposal(run, [catch_up, *untaint, last])
 
-        def apply(plan: Plan) -> None:
+        def apply(run: Run, plan: Plan) -> None:
             record_maintenance(cluster, run.connections, replace(entry, resuming=True))
-            catch_up.apply(plan)
+            catch_up.apply(run, plan)
 
-        return Proposal([replace(catch_up, apply=apply), *untaint, last])
+        return Proposal(run, [replace(catch_up, apply=apply), *untaint, last])
 
 
 def resume_playbook() -> Playbook:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import partial
 
 from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.host.system import REGISTRY_STORAGE
@@ -56,14 +57,20 @@ find repositories -path '*/_manifests/revisions/sha256/*/link' | sed 's|.*/\\([0
 
 
 @dataclass(slots=True)
+class CleaningSummary:
+    """What `registry clean` deletes."""
+
+    images: list[str]
+    """The untagged images that a dry run has found. A real run lists them once pushes are blocked."""
+    freed: int = 0
+    """The bytes freed on each host."""
+
+
+@dataclass(frozen=True, slots=True)
 class Clean:
     """Deletes unreferenced layers, and the untagged images from before `untagged` if that is set."""
 
     untagged: datetime | None = None
-    images: list[str] = field(init=False, default_factory=list)
-    """The untagged images that a dry run has found. A real run lists them once pushes are blocked."""
-    freed: int = field(init=False, default=0)
-    """The bytes freed on each host."""
 
     @property
     def request(self) -> Request:
@@ -72,16 +79,19 @@ class Clean:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(("control-plane",))
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[CleaningSummary]:
         if drained := [entry for name, entry in run.maintenance.items() if run.cluster.host(name).is_control_plane]:
             raise maintenance_error(drained)
         first = next(iter(run.targets.values()))
-        if run.dry_run and self.untagged:
-            self.images = [f"{repository}@{digest}" for repository, digest in _list_untagged(first, self.untagged)]
+        untagged = _list_untagged(first, self.untagged) if run.dry_run and self.untagged else ()
+        summary = CleaningSummary([f"{repository}@{digest}" for repository, digest in untagged])
         title = "delete the layers that no image references"
-        return Proposal([action(run, "clean", title, lambda: self._clean(first, run.targets), host=first.name)])
+        return Proposal(
+            run, [action("clean", title, partial(self._clean, first, summary), host=first.name)], summary=summary
+        )
 
-    def _clean(self, first: Connection, connections: Mapping[str, Connection]) -> None:
+    def _clean(self, first: Connection, summary: CleaningSummary, run: Run) -> None:
+        connections = run.targets
         with ExitStack() as stack:
             for connection in connections.values():
                 stack.enter_context(connection.hold(_BLOCK_PUSHES))
@@ -92,7 +102,7 @@ class Clean:
             command = f"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null"
             first.run(command, timeout=COLLECT_SECONDS).require()
             _require_in_sync(connections)
-            self.freed = before - _size(first)
+            summary.freed = before - _size(first)
 
 
 def _require_in_sync(connections: Mapping[str, Connection]) -> None:

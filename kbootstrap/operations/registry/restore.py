@@ -29,15 +29,15 @@ class RestoreImages:
         names = _candidates(cluster, self.target)
         return Needs(names, optional=names)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         hosts = [run.connections[name] for name in _candidates(run.cluster, self.target) if name in run.connections]
         if not hosts:
             require_all(run.unreachable)
 
-        def fetch() -> None:
+        def fetch(_run: Run) -> None:
             hosts[0].run(f"{SCRIPT} fetch-images {quote(self.target)}", timeout=SECONDS).require()
 
-        return Proposal([action(run, "images", f"copy the images from {self.target}", fetch, host=hosts[0].name)])
+        return Proposal(run, [action("images", f"copy the images from {self.target}", fetch, host=hosts[0].name)])
 
 
 def _candidates(cluster: Cluster, target: str) -> tuple[str, ...]:

@@ -45,6 +45,16 @@ _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
 
 
 @dataclass(slots=True)
+class ResetSummary:
+    """What a reset leaves."""
+
+    untouched: tuple[str, ...]
+    """The hosts on which kbootstrap has installed nothing."""
+    leftovers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """What remains afterward, by host."""
+
+
+@dataclass(frozen=True, slots=True)
 class Reset:
     """Removes kbootstrap from the hosts of `limit`, even from those in maintenance."""
 
@@ -52,10 +62,6 @@ class Reset:
     limit: tuple[str, ...] = ()
     keep_data: bool = False
     packages: bool = False
-    untouched: tuple[str, ...] = field(default=(), init=False)
-    """The hosts on which kbootstrap has installed nothing."""
-    leftovers: Mapping[str, tuple[str, ...]] = field(default_factory=dict, init=False)
-    """What remains afterward, by host."""
 
     @property
     def names(self) -> list[str]:
@@ -72,18 +78,19 @@ class Reset:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(self.limit, including=self.names, if_lost=self._if_lost)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[ResetSummary]:
         removal = ResetOptions(KEEP_DATA_PATH / run.owner.run if self.keep_data else None, self.packages)
-        stage = script_stage(run, plan_reset(run.cluster, run.targets, removal))
-        self.untouched = tuple(name for name in run.targets if not stage.plan.tasks_on(name))
+        stage = script_stage(plan_reset(run.cluster, run.targets, removal))
+        summary = ResetSummary(tuple(name for name in run.targets if not stage.plan.tasks_on(name)))
 
-        def apply(plan: Plan) -> None:
-            stage.apply(plan)
-            self.leftovers = on_all(
-                run.targets, lambda name, host: () if name in self.untouched else _leftovers(host, run.cluster)
+        def apply(run: Run, plan: Plan) -> None:
+            stage.apply(run, plan)
+            summary.leftovers = on_all(
+                run.targets, lambda name, host: () if name in summary.untouched else _leftovers(host, run.cluster)
             )
 
-        return Proposal([replace(stage, apply=apply)], Prompt.CLUSTER_NAME if stage.plan.changes else Prompt.NONE)
+        prompt = Prompt.CLUSTER_NAME if stage.plan.changes else Prompt.NONE
+        return Proposal(run, [replace(stage, apply=apply)], prompt, summary=summary)
 
     def _if_lost(self, cluster: Cluster, lost: Sequence[str], connections: Mapping[str, Connection]) -> Advice:
         if {*self.names} <= {*lost}:
@@ -103,7 +110,7 @@ def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], removal:
     managed = {name: wanted for name, wanted in steps.items() if seen[name][is_managed]}
     if foreign := [name for name in managed if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
         raise PreflightFailed(
-            f"kubeadm or kubespray has installed {named(foreign)}; nothing was changed",
+            f"kubeadm or kubespray has installed {named(foreign)}",
             hint=Advice("reset these hosts with that tool; if an adoption has begun, first complete it: {}", "adopt"),
             code="reset-foreign-host",
         )

@@ -77,10 +77,10 @@ def _volume_warnings(
     return (f"Claims that were created or deleted since the backup cannot be listed: {reason}.",)
 
 
-def volume_stage(run: Run, restores: Sequence[VolumeRestore], selection: BackupSelection) -> Stage:
+def volume_stage(restores: Sequence[VolumeRestore], selection: BackupSelection) -> Stage:
     """Return the stage that creates the missing directories. Damaged files fail the run only when all else is done."""
 
-    def work() -> None:
+    def work(run: Run) -> None:
         damage = restore_volumes(run.cluster, run.connections, restores, selection, run.emit)
 
         def report(failure: object, *_: object) -> None:
@@ -93,4 +93,4 @@ def volume_stage(run: Run, restores: Sequence[VolumeRestore], selection: BackupS
 
         run.resources.push(report)
 
-    return action(run, "volume-data", "restore the data of missing volumes", work, reported=False)
+    return action("volume-data", "restore the data of missing volumes", work, reported=False)

@@ -58,8 +58,8 @@ def served(
             api, _ = require_readable(etcd, emit)
         except KbootstrapError as error:
             anyway = Advice(
-                "; {} restores it anyway, and the API may then not start", (*run.request.arguments, "--skip-validation")
+                "{} restores it anyway, and the API may then not start", (*run.request.arguments, "--skip-validation")
             )
-            error.hint = (error.hint or "nothing was changed") + anyway
+            error.hint = error.hint + "; " + anyway if error.hint else anyway
             raise
         yield etcd, api

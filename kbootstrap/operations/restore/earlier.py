@@ -53,6 +53,8 @@ class Earlier:
     """The hosts that have data aside."""
     with_data: frozenset[str]
     """The hosts that have data in place."""
+    is_taken_over: bool
+    """Whether this is the work of the operation that the run takes over, and not of one before it."""
 
     @property
     def is_unfinished(self) -> bool:
@@ -77,12 +79,6 @@ class Earlier:
     def with_previous_data(self) -> frozenset[str]:
         """The hosts that have their data from before the restore, aside or in place."""
         return self.aside | (self.with_data - self.moved)
-
-    def is_taken_over(self, run: Run) -> bool:
-        """Whether this is the work of the operation that a run takes over, and not of one before it."""
-        if ATTEMPT in run.memory:
-            return run.memory[ATTEMPT] == self.record.id
-        return any(one.run == self.record.run for one in run.taken_over)
 
 
 def read_earlier(run: Run) -> Earlier | None:
@@ -110,7 +106,13 @@ def read_earlier(run: Run) -> Earlier | None:
         progress = Progress.HALTED
     else:
         progress = Progress.REPLACED if replaced else Progress.BEGUN
-    return Earlier(record, progress, moved | aside, aside, with_data)
+    return Earlier(record, progress, moved | aside, aside, with_data, _is_taken_over(run, record))
+
+
+def _is_taken_over(run: Run, record: RestoreRecord) -> bool:
+    if ATTEMPT in run.memory:
+        return run.memory[ATTEMPT] == record.id
+    return any(operation.run == record.run for operation in run.taken_over)
 
 
 def _is_halted(run: Run, record: RestoreRecord, seen: Mapping[str, Facts], *, has_moved: bool) -> bool:

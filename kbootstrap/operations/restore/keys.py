@@ -45,7 +45,7 @@ def restored_keys(
         if backup_keys.keys() >= set(PKI_PATHS):
             backup_pki(backup_keys, cluster.name)
         raise PkiUnusable(
-            "the keys on the hosts do not match the backup; nothing was changed",
+            "the keys on the hosts do not match the backup",
             error.problems,
             hint="`up` on new hosts creates a new cluster with its own keys: remove it with `kbootstrap reset`,"
             " then restore",

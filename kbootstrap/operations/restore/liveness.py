@@ -32,7 +32,7 @@ def require_no_quorum(status: Status, *, unfinished: bool) -> None:
         problems = [*(Problem(f"{host}: its etcd member has a leader") for host in led), *problems[:1]]
     if problems:
         raise PreflightFailed(
-            "etcd has a quorum, so there is nothing to recover; nothing was changed",
+            "etcd has a quorum, so there is nothing to recover",
             problems,
             hint=Advice("{} shows what is wrong, and how to replace a lost member", "status"),
         )
@@ -48,14 +48,14 @@ def require_lost(
     lost = [host for host in cluster.hosts if host.name in without and (host.is_etcd or host.is_control_plane)]
     if reachable := [host.name for host in lost if host.name in connections]:
         raise PreflightFailed(
-            "hosts in --without are reachable; nothing was changed",
+            "hosts in --without are reachable",
             [Problem(f"{name}: this machine can log in") for name in reachable],
             hint="omit them from --without: their data may be the newest, and they become members again even if they"
             " have none; to abandon them, power them off",
         )
     if problems := [*_open_ports(cluster, lost, connections, status)]:
         raise PreflightFailed(
-            "the lost hosts may still be running, and two clusters would then serve; nothing was changed",
+            "the lost hosts may still be running, and two clusters would then serve",
             problems,
             hint="power them off, or repair the network and SSH access to them and omit them from --without",
         )

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from kbootstrap.backups.archives.deletions import find_deletion
@@ -31,7 +31,7 @@ from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class ObjectRestore:
     """Restores objects. With `overwrite`, existing objects are replaced; `node` receives the volumes' data."""
 
@@ -42,15 +42,6 @@ class ObjectRestore:
     suspend_cronjobs: bool = False
     wait: bool = True
     """Whether to wait for the workloads before their state is reported."""
-    moment: str = field(init=False, default="")
-    """A description of the backup. `propose` sets this and what follows."""
-    steps: Sequence[ObjectStep] = field(init=False, default=())
-    volumes: Sequence[VolumeRestore] = field(init=False, default=())
-    on_request: str = field(init=False, default="")
-    """The options that select the missing objects that are restored only if they are named."""
-    workloads: Sequence[Workload] = field(init=False, default=())
-    """The state of the selected workloads after the run."""
-    _volume_error: KbootstrapError | None = field(init=False, default=None)
 
     @property
     def request(self) -> Request:
@@ -62,21 +53,13 @@ class ObjectRestore:
         ]
         return Request(Kind.RESTORE_OBJECTS, f"restore {' '.join(words)}")
 
-    @property
-    def changes(self) -> int:
-        return sum(step.action != "skip" for step in self.steps)
-
-    @property
-    def losses(self) -> tuple[str, ...]:
-        return tuple(step.loss for step in self.steps if step.loss and step.action != "skip")
-
     def needs(self, cluster: Cluster) -> Needs:
         names = [host.name for host in cluster.hosts]
         return Needs(optional=names, including=names)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal["RestoredObjects"]:
         """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable."""
-        cluster, emit = run.cluster, run.emit
+        cluster, emit, volumes = run.cluster, run.emit, list[VolumeRestore]()
         api = run.resources.enter_context(cluster_api(cluster, run.connections))
         selection = pinned(self.selection, run.resumed.target if run.resumed else "")
         with (
@@ -88,16 +71,14 @@ class ObjectRestore:
                 emit(Note(problem, level="warning"))
             deletions = partial(find_deletion, cluster, replace(selection, targets=targets), backup.revision, emit)
             selected = select_for_restore(self.scope, listing, deletions)
-        target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
-        run.request = replace(run.request, title=f"{run.request.title} {target}", target=target)
 
         def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
-            self.volumes = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
-            return {one.volume.name: one.persistent_volume for one in self.volumes}
+            volumes[:] = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
+            return {restore.volume.name: restore.persistent_volume for restore in volumes}
 
         with reported_phase(emit, "plan"):
             seconds = cluster.settings.timeouts.scaled(DELETION_SECONDS)
-            self.steps = plan_objects(
+            steps = plan_objects(
                 listing,
                 selected,
                 api,
@@ -107,32 +88,63 @@ class ObjectRestore:
                 overwrite=self.overwrite,
                 suspend_cronjobs=self.suspend_cronjobs,
             )
-        self.moment = backup.describe()
-        self.on_request = object_arguments([step.key for step in self.steps if step.on_request], listing)
-        objects = Stage(self._plan(run), partial(self._apply, run, listing, api))
-        stages = [self._volume_stage(run), objects] if self.volumes else [objects]
-        prompt = Prompt.CLUSTER_NAME if self.changes else Prompt.NONE
-        return Proposal(stages, prompt, around=partial(self._awaiting_workloads, run, api))
+        on_request = object_arguments([step.key for step in steps if step.on_request], listing)
+        objects = RestoredObjects(self.scope, backup.describe(), steps, volumes, on_request)
+        target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
+        return Proposal(
+            replace(run, request=replace(run.request, title=f"{run.request.title} {target}", target=target)),
+            [
+                *([objects.volume_stage(self.selection)] if volumes else []),
+                Stage(objects.plan(), partial(objects.apply, listing, api)),
+            ],
+            Prompt.CLUSTER_NAME if objects.changes else Prompt.NONE,
+            summary=objects,
+            around=partial(objects.awaiting_workloads, api, wait=self.wait),
+        )
+
+
+@dataclass(slots=True)
+class RestoredObjects:
+    """The objects and volumes of a restore, and what becomes of them while its stages are applied."""
+
+    scope: Scope
+    moment: str
+    """A description of the backup."""
+    steps: Sequence[ObjectStep]
+    volumes: Sequence[VolumeRestore]
+    on_request: str
+    """The options that select the missing objects that are restored only if they are named."""
+    workloads: Sequence[Workload] = ()
+    """The state of the selected workloads after the run."""
+    _volume_error: KbootstrapError | None = None
+
+    @property
+    def changes(self) -> int:
+        return sum(step.action != "skip" for step in self.steps)
+
+    @property
+    def losses(self) -> tuple[str, ...]:
+        return tuple(step.loss for step in self.steps if step.loss and step.action != "skip")
 
     def withhold_losses(self) -> None:
         """Skip the objects that would cause a loss of data."""
         self.steps = [replace(step, action="skip") if step.loss else step for step in self.steps]
 
-    def _plan(self, run: Run) -> Plan:
+    def plan(self) -> Plan:
         """Return a plan with one change for all objects, which falls back to those that lose no data."""
-        plan = action(run, PHASE, "restore the objects", lambda: None).plan
+        plan = action(PHASE, "restore the objects", lambda _run: None).plan
         [task] = plan.tasks
         [lossless] = task.changes
         change = replace(lossless, losses=self.losses, fallback=lossless)
         return replace(plan, tasks=(replace(task, changes=(change,)),) if self.changes else ())
 
-    def _volume_stage(self, run: Run) -> Stage:
+    def volume_stage(self, selection: BackupSelection) -> Stage:
         """Return the stage that restores the volumes' data. Its failure is raised after the objects are restored."""
-        stage = volume_stage(run, self.volumes, self.selection)
+        stage = volume_stage(self.volumes, selection)
 
-        def apply(plan: Plan) -> None:
+        def apply(run: Run, plan: Plan) -> None:
             try:
-                stage.apply(plan)
+                stage.apply(run, plan)
             except KbootstrapError as error:
                 self._volume_error = error
 
@@ -150,17 +162,17 @@ class ObjectRestore:
         return held
 
     @contextmanager
-    def _awaiting_workloads(self, run: Run, api: ObjectApi) -> Iterator[None]:
+    def awaiting_workloads(self, api: ObjectApi, run: Run, *, wait: bool) -> Iterator[None]:
         """Wait for the workloads once the operation's record is closed: resuming would not make them ready."""
         yield
-        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if self.wait and self.changes else 0
+        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if wait and self.changes else 0
         try:
             with reported_phase(run.emit, "workloads"):
                 self.workloads = await_workloads(api, {step.key for step in self.steps}, seconds)
         except KbootstrapError as error:
             run.emit(Note(f"the state of the workloads is unknown: {error.message}", level="warning"))
 
-    def _apply(self, run: Run, backup: Listing, api: ObjectApi, confirmed: Plan) -> None:
+    def apply(self, backup: Listing, api: ObjectApi, run: Run, confirmed: Plan) -> None:
         """Restore the objects. Raises Unhealthy with every object that was not restored."""
         emit, began, seconds = run.emit, time.monotonic(), run.cluster.settings.timeouts.scaled(RETRY_SECONDS)
         emit(PhaseStarted(PHASE, HERE))

@@ -4,9 +4,9 @@ That data becomes a snapshot, which is restored like a backup: on all reachable 
 higher revision, and with the old data kept for an undo. A recovery can be killed at any point and run again.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePath, PurePosixPath
 
 from kbootstrap.backups.archives.sources import HostDirectory
@@ -28,28 +28,27 @@ from kbootstrap.errors import (
 from kbootstrap.events import Note, reported_phase
 from kbootstrap.facts.fact import Facts
 from kbootstrap.health.status.status import Status, read_basic_status
+from kbootstrap.hosts.connected import Hosts
 from kbootstrap.hosts.remaining import cluster_without
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.operations.restore import survivors
-from kbootstrap.operations.restore.earlier import Earlier, Progress, read_earlier, succeeding
-from kbootstrap.operations.restore.foreign_hosts import reinstalled_hosts
+from kbootstrap.operations.restore.decision import Action, RecoveryWanted, next_action
+from kbootstrap.operations.restore.earlier import Earlier, Progress, succeeding
+from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.liveness import require_lost, require_no_quorum
 from kbootstrap.operations.restore.stages import (
     UNDO,
-    abandon_hosts,
+    abandoning,
     advice_on_loss,
     any_hosts,
     command_without,
-    data_stages,
-    facts_of,
-    gather,
-    hosts_keys,
+    observe,
+    plan_replacement,
     propose_completion,
     send_stage,
 )
-from kbootstrap.operations.restore.start import start_stages
-from kbootstrap.operations.restore.steps import STAGE
+from kbootstrap.operations.restore.steps import FINISHED, STAGE
 from kbootstrap.operations.restore.survivors import Survivor, newer_backups
 from kbootstrap.operations.restore.validation import SPACES, SPARE_BYTES, require_free_space
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
@@ -63,18 +62,23 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
+class RecoverySummary:
+    """A recovery, the restore or recovery before it, and the hosts that it abandons."""
+
+    record: RestoreRecord
+    earlier: Earlier | None
+    without: tuple[str, ...]
+    survivors: Sequence[Survivor] = ()
+    """The data on each etcd host that has any; empty if only the rest of `earlier` is done."""
+
+
+@dataclass(frozen=True, slots=True)
 class Recover:
-    """Abandons the hosts in `without`, and uses the newest data or that of `survivor`. `propose` sets the rest."""
+    """Abandons the hosts in `without`, and uses the newest data or that of `survivor`."""
 
     without: tuple[str, ...] = ()
     survivor: str | None = None
-    earlier: Earlier | None = field(init=False, default=None)
-    record: RestoreRecord = field(init=False)
-    survivors: Sequence[Survivor] = field(init=False, default=())
-    """The data on each etcd host that has any; empty if only the rest of `earlier` is done."""
-    reinstalled: Sequence[str] = field(init=False, default=())
-    """The hosts in `without` that are reachable, but have nothing of the cluster."""
 
     @property
     def request(self) -> Request:
@@ -86,84 +90,88 @@ class Recover:
             raise InvalidInput(f"--from {self.survivor} is not a remaining etcd host", hint=f"use {', '.join(members)}")
         return any_hosts(cluster, self.without)
 
-    def propose(self, run: Run) -> Proposal:
-        inventory, reachable = run.cluster, run.connections
+    def propose(self, run: Run) -> Proposal[RecoverySummary]:
+        everyone, installation = Hosts(run.cluster, run.connections), installation_of(run.cluster)
         with reported_phase(run.emit, "quorum"):
-            status = read_basic_status(inventory, reachable, run.unreachable)
-            abandon_hosts(run, self.without)
-            earlier = self.earlier = read_earlier(run)
-        is_led = any(member and member.leader for name, member in status.members.items() if name in run.connections)
-        is_own = earlier and earlier.record.survivor and self.survivor in (None, earlier.record.survivor)
-        if earlier and is_own and is_led and earlier.is_replaced and earlier.is_taken_over(run):
-            self.record = earlier.record
-            # The command that resumes an earlier release's recovery does not name the abandoned hosts.
-            former = [
-                name for name in run.unreachable if run.cluster.host(name).is_etcd and name not in self.record.members
-            ]
-            abandon_hosts(run, former)
-            self.without += tuple(former)
-            self._offer_undo(run, inventory, len(earlier.with_previous_data))
-            return propose_completion(run, inventory, earlier, self.without)
-        self.reinstalled = reinstalled_hosts(inventory, reachable, self.without)
-        self._require_outage(run, inventory, reachable, status)
-        gathered = gather(run)
-        pki = hosts_keys(run.cluster, gathered)
-        snapshot = run.resources.enter_context(private_dir()) / survivors.SNAPSHOT
-        chosen = self._fetch_newest(run, facts_of(gathered), status.emptied, snapshot)
-        record = RestoreRecord(
-            backup=f"the data of {chosen.host}",
-            run=run.owner.run,
-            began=current_time(),
-            survivor=chosen.host,
-            members=tuple(host.name for host in run.cluster.etcd_members),
+            status = read_basic_status(run.cluster, run.connections, run.unreachable)
+            run = abandoning(run, self.without)
+            members = (member for name, member in status.members.items() if name in run.connections)
+            observed = observe(run, has_leader=any(member and member.leader for member in members))
+        earlier, inventory = observed.earlier, everyone.cluster
+        if earlier and next_action(observed, RecoveryWanted(self.survivor)).action == Action.COMPLETE:
+            return self._propose_completion(run, inventory, earlier)
+        lost = {*self.without} - {*installation.reinstalled(everyone, self.without)}
+        self._require_outage(run, everyone, status, earlier, lost)
+        run, facts = installation.gather(run)
+        pki, snapshot = (
+            installation.current_keys(run, facts),
+            run.resources.enter_context(private_dir()) / survivors.SNAPSHOT,
         )
-        self.record = succeeding(earlier, record)
-        self._offer_undo(run, inventory, len(self.survivors))
-        _warn_of_alternatives(run, self, chosen, quorum(len(inventory.etcd_members)))
+        with _examining(run, facts, self._sources(run, facts, status.emptied, earlier), earlier) as (candidates, fetch):
+            chosen = survivors.choose_survivor(candidates, self.survivor)
+            require_free_space(chosen.db_bytes, facts, run.cluster, installation.data_space)
+            fetch(chosen, snapshot)
+        summary = RecoverySummary(succeeding(earlier, _record(run, chosen)), earlier, self.without, candidates)
+        _warn_of_alternatives(run, summary, chosen, quorum(len(inventory.etcd_members)))
 
         @contextmanager
-        def checked_again() -> Iterator[None]:
+        def checked_again(run: Run) -> Iterator[None]:
             with reported_phase(run.emit, "quorum"):  # the lost hosts may have returned while the user was asked
-                self._require_outage(run, inventory, run.connections, read_basic_status(inventory, run.connections))
+                remaining = Hosts(inventory, run.connections)
+                self._require_outage(run, remaining, read_basic_status(inventory, run.connections), earlier, lost)
             yield
 
-        stages = [send_stage(run, snapshot), *data_stages(run, "restore", gathered, pki, self.record)]
-        stages += start_stages(run, gathered, self.without)
-        return Proposal(stages, Prompt.CLUSTER_NAME, around=checked_again, health=run.cluster)
+        run = _offering_undo(run, inventory, len(candidates), self.without)
+        run, replacement, unfence = plan_replacement(run, installation, "restore", facts, pki, summary.record)
+        stages = [
+            send_stage(run, snapshot),
+            *replacement,
+            unfence,
+            *installation.start(run, facts, self.without, FINISHED),
+        ]
+        return Proposal(run, stages, Prompt.CLUSTER_NAME, summary=summary, around=checked_again, health=run.cluster)
 
-    def _offer_undo(self, run: Run, inventory: Cluster, with_data: int) -> None:
-        if with_data >= quorum(len(inventory.etcd_members)):  # fewer members cannot start with their former data
-            run.request = replace(run.request, rollback=command_without(UNDO, self.without))
+    def _propose_completion(self, run: Run, inventory: Cluster, earlier: Earlier) -> Proposal[RecoverySummary]:
+        # The command that resumes an earlier release's recovery does not name the abandoned hosts.
+        former = [
+            name for name in run.unreachable if run.cluster.host(name).is_etcd and name not in earlier.record.members
+        ]
+        without = (*self.without, *former)
+        run = _offering_undo(abandoning(run, former), inventory, len(earlier.with_previous_data), without)
+        return propose_completion(run, inventory, earlier, without, RecoverySummary(earlier.record, earlier, without))
 
     def _require_outage(
-        self, run: Run, inventory: Cluster, reachable: Mapping[str, Connection], status: Status
+        self, run: Run, reachable: Hosts, status: Status, earlier: Earlier | None, lost: Collection[str]
     ) -> None:
-        """Raise unless the cluster is down, and exactly the hosts in `without` are lost."""
-        earlier = self.earlier
+        """Raise unless the cluster is down, and exactly the `lost` hosts are."""
         try:
             require_no_quorum(status, unfinished=bool(earlier and earlier.is_provisional))
         except PreflightFailed as error:
-            if earlier and earlier.is_replaced and earlier.is_taken_over(run):
+            if earlier and earlier.is_replaced and earlier.is_taken_over:
                 error.hint = Advice("{} ends the unfinished restore, and keeps the current data", "resume")
-            elif any(one.kind in RESTORES for one in run.taken_over):
-                lost = [name for name in self.without if name not in reachable]  # the quorum may need the others
-                error.hint = Advice("{} rolls back what is unfinished", command_without(UNDO, lost))
+            elif any(operation.kind in RESTORES for operation in run.taken_over):
+                absent = [
+                    name for name in self.without if name not in reachable.connections
+                ]  # the quorum may need the others
+                error.hint = Advice("{} rolls back what is unfinished", command_without(UNDO, absent))
             raise
         if run.unreachable:
             raise HostsFailed(
-                "some hosts cannot be reached; nothing was changed",
+                "some hosts cannot be reached",
                 [*run.unreachable.values()],
                 hint="bring them back if you can. A host behind a network partition may still be serving: only if they"
                 " are powered off and will not return with their data, " + advice_on_loss(run, run.request.arguments),
             )
-        require_lost(inventory, {*self.without} - {*self.reinstalled}, reachable, status)
+        require_lost(reachable.cluster, lost, reachable.connections, status)
 
-    def _sources(self, run: Run, seen: Mapping[str, Facts], emptied: Collection[str]) -> dict[str, PurePosixPath]:
+    def _sources(
+        self, run: Run, facts: Mapping[str, Facts], emptied: Collection[str], earlier: Earlier | None
+    ) -> dict[str, PurePosixPath]:
         """Return the directory with each member's data, which an interrupted restore or recovery may have moved."""
-        earlier, members = self.earlier, member_setups(run.cluster, run.connections)
+        members = member_setups(run.cluster, run.connections)
         current = {name: member.data / "member" for name, member in members.items()}
         if earlier is None or not earlier.is_provisional:
-            return {name: path for name, path in current.items() if seen[name][HAS_DATA] and name not in emptied}
+            return {name: path for name, path in current.items() if facts[name][HAS_DATA] and name not in emptied}
         aside, survivor = earlier.record.aside / "member", earlier.record.survivor
         previous = {
             name: member.data / aside if name in earlier.aside else current[name]
@@ -176,29 +184,43 @@ class Recover:
             return {survivor: previous[survivor]} if survivor in previous else copies or previous
         return previous or copies
 
-    def _fetch_newest(self, run: Run, seen: Mapping[str, Facts], emptied: Collection[str], snapshot: Path) -> Survivor:
-        """Examine the members' data and choose one's. Except in a dry run, fetch it into the file `snapshot`."""
-        data, hosts = self._sources(run, seen, emptied), run.connections
-        on_all(data, lambda name, member: _require_scratch_space(hosts[name], seen[name], member))
-        with ExitStack() as stack:
-            scratches = {name: stack.enter_context(host_scratch(hosts[name], 0)) for name in data if not run.dry_run}
 
-            def examine(name: str, member: PurePosixPath) -> Survivor:
-                with reported_phase(run.emit, "examine", name):
-                    if run.dry_run:
-                        is_aside = self.earlier and member.parent.match(str(self.earlier.record.aside))
-                        status = None if is_aside else seen[name][etcd.STATUS]
-                        survivor = survivors.read_survivor(hosts[name], member)
-                        return replace(survivor, revision=status.revision if status else 0)
-                    return survivors.take_snapshot(scratches[name], _etcd_binaries(run, scratches[name]), member)
+def _record(run: Run, chosen: Survivor) -> RestoreRecord:
+    members = tuple(host.name for host in run.cluster.etcd_members)
+    backup = f"the data of {chosen.host}"
+    return RestoreRecord(backup=backup, run=run.owner.run, began=current_time(), survivor=chosen.host, members=members)
 
-            self.survivors = tuple(on_all(data, examine).values())
-            chosen = survivors.choose_survivor(self.survivors, self.survivor)
-            require_free_space(chosen.db_bytes, seen, run.cluster)
+
+def _offering_undo(run: Run, inventory: Cluster, with_data: int, without: Collection[str]) -> Run:
+    can_start = with_data >= quorum(len(inventory.etcd_members))  # fewer members cannot start with their former data
+    return run.with_rollback(command_without(UNDO, without)) if can_start else run
+
+
+@contextmanager
+def _examining(
+    run: Run, facts: Mapping[str, Facts], data: Mapping[str, PurePosixPath], earlier: Earlier | None
+) -> Iterator[tuple[tuple[Survivor, ...], Callable[[Survivor, Path], None]]]:
+    """Yield the members whose `data` was examined, and a function that fetches one's snapshot. A dry run takes none."""
+    hosts = run.connections
+    on_all(data, lambda name, member: _require_scratch_space(hosts[name], facts[name], member))
+    with ExitStack() as stack:
+        scratches = {name: stack.enter_context(host_scratch(hosts[name], 0)) for name in data if not run.dry_run}
+
+        def examine(name: str, member: PurePosixPath) -> Survivor:
+            with reported_phase(run.emit, "examine", name):
+                if run.dry_run:
+                    is_aside = earlier and member.parent.match(str(earlier.record.aside))
+                    status = None if is_aside else facts[name][etcd.STATUS]
+                    survivor = survivors.read_survivor(hosts[name], member)
+                    return replace(survivor, revision=status.revision if status else 0)
+                return survivors.take_snapshot(scratches[name], _etcd_binaries(run, scratches[name]), member)
+
+        def fetch(chosen: Survivor, snapshot: Path) -> None:
             if scratches:
                 with reported_phase(run.emit, "fetch", chosen.host):
                     scratches[chosen.host].take_file(survivors.SNAPSHOT, snapshot)
-        return chosen
+
+        yield tuple(on_all(data, examine).values()), fetch
 
 
 def _require_scratch_space(host: Connection, facts: Facts, member: PurePosixPath) -> None:
@@ -209,7 +231,7 @@ def _require_scratch_space(host: Connection, facts: Facts, member: PurePosixPath
     if space.free_bytes < needed:
         raise PreflightFailed(
             f"{host.name}: {space.mount} has {space.free_bytes >> 20} MiB free, and a copy of etcd's data needs"
-            f" {needed >> 20} MiB; nothing was changed",
+            f" {needed >> 20} MiB",
             hint=f"free up space there, but keep {member}",
         )
 
@@ -225,7 +247,7 @@ def _etcd_binaries(run: Run, scratch: HostScratch) -> PurePath:
     return scratch.directory
 
 
-def _warn_of_alternatives(run: Run, recovery: Recover, chosen: Survivor, needed: int) -> None:
+def _warn_of_alternatives(run: Run, recovery: RecoverySummary, chosen: Survivor, needed: int) -> None:
     """Warn if starting the members may be enough, or if backups are newer than the chosen data."""
     cluster, emit = run.cluster, run.emit
     intact = [one.host for one in recovery.survivors if not one.log_error and one.log.cluster == chosen.log.cluster]

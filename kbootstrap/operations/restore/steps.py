@@ -4,23 +4,19 @@ Every script checks the current state, because it may run a second time. Old dat
 """
 
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
 
 from kbootstrap.backups.serving.replay import APISERVER_LEASES
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.daemons import DAEMONS
 from kbootstrap.components.etcd.member_setup import MemberSetup, initial_cluster
-from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
-from kbootstrap.components.node import kubelet
-from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
+from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.records.restore_record import DONE, ETCD_DROP_IN, IN_PROGRESS, RestoreRecord
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step, quote, write_file
-from kbootstrap.steps.unit import Unit
 
 STAGE = STATE_DIR / "restore"
 SNAPSHOT = STAGE / "etcd.db"
@@ -35,9 +31,10 @@ STOPPED_UNITS = tuple(
 ALWAYS = "false"
 """The `unless` condition of steps that must always run, because earlier phases of the plan make them necessary."""
 
-_START_KUBELET = f"! systemctl cat {kubelet.UNIT} >/dev/null 2>&1 || systemctl start --no-block {kubelet.UNIT}"
 
 Members = Mapping[str, MemberSetup]
+PhaseSteps = Callable[[HostContext, RestoreRecord, Members], list[Step]]
+"""Returns a host's steps in a phase of playbooks/restore.yml or restore-undo.yml."""
 
 
 def fence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
@@ -63,23 +60,12 @@ for unit in {units}; do
 done"""
     active = f"systemctl show --property=ActiveState --value {units} | grep -qvxE '(inactive|failed|)'"
     steps.append(Command("stop the services that use the API", stop, unless=f"! {active}"))
-    if ctx.host.is_control_plane and not (layout := layout_of(ctx.cluster)).converges:
-        steps.append(_always("stop the control plane's static pods", *map(layout.halt, CONTROL_PLANE_UNITS)))
     return steps
 
 
-def _always(title: str, *lines: str) -> Step:
+def always(title: str, *lines: str) -> Step:
+    """Return a step whose script always runs, and is not shown."""
     return Command(title, "\n".join(lines), unless=ALWAYS, shown=False)
-
-
-def _start_etcd(ctx: HostContext) -> Step:
-    """Start the member. It was running at planning time and has been stopped since, so a Unit step would not."""
-    layout = layout_of(ctx.cluster)
-    if layout.converges:
-        return _always("start etcd", layout.start(etcd.UNIT))
-    # A new kubelet has also forgotten the back-off of a member that kept crashing.
-    reset = f"systemctl reset-failed {etcd.UNIT} 2>/dev/null || true"
-    return _always("start etcd", reset, layout.start(etcd.UNIT), _START_KUBELET)
 
 
 def move_data_aside(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
@@ -98,24 +84,11 @@ if [ -e {directory}/moved ] || [ -d {directory}/member ]; then name=unused-{reco
 [ ! -d {data}/member ] || mv -T {data}/member {directory}/$name
 sync {directory}
 touch {directory}/moved {moved}"""
-    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {moved} ]")]
+    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {moved} ]", effects=etcd.STOPS)]
 
 
-def restore_member(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
-    """Return the steps that restore the snapshot and start the member. kbootstrap's own is configured first."""
-    if not layout_of(ctx.cluster).converges:
-        return [_restore_snapshot(ctx, record, members), _start_etcd(ctx)]
-    steps = etcd.etcd(ctx)
-    return [
-        *(step for step in steps if not isinstance(step, Unit)),
-        _restore_snapshot(ctx, record, members),
-        _skip_corruption_check(),
-        *(step for step in steps if isinstance(step, Unit)),
-        _start_etcd(ctx),
-    ]
-
-
-def _restore_snapshot(ctx: HostContext, record: RestoreRecord, members: Members) -> Step:
+def restore_snapshot(ctx: HostContext, record: RestoreRecord, members: Members) -> Step:
+    """Return the step that creates the member's data from the snapshot, as a part of a new etcd cluster."""
     member = members[ctx.host.name]
     data, work = member.data, member.data / ".restoring"
     token = f"{ctx.cluster.name}-{record.id}"  # distinguishes the new cluster's members from earlier ones
@@ -139,24 +112,8 @@ sync {data}"""
     )
 
 
-def _skip_corruption_check() -> Step:
-    """Disable etcd's initial corruption check until the restore has finished.
-
-    Members that start together respond to each other only after that check, so each would wait 6 s per peer (etcd 3.6,
-    InitialCheck; 13 s measured). The phase `in-step` compares their hashes instead.
-    """
-    script = f"""\
-mkdir -p {ETCD_DROP_IN.parent}
-{{ printf '[Service]\\nExecStart=\\n'
-  sed -n '/^ExecStart=/,/[^\\\\]$/p' {unit_path(etcd.UNIT)} |
-    sed 's/\\(InitialCorruptCheck\\|initial-corrupt-check\\)=true/\\1=false/'
-}} >{ETCD_DROP_IN}
-systemctl daemon-reload"""
-    return Command("start etcd's members together", script, unless=ALWAYS)
-
-
-def move_data_back(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
-    """Return the steps that put back etcd's data from before the restore, and keep the restored data aside."""
+def move_data_back(ctx: HostContext, record: RestoreRecord, members: Members) -> Step:
+    """Return the step that puts back etcd's data from before the restore, and keeps the restored data aside."""
     data = members[ctx.host.name].data
     directory = data / record.aside
     script = f"""\
@@ -168,11 +125,7 @@ if [ -e {directory}/moved ] || [ -d {directory}/member ]; then
   sync {data}
   rm -f {directory}/moved
 fi"""
-    return [
-        Command(f"put etcd's data back from {directory}", script, unless=ALWAYS),
-        *([_skip_corruption_check()] if layout_of(ctx.cluster).converges else []),
-        _start_etcd(ctx),
-    ]
+    return Command(f"put etcd's data back from {directory}", script, unless=ALWAYS, effects=etcd.STOPS)
 
 
 def unfence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
@@ -186,13 +139,6 @@ def unfence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[
     if ctx.host.is_control_plane:
         script = f"rm -f {FENCE}\nrmdir {FENCE.parent} 2>/dev/null || true\nsystemctl daemon-reload"
         steps.append(Command("unfence the apiserver", script, unless=ALWAYS))
-    if not (layout := layout_of(ctx.cluster)).converges:  # no `up` follows
-        pods = map(layout.start, CONTROL_PLANE_UNITS if ctx.host.is_control_plane else ())
-        enabled = f"""\
-for unit in {" ".join(STOPPED_UNITS)}; do
-  [ "$(systemctl is-enabled $unit 2>/dev/null)" != enabled ] || systemctl start --no-block $unit
-done"""
-        steps.append(_always("start what was stopped", *pods, _START_KUBELET, enabled))
     return steps
 
 
@@ -210,8 +156,3 @@ FINISHED = f"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}"
 """Shell command that records a restore as finished."""
 UNDONE = f"rm -f {IN_PROGRESS} {DONE}"
 """Shell command that removes the records of a restore."""
-
-PHASES: Mapping[str, Callable[[HostContext, RestoreRecord, Members], list[Step]]] = MappingProxyType(
-    {"fence": fence, "aside": move_data_aside, "etcd": restore_member, "back": move_data_back, "unfence": unfence}
-)
-"""Step builders by phase in playbooks/restore.yml and playbooks/restore-undo.yml. Their other phases use components."""

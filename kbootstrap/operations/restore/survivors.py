@@ -18,11 +18,14 @@ from kbootstrap.backups.serving.etcd import QUICK_ELECTION, QUOTA_BYTES, START_S
 from kbootstrap.backups.serving.maintenance import COPY_SECONDS, disarm_alarms, save_compacted
 from kbootstrap.backups.serving.on_host import HostScratch
 from kbootstrap.backups.serving.scratch import Rejected
+from kbootstrap.components.etcd.member_setup import member_setups
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, parse_segment
+from kbootstrap.operations.restore.earlier import Earlier
 from kbootstrap.operations.restore.wal import LogEnd, read_log_end
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 
@@ -158,13 +161,13 @@ def choose_survivor(survivors: Sequence[Survivor], wanted: str | None = None) ->
     if not usable:
         anyway = f"; `--from {intact[0].host}` uses the data of that host" if intact else ""
         raise PreflightFailed(
-            f"{f'{wanted} has no' if wanted else 'no reachable host has'} usable etcd data; nothing was changed",
+            f"{f'{wanted} has no' if wanted else 'no reachable host has'} usable etcd data",
             problems,
             hint=Advice("if a disk is not mounted, mount it; otherwise restore a backup ({})", "restore") + anyway,
         )
     if len({one.log.cluster for one in usable} - {0}) > 1:
         raise PreflightFailed(
-            "the hosts have the data of different etcd clusters; nothing was changed",
+            "the hosts have the data of different etcd clusters",
             problems,
             hint="some were left out of an earlier restore or recovery: name a host with current data with `--from`",
         )
@@ -195,3 +198,13 @@ def _newer_at(cluster: str, survivor: Survivor, source: Source, emit: Sink) -> s
     times += filter(None, (backup_time(cluster, name) for name in list_complete(source, emit)))
     newest = max(times, default=survivor.written)
     return f"data from {newest:%Y-%m-%d %H:%M:%S} UTC" if newest > survivor.written + _MARGIN else ""
+
+
+def previous_clusters(run: Run, earlier: Earlier) -> dict[str, int]:
+    """Return the ID of the etcd cluster in each host's data from before the restore; 0 if it has no WAL."""
+    members = member_setups(run.cluster, run.connections)
+    places = {name: earlier.record.aside if name in earlier.aside else "" for name in earlier.with_previous_data}
+    return {
+        name: read_survivor(run.connections[name], members[name].data / place / "member").log.cluster
+        for name, place in places.items()
+    }

@@ -2,9 +2,8 @@
 
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 
-from kbootstrap.components.etcd.member_setup import member_setups
 from kbootstrap.errors import (
     Advice,
     PreflightFailed,
@@ -15,22 +14,21 @@ from kbootstrap.hosts.connect import require_all
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
-from kbootstrap.operations.restore.earlier import Earlier, read_earlier
+from kbootstrap.operations.restore.decision import Action, UndoWanted, next_action
+from kbootstrap.operations.restore.earlier import Earlier
+from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.stages import (
     any_hosts,
     command_without,
-    data_stages,
-    gather,
-    hosts_keys,
+    observe,
+    plan_replacement,
     require_reachable,
-    skip_hosts,
+    skipping,
 )
-from kbootstrap.operations.restore.start import start_stages
 from kbootstrap.operations.restore.steps import STAGE, UNDONE
-from kbootstrap.operations.restore.survivors import read_survivor
-from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.restore.survivors import previous_clusters
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.records.admission import RESTORES
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.parallel import on_all
 
@@ -43,13 +41,14 @@ watch, and client-go does not list again after a refused connection (reflector.g
 """
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Undo:
-    """Puts back etcd's data from before the last restore. The hosts in `without` are skipped, and remain members."""
+    """Puts back etcd's data from before the last restore. The hosts in `without` are skipped, and remain members.
+
+    Its summary is the restore that is undone; None if the unfinished one has not touched etcd, or is already undone.
+    """
 
     without: tuple[str, ...] = ()
-    earlier: Earlier | None = field(init=False, default=None)
-    """The restore that is undone; None if the unfinished one has not touched etcd, or is already undone."""
 
     @property
     def request(self) -> Request:
@@ -58,33 +57,26 @@ class Undo:
     def needs(self, cluster: Cluster) -> Needs:
         return any_hosts(cluster, self.without)
 
-    def propose(self, run: Run) -> Proposal:
-        skip_hosts(run, self.without)
-        earlier = read_earlier(run)
-        is_unfinished = any(one.kind in RESTORES for one in run.taken_over)
-        if is_unfinished and (earlier is None or (earlier.is_replaced and not earlier.is_taken_over(run))):
-            return Proposal([_discard_snapshot(run)])  # the restore before it must stay
-        if earlier is None:
+    def propose(self, run: Run) -> Proposal[Earlier | None]:
+        run, installation = skipping(run, self.without), installation_of(run.cluster)
+        observed = observe(run)
+        decision, earlier = next_action(observed, UndoWanted()), observed.earlier
+        if decision.action == Action.DISCARD:
+            return Proposal(run, [action("discard", "remove the snapshot", _discard_snapshot)])
+        if earlier is None or decision.action == Action.REFUSE_NOTHING_TO_UNDO:
             require_all(run.unreachable)
             raise PreflightFailed("no restore was started on these hosts; there is nothing to undo")
-        if not layout_of(run.cluster).converges:
-            _require_complete_members(run, earlier)
-        joined = _joined_since(run, earlier)
-        _require_quorum(
-            run, replace(earlier, with_data=earlier.with_data - {*joined}), (*self.without, *run.unreachable)
-        )
-        if joined:
-            raise PreflightFailed(
-                f"etcd on {named(joined)} was set up after the restore, and has no earlier data; nothing was changed",
-                hint=_advice_without(run, joined),
-                code="undo-no-quorum",
-            )
+        if (intact := installation.intact_members(run, earlier)) is not None:
+            _require_intact(run, earlier, intact)
+        _require_previous_data(run, earlier, self.without)
         require_reachable(run, run.request.arguments)
-        self.earlier, gathered = earlier, gather(run, preflight=False, goes_back=True)
-        record = earlier.record.model_copy(update={"undoing": True})
-        stages = data_stages(run, "restore-undo", gathered, hosts_keys(run.cluster, gathered), record)
-        stages += start_stages(run, gathered, (), UNDONE)
-        return Proposal(stages, Prompt.CLUSTER_NAME, around=lambda: _warning_afterward(run), health=run.cluster)
+        run, facts = installation.gather(run, preflight=False, goes_back=True)
+        record, pki = earlier.record.model_copy(update={"undoing": True}), installation.current_keys(run, facts)
+        run, replacement, unfence = plan_replacement(run, installation, "restore-undo", facts, pki, record)
+        stages = [*replacement, unfence, *installation.start(run, facts, (), UNDONE)]
+        return Proposal(
+            run, stages, Prompt.CLUSTER_NAME, summary=earlier, around=_warning_afterward, health=run.cluster
+        )
 
 
 @contextmanager
@@ -93,11 +85,28 @@ def _warning_afterward(run: Run) -> Iterator[None]:
     run.emit(Note(STALE_WATCH_WARNING, level="warning"))
 
 
-def _discard_snapshot(run: Run) -> Stage:
-    def discard() -> None:
-        on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
+def _discard_snapshot(run: Run) -> None:
+    on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
 
-    return action(run, "discard", "remove the snapshot", discard)
+
+def _require_previous_data(run: Run, earlier: Earlier, without: Collection[str]) -> None:
+    """Raise PreflightFailed unless the former etcd cluster can start again on the run's hosts."""
+    joined = _joined_since(run, earlier)
+    _require_quorum(run, replace(earlier, with_data=earlier.with_data - {*joined}), (*without, *run.unreachable))
+    if joined:
+        raise PreflightFailed(
+            f"etcd on {named(joined)} was set up after the restore, and has no earlier data",
+            hint=_advice_without(run, joined),
+            code="undo-no-quorum",
+        )
+
+
+def _require_intact(run: Run, earlier: Earlier, intact: frozenset[str]) -> None:
+    """Raise PreflightFailed if a member other than the `intact` ones had lost its data before the restore."""
+    _require_quorum(run, replace(earlier, aside=intact, with_data=intact), (*run.cluster.away, *run.unreachable))
+    if lost := [host.name for host in run.cluster.etcd_members if host.name in run.connections.keys() - intact]:
+        message = f"etcd on {named(lost)} had no data before the restore"
+        raise PreflightFailed(message, hint=_advice_without(run, lost), code="undo-no-quorum")
 
 
 def _joined_since(run: Run, earlier: Earlier) -> list[str]:
@@ -105,27 +114,8 @@ def _joined_since(run: Run, earlier: Earlier) -> list[str]:
     untouched = sorted(earlier.with_data - earlier.moved)
     if not (untouched and earlier.is_replaced and earlier.moved):
         return []
-    ids = _previous_clusters(run, earlier)
+    ids = previous_clusters(run, earlier)
     return [name for name in untouched if ids[name] not in {ids[one] for one in earlier.aside}]
-
-
-def _previous_clusters(run: Run, earlier: Earlier) -> dict[str, int]:
-    """Return the ID of the etcd cluster in each host's data from before the restore; 0 if it has no WAL."""
-    members = member_setups(run.cluster, run.connections)
-    places = {name: earlier.record.aside if name in earlier.aside else "" for name in earlier.with_previous_data}
-    return {
-        name: read_survivor(run.connections[name], members[name].data / place / "member").log.cluster
-        for name, place in places.items()
-    }
-
-
-def _require_complete_members(run: Run, earlier: Earlier) -> None:
-    """Raise PreflightFailed if a member had lost its data. No `up` follows that would make it join again."""
-    intact = frozenset(name for name, cluster in _previous_clusters(run, earlier).items() if cluster)
-    _require_quorum(run, replace(earlier, aside=intact, with_data=intact), (*run.cluster.away, *run.unreachable))
-    if lost := [one.name for one in run.cluster.etcd_members if one.name in run.connections.keys() - intact]:
-        message = f"etcd on {named(lost)} had no data before the restore; nothing was changed"
-        raise PreflightFailed(message, hint=_advice_without(run, lost), code="undo-no-quorum")
 
 
 def _advice_without(run: Run, hosts: list[str]) -> Advice:
@@ -150,7 +140,7 @@ def _require_quorum(run: Run, earlier: Earlier, without: Collection[str]) -> Non
         hint = Advice("{} starts a new etcd cluster from that data", command_without(("recover",), without))
     raise PreflightFailed(
         f"cannot undo the restore: data from before the restore is on {holders} of {members} members,"
-        " which is not a quorum of etcd; nothing was changed",
+        " which is not a quorum of etcd",
         hint=(f"bring back {named(run.unreachable)} if you can; otherwise, " if run.unreachable else "") + hint,
         code="undo-no-quorum",
     )

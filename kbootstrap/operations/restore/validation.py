@@ -1,22 +1,20 @@
 """Decide whether a backup can be restored on these hosts, and what would be lost."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.backups.archives.manifest import Manifest
-from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.etcd.alarms import NOSPACE_THRESHOLD
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.disks import DiskSpace
-from kbootstrap.layouts.catalogue import OWN, layout_of
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.policy.membership import quorum
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.restore.steps import STAGE
 from kbootstrap.records.restore_record import BUMP_REVISION
 
@@ -32,13 +30,15 @@ ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, HAS_WAL, *SPACES.values())
 """The facts to read from etcd and control-plane hosts."""
 
 
-def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster) -> None:
+def require_free_space(
+    db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster, data_space: Callable[[Cluster, Host, Facts], DiskSpace]
+) -> None:
     """Raise PreflightFailed unless every etcd host has free space for the database, and etcd's quota too."""
-    quota, converges = etcd.quota_bytes(cluster), layout_of(cluster).converges
+    quota = etcd.quota_bytes(cluster)
     if quota and db_bytes > quota * NOSPACE_THRESHOLD:
         raise PreflightFailed(
             f"the compacted database has {db_bytes >> 20} MiB, and etcd rejects writes at its quota of"
-            f" {quota >> 20} MiB; nothing was changed",
+            f" {quota >> 20} MiB",
             hint=f"set `etcd: {{quota_bytes: {2 * db_bytes}}}` in the inventory, and run the command again",
             code="etcd-quota",
         )
@@ -46,9 +46,7 @@ def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluste
     for host in cluster.etcd_members:
         needed: dict[str, int] = {}
         free: dict[str, int] = {}
-        is_new = converges and not disks.ETCD.placement(cluster, host, seen[host.name]).has_daemon
-        data = DiskSpace(disks.ETCD.location(cluster, host)) if is_new else SPACES[etcd.DATA]
-        for fact in (data, SPACES[STAGE]):
+        for fact in (data_space(cluster, host, seen[host.name]), SPACES[STAGE]):
             space = seen[host.name][fact]
             needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
             free[space.mount] = space.free_bytes
@@ -59,18 +57,19 @@ def require_free_space(db_bytes: int, seen: Mapping[str, Facts], cluster: Cluste
         ]
     if problems:
         raise PreflightFailed(
-            "not enough free space for the restored data; nothing was changed",
+            "not enough free space for the restored data",
             problems,
             hint="free up space on these hosts; the old data is kept, so the restore needs room for both",
         )
 
 
-def recovery_advice(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster) -> str:
+def recovery_advice(
+    manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, serves: Callable[[int, int], bool]
+) -> str:
     """Return advice to use `recover` if etcd has no quorum and a member may be newer than the backup; else ""."""
     states = {host.name: seen[host.name][STATUS] for host in cluster.etcd_members}
     leaderless = {name: state for name, state in states.items() if not (state and state.leader)}
-    # kubeadm's first member leads an empty cluster of its own when it has lost its data.
-    if len(states) - len(leaderless) >= (1 if layout_of(cluster).converges else quorum(len(states))):
+    if serves(len(states) - len(leaderless), len(states)):
         return ""
     for name, state in leaderless.items():
         if state is None and seen[name][HAS_WAL]:

@@ -3,11 +3,10 @@
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime
-from pathlib import Path
 
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.serving.versions import can_read, require_versions
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
@@ -16,7 +15,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import playbook_stage
 from kbootstrap.pki.ca import Pki
 from kbootstrap.planning.artifacts import release_of
-from kbootstrap.planning.initial_facts import InitialFacts
+from kbootstrap.planning.component import Scope
 from kbootstrap.planning.planner import build_plan
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import VERSIONS, installed_versions
@@ -34,20 +33,22 @@ def version_for(run: Run, manifest: Manifest) -> str:
     return "" if can_read(installed, wanted) else str(wanted)
 
 
-def switch_version(run: Run, text: str) -> None:
-    """Let the run install this version of Kubernetes on all hosts, which ends an unfinished upgrade."""
-    version = Version.parse(text)
-    run.cluster = replace(run.cluster, kubernetes=version, inventory=text_with_version(run.cluster.inventory, version))
-    run.taken_over += tuple(one for one in run.unfinished if one.kind == Kind.UPGRADE)
-
-
-def delivery_stage(run: Run, gathered: Mapping[str, InitialFacts], pki: Pki) -> Stage:
+def delivery_stage(run: Run, facts: Mapping[str, Facts], pki: Pki) -> Stage:
     """Return the stage that puts the binaries of the run's version on the hosts, while the cluster still serves."""
     playbook = builtin_playbook("downgrade")
     phases = tuple(phase for phase in playbook.phases if phase.phase.startswith("deliver"))
     playbook = playbook.model_copy(update={"phases": phases})
-    plan_ctx = build_plan(run.cluster, run.connections, gathered, playbook, Path(), run.emit, pki=pki)
-    return playbook_stage(run, run.cluster, plan_ctx)
+    return playbook_stage(
+        run, run.cluster, build_plan(Scope(run.cluster, run.connections, facts, playbook, run.emit, pki=pki))
+    )
+
+
+def with_version(run: Run, text: str) -> Run:
+    """Let the run install this version of Kubernetes on all hosts, which ends an unfinished upgrade."""
+    version = Version.parse(text)
+    cluster = replace(run.cluster, kubernetes=version, inventory=text_with_version(run.cluster.inventory, version))
+    upgrades = (operation for operation in run.unfinished if operation.kind == Kind.UPGRADE)
+    return replace(run, cluster=cluster, taken_over=(*run.taken_over, *upgrades))
 
 
 def require_compatible(run: Run, manifest: Manifest) -> None:

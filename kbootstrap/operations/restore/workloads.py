@@ -37,7 +37,7 @@ def plan_cronjobs(
         api.send("PATCH", CRONJOBS.path(*name.split("/")), {"spec": {"suspend": True}})
         key = f"/registry/{CRONJOBS.plural}/{name}"
         values[key] = dict(etcd.member.client.get(key).entries)[key]
-    return [action(run, "cronjobs", "suspend the CronJobs", lambda: _put(run, values))], [
+    return [action("cronjobs", "suspend the CronJobs", lambda run: _put(run, values))], [
         f"These CronJobs are suspended: {', '.join(names)}. To resume one, which also starts a run that it has missed:"
         """ kubectl -n NAMESPACE patch cronjob NAME -p '{"spec":{"suspend":false}}'"""
     ]

@@ -1,7 +1,7 @@
 """Access to the Kubernetes API and to etcd during a rotation, through the hosts."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import zip_longest
 
@@ -9,7 +9,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CommandFailed
 from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.kubernetes.api import TRIES, with_credentials
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.hosts.connected import Hosts
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -22,11 +22,8 @@ _BATCH = 500
 
 
 @dataclass(frozen=True, slots=True)
-class Hosts:
-    """The connections to all hosts of a cluster."""
-
-    cluster: Cluster
-    connections: Mapping[str, Connection]
+class RotationHosts(Hosts):
+    """All hosts of a cluster, with the requests that a rotation sends through them."""
 
     @property
     def control_plane(self) -> Connection:

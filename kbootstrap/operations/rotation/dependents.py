@@ -13,7 +13,7 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.certificates import PRINT_CERTIFICATES, parse_printed_certificates
 from kbootstrap.facts.installed.tokens import pods_signed_by, signing_key
-from kbootstrap.operations.rotation.api import RESUME_HINT, Hosts
+from kbootstrap.operations.rotation.api import RESUME_HINT, RotationHosts
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.pem import certificates, is_signed_by
 from kbootstrap.pki.replacement import replaced_ids, stranded_before
@@ -26,7 +26,7 @@ _TOKEN_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - a type of Se
 _OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"
 
 
-def clients(hosts: Hosts, record: RotationRecord) -> list[str]:
+def clients(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """Describe the credentials that stop working when the old keys are dropped, and that only their users can renew."""
     found = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
     if Key.SERVICE_ACCOUNT in record.pairs:
@@ -35,20 +35,20 @@ def clients(hosts: Hosts, record: RotationRecord) -> list[str]:
     return found
 
 
-def renew_token_secrets(hosts: Hosts, record: RotationRecord) -> None:
+def renew_token_secrets(hosts: RotationHosts, record: RotationRecord) -> None:
     """Remove old tokens from service account token Secrets, so that the controller-manager issues new ones."""
     names = (name.split("/") for name in old_token_secrets(hosts, record))
     hosts.patch([f"/api/v1/namespaces/{space}/secrets/{name}" for space, name in names], {"data": {"token": None}})
 
 
-def old_token_secrets(hosts: Hosts, record: RotationRecord) -> list[str]:
+def old_token_secrets(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """The names of the service account token Secrets without a token from the new key, also those from a backup."""
     new = key_ids(record.pairs[Key.SERVICE_ACCOUNT].new)
     listed = hosts.list("secrets", (".data.token",), f"type={_TOKEN_TYPE}")
     return [name for name, token in listed if signing_key(base64.b64decode(token).decode(errors="replace")) not in new]
 
 
-def old_token_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
+def old_token_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """The names of the running pods that have a mounted token from the old key."""
     old = replaced_ids(record.pairs[Key.SERVICE_ACCOUNT])
     nodes = {host.name: hosts.connections[host.name] for host in hosts.cluster.nodes}
@@ -58,7 +58,7 @@ def old_token_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
     return [name for name, uid, deleted in pods if uid in uids and not deleted]
 
 
-def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
+def stranded_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """The names of the running pods that lose the API at the switch, unless they read the cluster's CA again."""
     moment = stranded_before(record, datetime.now(UTC))
     if moment is None:
@@ -74,13 +74,13 @@ def stranded_pods(hosts: Hosts, record: RotationRecord) -> list[str]:
     ]
 
 
-def restart_dns(hosts: Hosts) -> None:
+def restart_dns(hosts: RotationHosts) -> None:
     """Replace the pods of CoreDNS, so that they read the cluster's CA again."""
     restart = kubectl(f"--namespace=kube-system rollout restart {DNS_WORKLOADS}")
     hosts.output(hosts.control_plane, restart, "CoreDNS cannot be restarted")
 
 
-def _kubeconfigs(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
+def _kubeconfigs(hosts: RotationHosts, record: RotationRecord) -> Iterator[str]:
     if Key.CA in record.pairs:
         old = replaced_ids(record.pairs[Key.CA])
         for issued in valid_kubeconfigs(hosts.cluster, hosts.connections):
@@ -89,7 +89,7 @@ def _kubeconfigs(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
         yield "kubeconfigs from kbootstrap 0.3 or earlier, and other unrecorded client certificates"
 
 
-def _secrets_with_certificates(hosts: Hosts, record: RotationRecord) -> Iterator[str]:
+def _secrets_with_certificates(hosts: RotationHosts, record: RotationRecord) -> Iterator[str]:
     """Describe the Secrets with a certificate from an old CA, also in a kubeconfig. No key leaves the host."""
     old = {key: list(certificates(pair.old)) for key, pair in record.pairs.items() if key != Key.SERVICE_ACCOUNT}
     if not old:

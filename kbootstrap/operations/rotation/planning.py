@@ -6,14 +6,14 @@ from datetime import UTC, datetime
 
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed
-from kbootstrap.events import Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki, pki_facts
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.rotation.api import Hosts
+from kbootstrap.operations.rotation.api import RotationHosts
 from kbootstrap.operations.rotation.dependents import clients, stranded_pods
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
@@ -49,7 +49,7 @@ def rotation_playbook() -> Playbook:
     return playbook.model_copy(update={"phases": tuple(phases)})
 
 
-def read_pki(hosts: Hosts) -> Pki:
+def read_pki(hosts: RotationHosts) -> Pki:
     """Read the cluster's keys. Raises PreflightFailed if it has none."""
     seen = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
     pki = gather_pki(hosts.cluster, seen, datetime.now(UTC))
@@ -60,14 +60,14 @@ def read_pki(hosts: Hosts) -> Pki:
     return pki
 
 
-def plan_rotation(hosts: Hosts, pki: Pki, name: str, emit: Sink) -> PlannedRotation:
+def plan_rotation(run: Run, hosts: RotationHosts, pki: Pki, name: str) -> PlannedRotation:
     """Plan the rotation `name`, or the rest of it. Changes nothing. Raises PreflightFailed and InvalidInput."""
     cluster, record, now = hosts.cluster, pki.rotation, datetime.now(UTC)
     if not record.in_progress:
         days, key_type = cluster.settings.certificates.authority_days, cluster.settings.service_accounts.key_type
         supplied = replacement_cas(pki, cluster, keys_named(name))
         record = begin_rotation(pki, name, supplied, cluster.name, now, days, key_type)
-    pending = _pending_changes(hosts, record, emit)
+    pending = _pending_changes(run, record)
     try:
         affected, stranded = tuple(clients(hosts, record)), tuple(stranded_pods(hosts, record))
     except KbootstrapError as error:  # the rotation may be what brings the API back
@@ -76,11 +76,11 @@ def plan_rotation(hosts: Hosts, pki: Pki, name: str, emit: Sink) -> PlannedRotat
     return PlannedRotation(record, pki.rotation.in_progress, replaced, affected, pending, stranded)
 
 
-def _pending_changes(hosts: Hosts, record: RotationRecord, emit: Sink) -> tuple[str, ...]:
+def _pending_changes(run: Run, record: RotationRecord) -> tuple[str, ...]:
     """Run the checks of `up`, and describe its changes. There is no such plan with an expired CA."""
     if any(pair.expired for pair in record.pairs.values()):
         return ()
-    plan = check_and_plan(hosts.cluster, hosts.connections, PlaybookRequest(rotation_playbook()), emit).plan
+    plan = check_and_plan(run, PlaybookRequest(rotation_playbook())).plan
     due = ((change.title, task.host) for task in plan.tasks for change in task.changes if not change.losses)
     by_title = grouped(due, lambda pair: pair[0])
     return tuple(f"{title}, on {named(host for _, host in pairs)}" for title, pairs in by_title.items())

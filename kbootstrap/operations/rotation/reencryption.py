@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.facts.kubernetes.api_requests import Resource, Resources
 from kbootstrap.layouts.catalogue import OWN
-from kbootstrap.operations.rotation.api import RESUME_HINT, Hosts
+from kbootstrap.operations.rotation.api import RESUME_HINT, RotationHosts
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers
 from kbootstrap.steps.step import quote
 
@@ -41,7 +41,7 @@ class StoredObject(NamedTuple):
     path: str
 
 
-def reencrypt(hosts: Hosts, config: Encryption, key: Provider, former_plugins: Providers = ()) -> int:
+def reencrypt(hosts: RotationHosts, config: Encryption, key: Provider, former_plugins: Providers = ()) -> int:
     """Rewrite the objects that another key than `key` or a former plugin encrypted, or that lack their encryption.
 
     Return their number. An empty patch suffices, as the apiserver stores a value again if its key is not the first.
@@ -72,7 +72,7 @@ def reencrypt(hosts: Hosts, config: Encryption, key: Provider, former_plugins: P
     return len(rewritten)
 
 
-def refresh_kms_values(hosts: Hosts, config: Encryption) -> Sequence[str]:
+def refresh_kms_values(hosts: RotationHosts, config: Encryption) -> Sequence[str]:
     """Rewrite the objects that a KMS encrypted with an earlier version of its key. Return those that were refused.
 
     The headers do not tell them apart, so all get the empty patch: the apiserver compares the key's ID.
@@ -85,7 +85,7 @@ def refresh_kms_values(hosts: Hosts, config: Encryption) -> Sequence[str]:
     return hosts.patch([found.path for found in objects if found], {})
 
 
-def _read_prefixes(hosts: Hosts) -> dict[str, tuple[str, Resource]]:
+def _read_prefixes(hosts: RotationHosts) -> dict[str, tuple[str, Resource]]:
     resources = read_facts(hosts.control_plane, (Resources(),))[Resources()]
     if resources is None:
         raise CheckFailed("the API does not respond", hint=RESUME_HINT)
@@ -97,7 +97,7 @@ def header(key: Provider) -> str:
     return f"{_HEADER}{key.kind}:{key.api_version}:{key.name}:"
 
 
-def stored_headers(hosts: Hosts) -> dict[str, str]:
+def stored_headers(hosts: RotationHosts) -> dict[str, str]:
     """Return the encryption header of each value in etcd, by key; empty for plain text. No value leaves the host."""
     failure = "etcd's data cannot be read"
     keys = hosts.output(hosts.etcd, f"{_GET} --prefix --keys-only {_PREFIX}", failure).split("\n\n")

@@ -5,9 +5,8 @@ Each stage is first recorded on the control-plane hosts, and then applied like `
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
 
 from kbootstrap.components.control_plane.pki import SECRET_MODE
 from kbootstrap.components.etcd.snapshot import DIRECTORY, snapshot_script
@@ -23,13 +22,12 @@ from kbootstrap.operations.backup.operations import take_backups
 from kbootstrap.operations.certificates.unlisted import membership_facts, unlisted_hosts
 from kbootstrap.operations.etcd_maintenance import Maintenance, maintenance_stage
 from kbootstrap.operations.rotation import dependents
-from kbootstrap.operations.rotation.api import Hosts
+from kbootstrap.operations.rotation.api import RotationHosts
 from kbootstrap.operations.rotation.planning import PlannedRotation, plan_rotation, read_pki, rotation_playbook
 from kbootstrap.operations.rotation.reencryption import reencrypt, refresh_kms_values
-from kbootstrap.operations.runner.converge import PlaybookRequest
+from kbootstrap.operations.runner.converge import PlaybookRequest, converge_now
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.operations.up import converge_now
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import SECRETS, secretbox
 from kbootstrap.pki.kms import former_plugins, without_plugins
@@ -52,23 +50,15 @@ _REVISION = "rotation-revision"
 """The key in the run's memory for the revision of the rotation record that the run began with."""
 
 
-@dataclass(slots=True)
+@dataclass(frozen=True, slots=True)
 class Rotate:
-    """Replaces the keys `name`. With `pause`, it stops before the old ones are dropped.
-
-    After the run, `record` has the stage that it reached, and `clients` what loses access or has lost it.
-    """
+    """Replaces the keys `name`. With `pause`, it stops before the old ones are dropped."""
 
     name: str
     pause: bool = False
     force: bool = False
     """Whether to go on although pods, token Secrets or nodes outside the inventory still depend on an old key."""
     backup: bool = True
-    planned: PlannedRotation | None = field(default=None, init=False)
-    """None if a resumed rotation has replaced its keys already."""
-    record: RotationRecord = field(init=False)
-    clients: tuple[str, ...] = field(default=(), init=False)
-    final_backup: str = field(default="", init=False)
 
     @property
     def request(self) -> Request:
@@ -77,33 +67,32 @@ class Rotate:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs()
 
-    def propose(self, run: Run) -> Proposal:
-        hosts = Hosts(run.cluster, run.connections)
+    def propose(self, run: Run) -> Proposal["Rotation"]:
+        hosts = RotationHosts(run.cluster, run.connections)
         pki = read_pki(hosts)
-        self.record = pki.rotation
-        has_ended = not self.record.in_progress and self.record.revision > int(run.memory.get(_REVISION, -1))
+        has_ended = not pki.rotation.in_progress and pki.rotation.revision > int(run.memory.get(_REVISION, -1))
         is_closing = has_ended and run.resumed is not None
-        if not is_closing:
-            self._require_same_rotation(run.previous.target if run.previous and not has_ended else "")
+        if is_closing:
+            rotation = Rotation(self, hosts, None, pki.rotation)
+        else:
+            self._require_same_rotation(pki.rotation, run.previous.target if run.previous and not has_ended else "")
             self._require_all_hosts(run)
-            run.memory[_REVISION] = str(self.record.revision)
-            self.planned = plan_rotation(hosts, pki, self.name, run.emit)
-            self.record, self.clients = self.planned.record, self.planned.clients
-        stage, is_new = self.record.stage, not (is_closing or pki.rotation.in_progress)
+            run = run.remembering(_REVISION, str(pki.rotation.revision))
+            planned = plan_rotation(run, hosts, pki, self.name)
+            rotation = Rotation(self, hosts, planned, planned.record, planned.clients)
+        stage, is_new = rotation.record.stage, not (is_closing or pki.rotation.in_progress)
         steps = (
-            ("backup", "back up the cluster", self._back_up_before, self.backup and is_new),
-            ("trust", "trust the old and the new keys", self._trust, stage == Stage.TRUST),
-            ("switch", "switch to the new keys", self._switch, stage in (Stage.TRUST, Stage.SWITCH)),
-            ("drop", "drop the old keys", self._drop, not (self.pause or is_closing)),
-            ("final-backup", "back up the new keys", self._back_up_after, self.backup and not self.pause),
+            ("backup", "back up the cluster", rotation.back_up_before, self.backup and is_new),
+            ("trust", "trust the old and the new keys", rotation.trust, stage == Stage.TRUST),
+            ("switch", "switch to the new keys", rotation.switch, stage in (Stage.TRUST, Stage.SWITCH)),
+            ("drop", "drop the old keys", rotation.drop, not (self.pause or is_closing)),
+            ("final-backup", "back up the new keys", rotation.back_up_after, self.backup and not self.pause),
         )
         return Proposal(
-            [
-                action(run, name, title, partial(work, run, hosts), reported=False)
-                for name, title, work, due in steps
-                if due
-            ],
+            run,
+            [action(name, title, work, reported=False) for name, title, work, is_due in steps if is_due],
             Prompt.NONE if is_closing else Prompt.CLUSTER_NAME,
+            summary=rotation,
             health=run.cluster,
             then=self._without_pause if self.pause and not is_closing else (),
         )
@@ -112,17 +101,17 @@ class Rotate:
     def _without_pause(self) -> Command:
         return ("rotate", self.name, *(() if self.backup else ("--no-backup",)))
 
-    def _require_same_rotation(self, requested: str) -> None:
+    def _require_same_rotation(self, record: RotationRecord, requested: str) -> None:
         """Raise PreflightFailed unless this run can continue what is in progress, or was only `requested` so far."""
-        unfinished = self.record.name if self.record.in_progress else requested
+        unfinished = record.name if record.in_progress else requested
         if unfinished not in ("", self.name):
-            abandon = "" if self.record.in_progress else Advice("; {} gives it up", "resume --abandon")
+            abandon = "" if record.in_progress else Advice("; {} gives it up", "resume --abandon")
             raise PreflightFailed(
-                f"`rotate {unfinished}` has not finished; nothing was changed",
+                f"`rotate {unfinished}` has not finished",
                 hint=Advice("{} continues it", "resume") + abandon,
                 code="operation-unfinished",
             )
-        if self.pause and self.record.stage == Stage.DROP:
+        if self.pause and record.stage == Stage.DROP:
             raise PreflightFailed(
                 "it is too late to pause: the old keys are being dropped",
                 hint=Advice("{} finishes the rotation", self._without_pause),
@@ -136,27 +125,41 @@ class Rotate:
         seen = gather_facts_over(run.cluster, run.connections, membership_facts).seen
         if not self.force and (problems := unlisted_hosts(run.cluster, seen)):
             raise PreflightFailed(
-                "the rotation would cut off hosts that the inventory lacks; nothing was changed",
+                "the rotation would cut off hosts that the inventory lacks",
                 problems,
                 hint="for nodes that kbootstrap does not manage, --ignore-dependents goes on",
             )
 
-    def _back_up_before(self, run: Run, hosts: Hosts) -> None:
+
+@dataclass(slots=True)
+class Rotation:
+    """The work of a rotation's stages, and how far it has come."""
+
+    options: Rotate
+    hosts: RotationHosts
+    planned: PlannedRotation | None
+    """None if a resumed rotation has replaced its keys already."""
+    record: RotationRecord
+    clients: tuple[str, ...] = ()
+    """What loses access, or has lost it."""
+    final_backup: str = ""
+
+    def back_up_before(self, run: Run) -> None:
         try:
-            run.emit(Note(f"the state before the rotation is in {back_up(hosts, 'before-rotation', run.emit)}"))
+            run.emit(Note(f"the state before the rotation is in {back_up(self.hosts, 'before-rotation', run.emit)}"))
         except KbootstrapError as error:
             text = "no key was changed; repair the backups and run {}, or rotate without one: {}"
             error.hint = Advice(text, "resume", (*run.request.arguments, "--no-backup"))
             raise
 
-    def _trust(self, run: Run, hosts: Hosts) -> Plan:
+    def trust(self, run: Run) -> Plan:
         """Make all hosts trust the new keys. Raises CheckFailed if pods are not ready for the switch."""
-        done = self._apply(run, hosts, "stage 1 of 3: trusting the old and the new keys")
+        done = self._apply(run, "stage 1 of 3: trusting the old and the new keys")
         if self.record.trusted is None:
             self.record = self.record.changed(trusted=datetime.now(UTC).replace(microsecond=0))
-            _store(hosts, self.record)
-        pods, ca = dependents.stranded_pods(hosts, self.record), self.record.pairs.get(Key.CA)
-        if pods and not self.force:
+            _store(self.hosts, self.record)
+        pods, ca = dependents.stranded_pods(self.hosts, self.record), self.record.pairs.get(Key.CA)
+        if pods and not self.options.force:
             namespaces = " ".join(dict.fromkeys(name.partition("/")[0] for name in pods))
             raise CheckFailed(
                 "the rotation waits for pods that lose the API at the switch if they read its CA only at startup",
@@ -165,51 +168,51 @@ class Rotate:
                 + Advice(" and run {} when they are replaced; {} switches anyway", "resume", _forced(run)),
             )
         if (ca and ca.expired) or any(name.startswith("kube-system/coredns-") for name in pods):
-            dependents.restart_dns(hosts)  # it would stay Ready without the API, and learn of no new Service
-        if self.record.encryption_secret and self.backup and hosts.cluster.settings.backup.continuous:
-            back_up(hosts, "before-rotation", run.emit)  # changes are replayed with the keys of the last snapshot
+            dependents.restart_dns(self.hosts)  # it would stay Ready without the API, and learn of no new Service
+        if self.record.encryption_secret and self.options.backup and self.hosts.cluster.settings.backup.continuous:
+            back_up(self.hosts, "before-rotation", run.emit)  # changes are replayed with the keys of the last snapshot
         self.record = next_stage(self.record)
         return done
 
-    def _switch(self, run: Run, hosts: Hosts) -> Plan:
-        done = self._apply(run, hosts, "stage 2 of 3: switching to the new keys")
-        self._wait_for_new_tokens(run, lambda: dependents.old_token_pods(hosts, self.record), "pods")
-        _reencrypt(hosts, self.record, run.emit)
-        self.clients = tuple(dependents.clients(hosts, self.record))
+    def switch(self, run: Run) -> Plan:
+        done = self._apply(run, "stage 2 of 3: switching to the new keys")
+        self._wait_for_new_tokens(run, lambda: dependents.old_token_pods(self.hosts, self.record), "pods")
+        _reencrypt(self.hosts, self.record, run.emit)
+        self.clients = tuple(dependents.clients(self.hosts, self.record))
         return done
 
-    def _drop(self, run: Run, hosts: Hosts) -> Plan:
+    def drop(self, run: Run) -> Plan:
         record = self.record
         if record.stage == Stage.DROP:  # again, as a restore may have come between
-            _reencrypt(hosts, record, run.emit)
+            _reencrypt(self.hosts, record, run.emit)
         elif Key.SERVICE_ACCOUNT in record.pairs:
             with reported_phase(run.emit, "token-reload"):
                 time.sleep(RELOAD_SECONDS)
-            dependents.renew_token_secrets(hosts, record)  # last: the API accepts only a Secret's current token
-            self._wait_for_new_tokens(run, lambda: dependents.old_token_secrets(hosts, record), "Secrets")
+            dependents.renew_token_secrets(self.hosts, record)  # last: the API accepts only a Secret's current token
+            self._wait_for_new_tokens(run, lambda: dependents.old_token_secrets(self.hosts, record), "Secrets")
         if record.encryption_secret:
-            record = retire_encryption(record, read_pki(hosts).encryption, datetime.now(UTC))
+            record = retire_encryption(record, read_pki(self.hosts).encryption, datetime.now(UTC))
         self.record = next_stage(record) if record.stage == Stage.SWITCH else record
-        done = self._apply(run, hosts, "stage 3 of 3: dropping the old keys")
+        done = self._apply(run, "stage 3 of 3: dropping the old keys")
         if record.encryption_secret:
             _purge_history(run)
-        delete_old_keys(hosts, self.record)
+        delete_old_keys(self.hosts, self.record)
         self.record = next_stage(self.record)
-        _store(hosts, self.record)
+        _store(self.hosts, self.record)
         return done
 
-    def _back_up_after(self, run: Run, hosts: Hosts) -> None:
+    def back_up_after(self, run: Run) -> None:
         try:
-            self.final_backup = back_up(hosts, "after-rotation", run.emit)
+            self.final_backup = back_up(self.hosts, "after-rotation", run.emit)
         except KbootstrapError as error:
             error.hint = Advice("the keys are replaced, but no backup has them yet: repair that, then {}", "resume")
             raise
 
-    def _apply(self, run: Run, hosts: Hosts, description: str) -> Plan:
+    def _apply(self, run: Run, description: str) -> Plan:
         """Record the stage on the control-plane hosts, and bring all hosts to it."""
         run.emit(Note(description))
-        _store(hosts, self.record)
-        return converge_now(run, run.cluster, PlaybookRequest(rotation_playbook()))
+        _store(self.hosts, self.record)
+        return converge_now(run, PlaybookRequest(rotation_playbook()))
 
     def _wait_for_new_tokens(self, run: Run, find_old: Callable[[], list[str]], kind: str) -> None:
         """Wait until `find_old` names no object with a token from the old key. Raises CheckFailed unless forced."""
@@ -218,7 +221,7 @@ class Rotate:
         seconds = TOKEN_SECONDS * run.cluster.settings.timeouts.scale
         with reported_phase(run.emit, "tokens"):
             remaining = poll_until_empty(find_old, seconds, POLL_SECONDS)
-            if remaining and not self.force:
+            if remaining and not self.options.force:
                 raise CheckFailed(
                     f"the old service account key is kept, because these {kind} still have its tokens",
                     output="\n".join(remaining),
@@ -230,7 +233,7 @@ def _forced(run: Run) -> Command:
     return (*run.request.arguments, "--ignore-dependents")
 
 
-def _store(hosts: Hosts, record: RotationRecord) -> None:
+def _store(hosts: RotationHosts, record: RotationRecord) -> None:
     """Write the record and its stage's EncryptionConfiguration to all control-plane hosts.
 
     If this is interrupted, the next run finds the record on some hosts, and merges the encryption keys of all.
@@ -247,7 +250,7 @@ def _store(hosts: Hosts, record: RotationRecord) -> None:
     on_all(holders, lambda _name, host: host.run_script(script).require("the rotation's state cannot be written"))
 
 
-def _reencrypt(hosts: Hosts, record: RotationRecord, emit: Sink) -> None:
+def _reencrypt(hosts: RotationHosts, record: RotationRecord, emit: Sink) -> None:
     """Rewrite what the old encryption keys encrypted."""
     if not record.encryption_secret:
         return
@@ -268,14 +271,14 @@ def _purge_history(run: Run) -> None:
     wanted = Maintenance(compact=True, defrag=True)
     try:
         stage = maintenance_stage(run, wanted)
-        stage.apply(stage.plan)
+        stage.apply(run, stage.plan)
     except PreflightFailed as error:
         reasons = "; ".join(problem.message for problem in error.problems)
         text = f"etcd's files keep values that the old key can read, until `kbootstrap {wanted.command}`: {reasons}"
         run.emit(Note(text, level="warning"))
 
 
-def back_up(hosts: Hosts, name: str, emit: Sink) -> str:
+def back_up(hosts: RotationHosts, name: str, emit: Sink) -> str:
     """Take a backup, or a local snapshot with this name if the inventory has no backups. Return where it is."""
     if hosts.cluster.settings.backup.on:
         return f"backup {', '.join(take_backups(hosts.cluster, (), emit).values())}"
@@ -286,7 +289,7 @@ def back_up(hosts: Hosts, name: str, emit: Sink) -> str:
     return f"{DIRECTORY}/{name}-* on the etcd hosts"
 
 
-def delete_old_keys(hosts: Hosts, record: RotationRecord) -> None:
+def delete_old_keys(hosts: RotationHosts, record: RotationRecord) -> None:
     """Delete the earlier versions of the rotated keys on the control-plane hosts. Raises CommandFailed.
 
     Those of the rotation's record go too: each has the keys that were new at its time.

@@ -1,46 +1,43 @@
-"""Compare the hosts with the desired state from a playbook and the inventory: checks, then a plan."""
+"""Plan a playbook for a running cluster: read the hosts, make all checks, and build the plan."""
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from typing import Any
 
-from kbootstrap.components.etcd.alarms import require_clearable_alarms
-from kbootstrap.components.etcd.bootstrap import JOIN_FACTS, joining_hosts
-from kbootstrap.components.etcd.leaving import leaving_members, require_no_move, require_same_cluster
-from kbootstrap.components.etcd.unknown_hosts import NODES, require_known_members
+from kbootstrap.components.etcd.bootstrap import JOIN_FACTS
+from kbootstrap.components.etcd.members import HAS_DATA
+from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
+from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.events import Sink
+from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.maintenance import MAINTENANCE, newest_record
+from kbootstrap.facts.installed.maintenance import MAINTENANCE
+from kbootstrap.facts.kubernetes.api_list import ApiList
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.preflight.checks import preflight_facts, require_preflight
-from kbootstrap.hosts.connect import read_reachable
-from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.policy.membership import NOBODY_LEAVING
-from kbootstrap.operations.runner.away import require_quorum_on_restart, require_quorum_without_away
+from kbootstrap.model.cluster import Host
+from kbootstrap.operations.runner.preconditions import Prospect, require_preconditions
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.stages import apply_late_plan
 from kbootstrap.pki.ca import Pki
 from kbootstrap.planning.artifacts import architecture_of
-from kbootstrap.planning.failed_lists import warn_of_failed_lists
-from kbootstrap.planning.initial_facts import InitialFacts, gather_initial_facts
+from kbootstrap.planning.component import ExtraSteps, Scope, no_extra_steps
+from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.installed import InstalledArtifacts
 from kbootstrap.planning.mixed_versions import keep_versions
-from kbootstrap.planning.planner import ExtraSteps, PlanContext, build_plan, no_extra_steps
-from kbootstrap.planning.readmission import with_readmissions
+from kbootstrap.planning.planner import PlanContext, amend_plan, build_plan, check_components
 from kbootstrap.planning.supply import fetch_for_bare_hosts
 from kbootstrap.planning.transitions.former_settings import report_former_settings
 from kbootstrap.planning.transitions.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.planning.transitions.ingresses import ingress_facts, warn_of_ingresses
-from kbootstrap.planning.transitions.issuers import require_unused_issuers
 from kbootstrap.planning.transitions.pod_network import require_updated_controllers
-from kbootstrap.planning.transitions.services import require_dns_moved, warn_of_node_ports
+from kbootstrap.planning.transitions.services import warn_of_node_ports
 from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
 from kbootstrap.records.maintenance import require_in_service
 from kbootstrap.records.unfinished import operation_facts
-from kbootstrap.transport.connection import Connection
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,113 +58,106 @@ class PlaybookRequest:
     """Overrides the keys on the hosts."""
 
 
+def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
+    """Gather all facts for a playbook and build its plan. Raises PreflightFailed if it must not be applied.
+
+    It also makes the checks that the plan's effects select, since trial plans and late ones never reach the runner.
+    """
+    cluster, connections, emit = run.cluster, run.connections, run.emit
+    wanted = {host.name for host in apply_limit(cluster, request.limit)}
+    facts = gather_and_preflight(
+        run, wanted, lambda host: (*data_path_facts(cluster, host), *ingress_facts(cluster, host)), request.assume
+    )
+    require_in_service(facts, wanted - {*request.including})
+    cluster = keep_versions(cluster, connections, facts, emit, fresh=request.including, repairs=request.repairs)
+    require_immutable_unchanged(cluster, facts)
+    report_former_settings(cluster, facts, emit)
+    api = next(filter(None, (of_host.get(NODES, None) for of_host in facts.values())), None)
+    scope = Scope(
+        cluster,
+        connections,
+        facts,
+        request.playbook,
+        emit,
+        only=wanted,
+        directory=request.directory,
+        pki=request.pki,
+        extra_steps=request.extra_steps,
+        faults=data_path_faults(cluster, facts, api.nodes if api else None),
+    )
+    plan_ctx = build_plan(check_components(scope))
+    require_preconditions(Prospect(run, plan_ctx.plan, facts=facts))
+    warn_of_node_ports(cluster, connections, facts, emit)
+    warn_of_ingresses(cluster, facts, emit)
+    warn_of_failed_lists(plan_ctx.seen, emit)
+    require_updated_controllers(cluster, facts, plan_ctx.plan)
+    return replace(plan_ctx, plan=amend_plan(scope, plan_ctx.plan))
+
+
+def converge_now(run: Run, request: PlaybookRequest) -> Plan:
+    """Plan and apply a playbook in the middle of a run."""
+    return apply_late_plan(run, run.cluster, check_and_plan(run, request))
+
+
 def gather_and_preflight(
-    cluster: Cluster,
-    connections: Mapping[str, Connection],
+    run: Run,
     wanted: Collection[str],
-    emit: Sink,
     more: Callable[[Host], Sequence[Fact[Any]]] = lambda _host: (),
     assume: Callable[[str, Facts], Facts] = lambda _host, facts: facts,
-) -> dict[str, InitialFacts]:
+) -> dict[str, Facts]:
     """Return the initial facts of all connected hosts, after preflight. `more` returns extra facts to read from a host.
 
     Raises PreflightFailed if a host in `wanted` fails preflight.
     """
-    hosts = {name: cluster.host(name) for name in connections}
+    cluster = run.cluster
     common: tuple[Fact[Any], ...] = (VERSIONS, ETCD_VERSION, MAINTENANCE, *JOIN_FACTS)
     facts = {
-        name: (
+        host.name: (
             *preflight_facts(cluster, host),
             *immutable_facts(cluster, host),
             *operation_facts(host),
             *common,
             *more(host),
         )
-        for name, host in hosts.items()
+        for host in map(cluster.host, run.connections)
     }
-    gathered = gather_initial_facts(cluster, connections, facts)
+    gathered = gather_initial_facts(cluster, run.connections, facts)
     gathered = {name: replace(initial, facts=assume(name, initial.facts)) for name, initial in gathered.items()}
-    require_preflight(cluster, {name: initial for name, initial in gathered.items() if name in wanted}, emit)
-    return gathered
+    require_preflight(cluster, {name: initial for name, initial in gathered.items() if name in wanted}, run.emit)
+    return facts_of(gathered)
 
 
-def check_ahead(
-    cluster: Cluster,
-    connections: Mapping[str, Connection],
-    request: PlaybookRequest,
-    emit: Sink,
-    wiped: Collection[str] = (),
-) -> None:
+def check_ahead(run: Run, request: PlaybookRequest, wiped: Collection[str]) -> None:
     """Make the checks of a later `check_and_plan` that do not depend on etcd's members, and fetch its artifacts.
 
-    `cluster` is the one after the run's earlier stages, which reset the `wiped` hosts.
+    The run's cluster is the one after its earlier stages, which reset the `wiped` hosts.
     """
-    connections = {host.name: connections[host.name] for host in cluster.hosts if host.name in connections}
-    wanted = [host.name for host in apply_limit(cluster, request.limit) if host.name in connections]
-    gathered = gather_and_preflight(cluster, connections, wanted, emit, assume=request.assume)
-    seen = {name: initial.facts for name, initial in gathered.items()}
-    cluster = keep_versions(
-        cluster, connections, seen, emit, fresh={*wiped, *request.including}, repairs=request.repairs
+    connections, emit = run.connections, run.emit
+    wanted = [host.name for host in apply_limit(run.cluster, request.limit) if host.name in connections]
+    facts = gather_and_preflight(run, wanted, assume=request.assume)
+    fresh = {*wiped, *request.including}
+    cluster = keep_versions(run.cluster, connections, facts, emit, fresh=fresh, repairs=request.repairs)
+    staying = run.without(wiped).connections
+    left = {name: facts[name] for name in staying}
+    require_immutable_unchanged(cluster, left)
+    build_plan(
+        Scope(
+            cluster, staying, left, request.playbook, emit, only={*wanted}, directory=request.directory, pki=request.pki
+        )
     )
-    staying = {name: one for name, one in connections.items() if name not in wiped}
-    require_immutable_unchanged(cluster, {name: seen[name] for name in staying})
-    changing, left = {name: staying[name] for name in wanted if name in staying}, {n: gathered[n] for n in staying}
-    build_plan(cluster, changing, left, request.playbook, request.directory, emit, pki=request.pki, peers=staying)
     if bare := [name for name in wanted if name in wiped]:
-        architectures = {name: architecture_of(name, facts[Identity()].arch) for name, facts in seen.items()}
-        fetch_for_bare_hosts(InstalledArtifacts(cluster, connections, architectures, emit), seen, bare)
+        architectures = {name: architecture_of(name, of_host[Identity()].arch) for name, of_host in facts.items()}
+        fetch_for_bare_hosts(InstalledArtifacts(cluster, connections, architectures, emit), facts, bare)
 
 
-def check_and_plan(
-    cluster: Cluster, connections: Mapping[str, Connection], request: PlaybookRequest, emit: Sink
-) -> PlanContext:
-    """Gather all facts for a run and build its plan. Raises PreflightFailed if the run must not start."""
-
-    def extra_facts(host: Host) -> Sequence[Fact[Any]]:
-        return (*data_path_facts(cluster, host), *ingress_facts(cluster, host))
-
-    wanted = {host.name for host in apply_limit(cluster, request.limit)}
-    gathered = gather_and_preflight(cluster, connections, wanted, emit, extra_facts, request.assume)
-    seen = {name: initial.facts for name, initial in gathered.items()}
-    require_in_service(seen, wanted - {*request.including})
-    cluster = keep_versions(cluster, connections, seen, emit, fresh=request.including, repairs=request.repairs)
-    require_immutable_unchanged(cluster, seen)
-    report_former_settings(cluster, seen, emit)
-    components = {name for phase in request.playbook.phases for name in phase.components}
-    if "kubelet" in components and not wanted.issuperset(host.name for host in cluster.control_planes):
-        require_dns_moved(cluster, seen)
-    if "kube-apiserver" in components:
-        require_unused_issuers(cluster, connections, seen)
-    joining, leaving = frozenset[str](), NOBODY_LEAVING
-    if "etcd" in components:
-        require_same_cluster(cluster, seen)
-        require_known_members(cluster, seen, emit)
-        require_clearable_alarms(cluster, connections, seen)
-        leaving = leaving_members(cluster, seen, wanted)
-        joining = joining_hosts(cluster, seen, wanted, partial(read_reachable, cluster))
-    elif "kube-apiserver" in components:
-        require_no_move(cluster, seen)
-    changing = {name: connection for name, connection in connections.items() if name in wanted}
-    api = next(filter(None, (facts.get(NODES, None) for facts in seen.values())), None)
-    faults = data_path_faults(cluster, seen, api.nodes if api else None)
-    plan_ctx = build_plan(
-        cluster,
-        changing,
-        gathered,
-        request.playbook,
-        request.directory,
-        emit,
-        pki=request.pki,
-        faults=faults,
-        extra_steps=request.extra_steps,
-        joining=joining,
-        leaving=leaving,
-        peers=connections,
-    )
-    require_quorum_on_restart(cluster, seen, plan_ctx.plan)
-    require_quorum_without_away(cluster, plan_ctx.plan, [one.host for one in newest_record(seen.values()).hosts])
-    warn_of_node_ports(cluster, connections, seen, emit)
-    warn_of_ingresses(cluster, seen, emit)
-    warn_of_failed_lists(plan_ctx.seen, emit)
-    require_updated_controllers(cluster, seen, plan_ctx.plan)
-    return replace(plan_ctx, plan=with_readmissions(cluster, connections, seen, plan_ctx.plan))
+def warn_of_failed_lists(seen: Mapping[str, Facts], emit: Sink) -> None:
+    """Warn about the lists that no host could read. The run goes on, because it may be what repairs the API."""
+    if not any(facts.get(HAS_DATA, False) for facts in seen.values()):
+        return
+    lists = [(fact.subject, facts[fact]) for facts in seen.values() for fact in facts if isinstance(fact, ApiList)]
+    if failed := {subject for subject, _ in lists} - {subject for subject, value in lists if value is not None}:
+        text = (
+            f"the API did not list {', '.join(sorted(failed))}, so the plan may be incomplete: for example, it keeps"
+            " what was removed from the inventory. Run the command again when the API responds"
+        )
+        emit(Note(text, level="warning"))

@@ -21,8 +21,8 @@ from kbootstrap.records.record import write_record
 from kbootstrap.records.request import Kind
 
 
-def identify_hosts(run: Run, required: Collection[str]) -> None:
-    """Set the run's identity. Raises PreflightFailed if a required host is not what the inventory says.
+def identify_hosts(run: Run, required: Collection[str]) -> Run:
+    """Add the cluster's identity. Raises PreflightFailed if a required host is not what the inventory says.
 
     Any other host whose address leads into another cluster counts as unreachable. One that is mistaken for another of
     this cluster does not, unless it is being removed: it would go on running while the run takes it for lost.
@@ -38,31 +38,35 @@ def identify_hosts(run: Run, required: Collection[str]) -> None:
         raise refusal(found.mismatches.values())
     for name, problem in found.mismatches.items():
         run.emit(Note(f"{problem.message}; that machine is left alone", name, "warning"))
-    run.unreachable = {**run.unreachable, **{name: as_failure(one) for name, one in found.mismatches.items()}}
-    run.connections = {name: one for name, one in run.connections.items() if name not in found.mismatches}
-    run.records = {name: one for name, one in run.records.items() if name not in found.mismatches}
-    run.identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
-    run.cluster = replace(run.cluster, former_names=run.identity.former_names)
+    identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
+    run = replace(
+        run.with_unreachable({name: as_failure(problem) for name, problem in found.mismatches.items()}),
+        cluster=replace(run.cluster, former_names=identity.former_names),
+        records={name: facts for name, facts in run.records.items() if name not in found.mismatches},
+        identity=identity,
+    )
     if request.renamed_from in run.identity.former_names and run.cluster.settings.backup.on:
         text = f"the backups of {request.renamed_from} can be restored, but are no longer listed or pruned"
         run.emit(Note(text + Advice("; afterward, run {}", "backup run"), level="warning"))
+    return run
 
 
-def take_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> None:
+def with_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> Run:
     """Give bare hosts the ID of the backup that is restored. Raises PreflightFailed if they are of another cluster."""
     backup = Membership(keys)
     installed = [one for one in map(Membership.of, run.records.values()) if one.keys]
     if not installed:
-        run.identity = replace(run.identity, id=cluster_uid or derived_id(run.cluster.name, backup))
-    elif cluster_uid not in ("", run.identity.id) and all(agreement(one, backup) < 0 for one in installed):
+        return replace(run, identity=replace(run.identity, id=cluster_uid or derived_id(run.cluster.name, backup)))
+    if cluster_uid not in ("", run.identity.id) and all(agreement(one, backup) < 0 for one in installed):
         raise PreflightFailed(
             f"the keys on the hosts do not match the backup, which is of another cluster named {run.cluster.name}"
-            f" (ID {cluster_uid}, not {run.identity.id}); nothing was changed",
+            f" (ID {cluster_uid}, not {run.identity.id})",
             hint=Advice(
                 "{} shows other backups; to replace the hosts' cluster, first delete it with {}", "backup list", "reset"
             ),
             code="backup-of-other-cluster",
         )
+    return run
 
 
 def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) -> str:
@@ -75,19 +79,20 @@ def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) 
     return write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
 
 
-def require_current_inventory(run: Run) -> None:
+def require_current_inventory(run: Run) -> Run:
     """Warn of an inventory that is older than the cluster. Raises PreflightFailed if the run would do harm with it."""
     cluster, history = run.cluster, current_history(run.records)
     if history is None or run.request.kind in (Kind.ABANDON, Kind.ACCESS):
-        return
+        return run
     if run.request.kind not in RESTORES and history.current.hosts.keys() - {host.name for host in cluster.hosts}:
         planes = {name: one for name, one in run.connections.items() if cluster.host(name).is_control_plane}
         nodes = gather_facts_over(cluster, planes, lambda _host: (ApiState(),)).seen
-        run.records = {name: facts.merged(nodes.get(name, Facts())) for name, facts in run.records.items()}
+        run = run.with_records(nodes)
     problems = inventory_problems(cluster, run.records, run.request)
     if any(problem.fatal for problem in problems) and not run.request.reverts and run.mode != Mode.PLAN:
-        message = "the inventory is older than the cluster; nothing was changed"
+        message = "the inventory is older than the cluster"
         raise PreflightFailed(message, sorted(problems, key=lambda one: one.warning), code="inventory-outdated")
     for problem in problems:
         full = f"{'would block the run: ' * problem.fatal}{problem.text}; {problem.hint}"
         run.emit(Note(problem.text if run.request.reverts else full, level="warning"))
+    return run

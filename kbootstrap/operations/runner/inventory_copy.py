@@ -13,17 +13,17 @@ from kbootstrap.engine.journal import current_time
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note
-from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import INVENTORY, INVENTORY_HOSTS, holder_lines
-from kbootstrap.facts.system.paths import PathStat
 from kbootstrap.grouping import named
+from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.planning.planner import VERSION_PLAYBOOKS
+from kbootstrap.planning.component import VERSION_PLAYBOOKS
 from kbootstrap.records.admission import RESTORES
 from kbootstrap.records.generations import HISTORY, Generation, Summary, current_history, extended, summarize
-from kbootstrap.records.inventory_history import Comparison, compare
+from kbootstrap.records.inventory_history import Comparison, compare, history_facts
+from kbootstrap.records.record import holds_record
 from kbootstrap.records.request import Kind
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
@@ -32,6 +32,12 @@ from kbootstrap.transport.parallel import on_all
 
 REPLACED = INVENTORY.with_name("inventory.replaced.yml")
 """The last copy that an older inventory replaced."""
+
+
+def with_current_history(run: Run) -> Run:
+    """Read the history of inventories again: an earlier stage of the run may have extended it."""
+    holders = run.connections_to(filter(holds_record, run.cluster.hosts))
+    return run.with_records(gather_facts_over(run.cluster, holders, history_facts).seen)
 
 
 @contextmanager
@@ -43,7 +49,7 @@ def storing_inventory(
     It is stored first, so that a run that dies can be resumed from another machine. An upgrade replaces it last: the
     backup that precedes an upgrade must name the version that it is from.
     """
-    if not any("backup" in phase.components for phase in playbook.phases):
+    if "backup" not in playbook.components:
         yield
         return
     is_upgrade = playbook.name in VERSION_PLAYBOOKS
@@ -56,7 +62,7 @@ def storing_inventory(
 
 
 def _next_generation(run: Run, cluster: Cluster) -> str:
-    """Add the inventory to the history in the run's records. Return shell code that stores it, and the copy.
+    """Return shell code that stores the copy, and the history in the run's records with the inventory added.
 
     Hosts that the inventory lacks stay in the history, and the copy that lists them stays too.
     """
@@ -78,11 +84,9 @@ def _next_generation(run: Run, cluster: Cluster) -> str:
     unrestored = tuple(name for name in lacking if request.kind in RESTORES or name in earlier)
     applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings, unrestored=unrestored)
     content = extended(history, applied, change, leaving).model_dump_json() + "\n"
-    stored = Facts({HISTORY: PathStat("file", content=content.encode())})
-    holders = {name: facts.merged(stored) for name, facts in run.records.items() if HISTORY in facts}
-    run.records = {**run.records, **holders}
+    has_history = any(HISTORY in facts for facts in run.records.values())
     script += _write(INVENTORY, cluster.inventory, overwrite=not lacking)
-    return script + (_write(HISTORY.path, content) if holders else "")
+    return script + (_write(HISTORY.path, content) if has_history else "")
 
 
 def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:

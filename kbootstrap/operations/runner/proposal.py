@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from enum import Enum, auto
-from typing import Protocol
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast
 
 from kbootstrap.engine.plan import Plan, Task, joined
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -19,6 +19,8 @@ from kbootstrap.records.request import Request
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
+
+S_co = TypeVar("S_co", covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,18 +46,25 @@ class Needs:
 class Stage:
     """A part of an operation: its changes, and the function that applies them as they were confirmed.
 
-    A stage that can be planned only after those before it has one change that says so, and `apply` returns its Plan.
+    `apply` gets the current run. A stage that can be planned only after those before it has one change that says so,
+    and returns its Plan. One that changes the run for the later stages returns `Applied`.
     """
 
     plan: Plan
-    apply: Callable[[Plan], object]
+    apply: Callable[[Run, Plan], object]
+
+
+class Applied(NamedTuple):
+    """The run after a stage, and the stage's changes if it has planned them late."""
+
+    run: Run
+    plan: Plan | None = None
 
 
 def action(
-    run: Run,
     phase: str,
     title: str,
-    work: Callable[[], object],
+    work: Callable[[Run], object],
     *,
     host: str = HERE,
     effects: Iterable[Effect] = (),
@@ -63,11 +72,11 @@ def action(
 ) -> Stage:
     """Return a stage with one change, which a Python function makes. Without `reported`, that emits its own events."""
 
-    def apply(_plan: Plan) -> object:
+    def apply(run: Run, _plan: Plan) -> object:
         if not reported:
-            return work()
+            return work(run)
         with reported_phase(run.emit, phase, host):
-            result = work()
+            result = work(run)
             run.emit(ChangeMade(phase, host, title))
         return result
 
@@ -86,15 +95,17 @@ class Prompt(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Proposal:
-    """What an operation would do, after all its checks have passed."""
+class Proposal(Generic[S_co]):
+    """What an operation would do. The runner checks its preconditions, has it confirmed, and applies it."""
 
+    run: Run
     stages: Sequence[Stage]
     prompt: Prompt = Prompt.NONE
-    drains: Sequence[Collection[str]] | None = None
-    """The batches of nodes that are drained; by default, those that the plans' guards drain."""
-    around: Callable[[], AbstractContextManager[object]] = nullcontext
-    """Held while the stages are applied, such as probes."""
+    _: KW_ONLY
+    summary: S_co = field(default=cast("Any", None))
+    """What the command shows before and after the run. Its stages fill in what only they can know."""
+    around: Callable[[Run], AbstractContextManager[object]] = nullcontext
+    """Held while the stages are applied, such as probes. If it yields a Run, the stages get that one."""
     health: Cluster | None = None
     """The cluster as it is afterward, if the run must wait until its API and DNS work."""
     then: tuple[str, ...] = ()
@@ -106,8 +117,8 @@ class Proposal:
         return joined([stage.plan for stage in self.stages])
 
 
-class Operation(Protocol):
-    """A command that changes a cluster."""
+class Operation(Protocol[S_co]):
+    """A command that changes a cluster, as an immutable value with its options."""
 
     @property
     def request(self) -> Request: ...
@@ -116,14 +127,16 @@ class Operation(Protocol):
         """Return the hosts to connect. Raises InvalidInput."""
         ...
 
-    def propose(self, run: Run) -> Proposal:
-        """Gather facts, make all checks and plan, without changing a host. May refine `run`, such as its request."""
+    def propose(self, run: Run) -> Proposal[S_co]:
+        """Read the hosts and plan, without changing them. Raises PreflightFailed for the operation's own checks."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class Outcome(Generic[S_co]):
     """The changes that a run has made, or that a dry run would make and the pods that it would evict."""
 
+    run: Run
     plan: Plan
+    summary: S_co
     evictions: Evictions = field(default_factory=dict)

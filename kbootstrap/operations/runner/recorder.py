@@ -27,39 +27,53 @@ from kbootstrap.transport.parallel import on_all
 PROGRESS_SECONDS = 5
 """How often the progress is stored, for a run that is killed."""
 WRITE_SECONDS = 20
+ONE_WAY = "last-step"
+"""The key that a stage sets in the run's memory when the operation can no longer be rolled back."""
 
 _WITHOUT_RECORD = frozenset({*REPAIRS, Kind.RESET, Kind.RESET_HOSTS, Kind.ETCD, Kind.REGISTRY})
 """These go on if no host can store the record, as when all disks are full."""
 
 
-class Recorder:
-    """Records one run. `watch` must receive its events."""
+class Progress:
+    """How far a run has come. `watch` must receive its events."""
 
-    def __init__(self, run: Run) -> None:
-        self._run = run
-        self._entry: Unfinished | None = None
-        self._phase, self._changes, self._serial = "", 0, 0
-        self._writing = threading.Lock()
-        self._wiped: Collection[str] = ()
-        self._memory: dict[str, str] = {}
+    def __init__(self) -> None:
+        self.phase, self.changes = "", 0
 
     def watch(self, event: Event) -> None:
-        """Note how far the run has come."""
         if isinstance(event, PhaseStarted):
-            self._phase = f"{event.phase} ({event.host})"
-        self._changes += isinstance(event, ChangeMade)
+            self.phase = f"{event.phase} ({event.host})"
+        self.changes += isinstance(event, ChangeMade)
+
+    def __str__(self) -> str:
+        return self.phase and f"in the phase {self.phase}, after {self.changes} of its changes"
+
+
+class Recorder:
+    """Records one run."""
+
+    def __init__(self, run: Run, progress: Progress) -> None:
+        self._run, self._progress = run, progress
+        self._entry: Unfinished | None = None
+        self._serial = 0
+        self._writing = threading.Lock()
+        self._wiped: Collection[str] = ()
+        self._memory = dict(run.memory)
 
     @contextmanager
-    def recording(self, plan: Plan, then: Command = ()) -> Iterator[None]:
-        """Record the run as unfinished until the block succeeds, and afterward as paused if `then` continues it."""
+    def recording(self, plan: Plan, then: Command = ()) -> Iterator[Run]:
+        """Record the run as unfinished until the block succeeds, and afterward as paused if `then` continues it.
+
+        Yields the run with a memory that stores each assignment.
+        """
         run = self._run
         if not run.request.kind.is_recorded:
-            yield
+            yield run
             return
         record = current_record(run.records.values())
         self._serial = record.serial if record else 0
         if not plan.changes:
-            yield
+            yield run
             self._catch_up(record)
             return
         self._wiped = plan.hosts_with(Wipes())
@@ -67,7 +81,7 @@ class Recorder:
         with self._journaling(plan):
             try:
                 with self._storing_progress():
-                    yield
+                    yield replace(run, memory=_Memory(self._memory, self._store_progress))
             except BaseException as error:
                 self._entry = entry.model_copy(update={"error": _reason(error)})
                 self._store(self._holders)
@@ -80,10 +94,6 @@ class Recorder:
     @property
     def _holders(self) -> list[str]:
         return [name for name in self._run.connections if RECORD in self._run.records.get(name, Facts())]
-
-    @property
-    def _progress(self) -> str:
-        return self._phase and f"in the phase {self._phase}, after {self._changes} of its changes"
 
     def _open(self, changing: Collection[str]) -> Unfinished:
         run, request = self._run, self._run.request
@@ -98,12 +108,10 @@ class Recorder:
             hosts=request.hosts,
             target=request.target,
         )
-        self._memory = dict(run.memory)
-        run.memory = _Memory(self._memory, self._store_progress)
         failures = self._store(run.connections, identify=True, claimed=changing)
         if request.kind not in _WITHOUT_RECORD and self._holders and failures.keys() >= {*self._holders}:
             raise CommandFailed(
-                f"no host can store {RECORD.path}; nothing was changed",
+                f"no host can store {RECORD.path}",
                 output="\n".join(f"{name}: {reason}" for name, reason in failures.items()),
                 hint=f"make {STATE_DIR} writable, or free space there",
                 code="record-unwritable",
@@ -135,8 +143,9 @@ class Recorder:
             self._serial = max(self._serial + 1, int(time.time()))
             operations = [one for one in run.unfinished if one not in run.taken_over]
             if self._entry:
-                progress = "" if self._entry.paused else self._progress
-                current = {"progress": progress, "memory": {**self._memory}, "rollback": run.request.rollback}
+                progress = "" if self._entry.paused else str(self._progress)
+                rollback = () if ONE_WAY in self._memory else run.request.rollback
+                current = {"progress": progress, "memory": {**self._memory}, "rollback": rollback}
                 operations.append(self._entry.model_copy(update=current))
             record = OperationRecord(serial=self._serial, cluster=run.identity.id, operations=tuple(operations))
             copies = dict.fromkeys(self._holders, write_record(RECORD.path, record.model_dump_json().encode() + b"\n"))
@@ -162,7 +171,7 @@ class Recorder:
         def store() -> None:
             stored = ""
             while not ended.wait(PROGRESS_SECONDS):
-                if stored != (stored := self._progress):
+                if stored != (stored := str(self._progress)):
                     self._store_progress()
 
         thread = threading.Thread(target=store, daemon=True)
@@ -189,7 +198,7 @@ class Recorder:
             outcome = "failed" if reason else "interrupted"
             raise
         finally:
-            entry = self._journal_entry(outcome, max(plan.changes, self._changes))
+            entry = self._journal_entry(outcome, max(plan.changes, self._progress.changes))
             seconds = round(time.monotonic() - began, 1)
             append_to_journals(self._run.connections, replace(entry, seconds=seconds, error=reason))
 

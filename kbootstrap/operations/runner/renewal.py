@@ -68,7 +68,7 @@ def registering_certificates(
     A rotation pauses the timers until its last stage. A failure is a warning, and the timers report it if it lasts.
     """
     contexts, playbook = plan_ctx.contexts, plan_ctx.plan.playbook
-    if playbook.name != "up" or not contexts or not any(COMPONENT in one.components for one in playbook.phases):
+    if playbook.name != "up" or not contexts or COMPONENT not in playbook.components:
         yield
         return
     pki, is_on = next(iter(contexts.values())).pki, cluster.settings.certificates.auto_renew

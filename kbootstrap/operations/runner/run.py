@@ -1,20 +1,21 @@
 """One run of an operation: its hosts, what they have recorded, and the user who watches it."""
 
 import threading
-from collections.abc import Mapping, MutableMapping
+from collections.abc import Collection, Mapping, MutableMapping
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum, auto
+from typing import Self
 
 from kbootstrap.engine.lock import LockOwner
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import KbootstrapError
+from kbootstrap.errors import Command
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
+from kbootstrap.hosts.connected import Hosts
 from kbootstrap.hosts.identity import ClusterIdentity
-from kbootstrap.model.cluster import Cluster
 from kbootstrap.records.record import Unfinished
 from kbootstrap.records.request import Request
 from kbootstrap.transport.connection import Connection
@@ -30,20 +31,20 @@ class Mode(Enum):
     APPLY = auto()
 
 
-@dataclass(slots=True)
-class Run:
-    """What an operation works with. The hosts are identified and, in a real run, locked."""
+@dataclass(frozen=True, slots=True)
+class Run(Hosts):
+    """What an operation works with. The hosts are identified and, in a real run, locked.
 
-    cluster: Cluster
-    """Its `away` has the hosts that are skipped for their maintenance."""
-    connections: Mapping[str, Connection]
+    Those that are skipped for their maintenance are in `cluster.away`. An operation that refines the run, such as its
+    request, returns the new value in its proposal.
+    """
+
     request: Request
     owner: LockOwner
     emit: Sink
     mode: Mode = Mode.APPLY
     limit: tuple[str, ...] = ()
     """Selects the targets that are connected."""
-    unreachable: Mapping[str, KbootstrapError] = field(default_factory=dict)
     peers: Mapping[str, Connection] = field(default_factory=dict)
     maintenance: Mapping[str, Maintenance] = field(default_factory=dict)
     """The hosts in maintenance by name, even those that the run includes."""
@@ -53,11 +54,11 @@ class Run:
     unfinished: tuple[Unfinished, ...] = ()
     """All operations that were unfinished at the start."""
     taken_over: tuple[Unfinished, ...] = ()
-    """Those of them that this run replaces in the record. `propose` may add those that its plan completes."""
+    """Those of them that this run replaces in the record."""
     resumed: Unfinished | None = None
     """The operation that `kbootstrap resume` continues with this run."""
     memory: MutableMapping[str, str] = field(default_factory=dict)
-    """What the runs that it takes over have remembered. While the run applies, each assignment is stored at once."""
+    """What the record keeps for a resumed run. `propose` uses `remembering`; a stage's assignment is stored at once."""
     allowed: AllowedLosses = NO_LOSSES
     """The data that drains may delete permanently."""
     skipped_guards: frozenset[str] = frozenset()
@@ -79,4 +80,26 @@ class Run:
     @property
     def previous(self) -> Unfinished | None:
         """The unfinished operation of the same kind that this run takes over. It may have had other arguments."""
-        return next((one for one in reversed(self.taken_over) if one.kind == self.request.kind), None)
+        return next((other for other in reversed(self.taken_over) if other.kind == self.request.kind), None)
+
+    def with_target(self, target: str) -> Self:
+        """Record what the command has resolved to, such as a version, for a resumed run."""
+        return replace(self, request=replace(self.request, target=target))
+
+    def with_rollback(self, command: Command) -> Self:
+        """Record the command that reverts the operation while it is unfinished."""
+        return replace(self, request=replace(self.request, rollback=command))
+
+    def with_records(self, more: Mapping[str, Facts]) -> Self:
+        """Add facts to the hosts' records, or replace older ones."""
+        return replace(
+            self, records={name: facts.merged(more.get(name, Facts())) for name, facts in self.records.items()}
+        )
+
+    def remembering(self, key: str, value: str) -> Self:
+        """Add an entry to the memory."""
+        return replace(self, memory={**self.memory, key: value})
+
+    def forgetting(self, keys: Collection[str]) -> Self:
+        """Remove entries from the memory."""
+        return replace(self, memory={key: value for key, value in self.memory.items() if key not in keys})

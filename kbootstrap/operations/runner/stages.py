@@ -1,22 +1,24 @@
 """The stages that apply a plan, with its artifacts, guards and checks."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from functools import partial
 from itertools import takewhile
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.engine.delivery import serve_artifacts
 from kbootstrap.engine.plan import Plan, Task
-from kbootstrap.engine.runner import Checks, Guards, Runner, wait_for_check
-from kbootstrap.events import Note
+from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.runner import Checks, Runner, wait_for_check
+from kbootstrap.events import ChangeMade, Note, reported_phase
 from kbootstrap.guards.catalogue import GUARDS
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.guards.turns import is_turn, takes_turns, turn, with_unfinished_turns
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.baseline import updating_baseline
-from kbootstrap.operations.runner.inventory_copy import storing_inventory
+from kbootstrap.operations.runner.inventory_copy import storing_inventory, with_current_history
 from kbootstrap.operations.runner.losses import ALLOW_DATA_LOSS, confirm_losses, decline
 from kbootstrap.operations.runner.proposal import Stage
 from kbootstrap.operations.runner.recorder import claim_hosts
@@ -25,6 +27,8 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.access.store import sync_records
 from kbootstrap.records.admission import RESTORES
+from kbootstrap.steps.effects import Effect
+from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
 
 
@@ -34,9 +38,9 @@ def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
     reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
     connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
 
-    def apply(confirmed: Plan) -> None:
+    def apply(run: Run, confirmed: Plan) -> None:
         _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed))
-        if any("rbac" in phase.components for phase in plan.playbook.phases):
+        if "rbac" in plan.playbook.components:
             sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES)
 
     return Stage(with_unfinished_turns(plan, connections) if takes_turns(cluster, command) else plan, apply)
@@ -47,18 +51,38 @@ def apply_late_plan(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
     stage = playbook_stage(run, cluster, plan_ctx)
     plan = confirm_losses(stage.plan, decline)
     claim_hosts(run, {task.host: run.connections[task.host] for task in plan.tasks if task.changes})
-    stage.apply(plan)
+    stage.apply(with_current_history(run), plan)
     return plan
 
 
-def script_stage(run: Run, plan: Plan, checks: Checks = lambda _: (), guards: Guards = lambda _: ()) -> Stage:
+def script_stage(
+    plan: Plan,
+    checks: Checks = lambda _: (),
+    guards: Callable[[Run, Task], Sequence[AbstractContextManager[None]]] = lambda *_: (),
+) -> Stage:
     """Return the stage that applies a plan whose scripts need no artifacts."""
 
-    def apply(confirmed: Plan) -> None:
-        scale = run.cluster.settings.timeouts.scale
-        Runner(confirmed, run.connections, lambda _host, _digests: "", checks, run.emit, guards, scale, run.stop).run()
+    def apply(run: Run, confirmed: Plan) -> None:
+        scale, of_task = run.cluster.settings.timeouts.scale, partial(guards, run)
+        Runner(confirmed, run.connections, lambda _host, _digests: "", checks, run.emit, of_task, scale, run.stop).run()
 
     return Stage(plan, apply)
+
+
+def steps_stage(
+    phase: str, host: str, steps: Mapping[str, Callable[[], object]], effects: Iterable[Effect] = ()
+) -> Stage:
+    """Return a stage that calls the functions in `steps`, each as a change of the host with its key as the title."""
+
+    def apply(run: Run, _plan: Plan) -> None:
+        with reported_phase(run.emit, phase, host):
+            for title, step in steps.items():
+                step()
+                run.emit(ChangeMade(phase, host, title))
+
+    first, *rest = (Change(title, "", title) for title in steps)
+    task = Task(phase, host, (replace(first, effects=frozenset(effects)), *rest))
+    return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (task,)), apply)
 
 
 def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext) -> None:

@@ -20,33 +20,33 @@ from kbootstrap.records.maintenance import maintenance_error, readable_record
 from kbootstrap.records.request import Kind
 
 
-def skip_drained(run: Run, needs: Needs) -> None:
+def skip_drained(run: Run, needs: Needs) -> Run:
     """Count the hosts in maintenance as away. A damaged record does not stop a run that includes all hosts."""
     names = {host.name for host in run.cluster.hosts}
-    seen = {name: facts for name, facts in run.records.items() if not run.cluster.host(name).is_only_worker}
-    record = newest_record(seen.values()) if names <= {*needs.including} else readable_record(seen)
-    run.maintenance = {**run.maintenance, **{entry.host: entry for entry in record.hosts if entry.host in names}}
-    run.cluster = replace(run.cluster, away=frozenset(run.maintenance.keys() - {*needs.including}))
-    run.connections = {name: one for name, one in run.connections.items() if name not in run.cluster.away}
+    records = {name: facts for name, facts in run.records.items() if not run.cluster.host(name).is_only_worker}
+    record = newest_record(records.values()) if names <= {*needs.including} else readable_record(records)
+    maintenance = {**run.maintenance, **{entry.host: entry for entry in record.hosts if entry.host in names}}
+    away = frozenset(maintenance.keys() - {*needs.including})
+    return replace(run.without(away), cluster=replace(run.cluster, away=away), maintenance=maintenance)
 
 
-def _skip_leaving(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
+def _skip_leaving(run: Run, needs: Needs, wanted: Sequence[str]) -> Run:
     """Count the hosts of an unfinished `node remove` as away, so that no other command installs them again."""
-    removals = [one for one in run.unfinished if one.kind == Kind.NODE_REMOVE and one not in run.taken_over]
+    removals = [other for other in run.unfinished if other.kind == Kind.NODE_REMOVE and other not in run.taken_over]
     names = {host.name for host in run.cluster.hosts} - {*needs.including}
-    leaving = {name: one for one in removals for name in one.hosts if name in names}
-    run.cluster = replace(run.cluster, away=run.cluster.away | {*leaving})
-    run.connections = {name: one for name, one in run.connections.items() if name not in leaving}
+    leaving = {name: removal for removal in removals for name in removal.hosts if name in names}
+    run = run.with_away(leaving).without(leaving)
     for name in sorted(leaving.keys() & wanted):
         reason, hint = leaving[name].description, way_on(run.unfinished)
         if run.cluster.away >= {*wanted}:
-            raise PreflightFailed(f"{reason}; nothing was changed", hint=hint, code="operation-unfinished")
+            raise PreflightFailed(reason, hint=hint, code="operation-unfinished")
         run.emit(Note(f"is skipped, because {reason}; {hint}", name, "warning"))
+    return run
 
 
-def select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
+def select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> Run:
     """Raise unless all required hosts are connected, and take the others out of the run's limit."""
-    _skip_leaving(run, needs, wanted)
+    run = _skip_leaving(run, needs, wanted)
     cluster, targets = run.cluster, {*wanted}
     if targets <= cluster.away:
         raise maintenance_error([run.maintenance[name] for name in wanted])
@@ -56,11 +56,11 @@ def select_targets(run: Run, needs: Needs, wanted: Sequence[str]) -> None:
         require_all(required, "fix access to them; `plan`, `up` and `upgrade` can skip a host with --limit '!HOST'")
     for name in sorted(targets & cluster.away & {*run.maintenance}):
         run.emit(Note(f"is in maintenance and is skipped; {run.maintenance[name].advice}", name, "warning"))
-    run.limit = (*needs.limit, *(f"!{name}" for name in (*sorted(cluster.away), *missing)))
-    run.peers = {name: run.connections[name] for name in needs.peers if name in run.connections}
-    run.connections = {
-        name: one for name, one in run.connections.items() if name in targets or not cluster.host(name).is_only_worker
-    }
+    return replace(
+        run.without({host.name for host in cluster.hosts if host.is_only_worker} - targets),
+        limit=(*needs.limit, *(f"!{name}" for name in (*sorted(cluster.away), *missing))),
+        peers={name: run.connections[name] for name in needs.peers if name in run.connections},
+    )
 
 
 @contextmanager

@@ -6,12 +6,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.components.binaries import APISERVER, CONTROLLER_MANAGER, KUBELET, SCHEDULER, Binaries
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.service import ServiceFile
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 _DELIVERED = {"control-plane-binaries": (APISERVER, CONTROLLER_MANAGER, SCHEDULER), "node-binaries": (KUBELET,)}
@@ -49,7 +49,7 @@ def flag_trials(phase: Phase, ctx: HostContext) -> list[Step]:
         TryFlags(daemon, ctx.release.kubernetes, step.command[1:], ",".join(_gates(ctx) if daemon is KUBELET else ()))
         for component in phase.components
         for daemon in _DELIVERED.get(component, ())
-        for step in COMPONENTS[daemon.component](ctx)
+        for step in COMPONENTS[daemon.component].steps(ctx)
         if isinstance(step, ServiceFile) and step.command[0] == str(daemon.path())
     ]
 

@@ -17,38 +17,44 @@ from kbootstrap.records.record import Unfinished
 from kbootstrap.records.request import Kind
 
 
-def rollout_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext, earlier: Sequence[Unfinished]) -> Stage:
+def rollout_stage(
+    run: Run, cluster: Cluster, plan_ctx: PlanContext, earlier: Sequence[Unfinished]
+) -> tuple[Run, Stage]:
     """Return the stage of a plan that must also pass the gates that the `earlier` operations have not.
 
-    Raises PreflightFailed if one of them still fails, and the plan does not begin with what may repair it.
+    The run that it returns remembers those gates. Raises PreflightFailed if one of them still fails, and the plan does
+    not begin with what may repair it.
     """
-    rollouts = (one for one in earlier if one.kind in (Kind.UPGRADE, Kind.PATCH, Kind.REBOOT))
-    baselines = {key: value for one in rollouts for key, value in one.memory.items() if key.startswith(BASELINE)}
+    rollouts = (operation for operation in earlier if operation.kind in (Kind.UPGRADE, Kind.PATCH, Kind.REBOOT))
+    baselines = {
+        key: value for rollout in rollouts for key, value in rollout.memory.items() if key.startswith(BASELINE)
+    }
     others = {key: value for key, value in run.memory.items() if not key.startswith(BASELINE)}
-    run.memory = {**others, **baselines, ROLLOUT: run.owner.run}
+    run = replace(run, memory={**others, **baselines, ROLLOUT: run.owner.run})
 
-    def context() -> GuardContext:  # the run's memory and sink are replaced when it begins to apply
-        host = cluster.first_control_plane
-        return GuardContext(cluster, host, run.connections, run.owner.run, run.emit, memory=run.memory)
+    def context(run: Run) -> GuardContext:
+        return GuardContext(
+            cluster, cluster.first_control_plane, run.connections, run.owner.run, run.emit, memory=run.memory
+        )
 
-    for name, baseline in open_gates(context()).items():
+    for name, baseline in open_gates(context(run)).items():
         # Evicted pods may fail on another node. Work on only that one is a repair; the earlier record keeps the gate.
-        is_kept = not any(BASELINE + name in one.memory for one in run.taken_over)
-        if is_kept and name not in run.targets and run.targets.keys() <= broken_nodes(context(), baseline):
-            del run.memory[BASELINE + name]
-    if baselines and run.mode != Mode.PLAN and not _may_repair(plan_ctx.plan, open_gates(context())):
+        is_kept = not any(BASELINE + name in operation.memory for operation in run.taken_over)
+        if is_kept and name not in run.targets and run.targets.keys() <= broken_nodes(context(run), baseline):
+            run = run.forgetting([BASELINE + name])
+    if baselines and run.mode != Mode.PLAN and not _may_repair(plan_ctx.plan, open_gates(context(run))):
         try:
-            wait_for_open_gates(context())
+            wait_for_open_gates(context(run))  # it forgets those that pass
         except CheckFailed as error:
-            message, problems = f"{error}; nothing was changed", [*map(Problem, (error.output or "").splitlines())]
-            raise PreflightFailed(message, problems, hint=error.hint, code=error.code) from error
+            problems = [*map(Problem, (error.output or "").splitlines())]
+            raise PreflightFailed(str(error), problems, hint=error.hint, code=error.code) from error
     stage = playbook_stage(run, cluster, plan_ctx)
 
-    def apply(plan: Plan) -> None:
-        stage.apply(plan)
-        wait_for_open_gates(context())
+    def apply(run: Run, plan: Plan) -> None:
+        stage.apply(run, plan)
+        wait_for_open_gates(context(run))
 
-    return replace(stage, apply=apply)
+    return run, replace(stage, apply=apply)
 
 
 def _may_repair(plan: Plan, failed: Collection[str]) -> bool:

@@ -1,8 +1,9 @@
 """`patch`: install the distribution's updates one host at a time, in the phases and with the guards of `reboot`."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from functools import partial
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
@@ -44,18 +45,23 @@ _RESTART_AGENT_IF_NEEDED = replace(_RESTART_AGENT, title="restart the agent if t
 
 
 @dataclass(slots=True)
+class PatchSummary:
+    """Each host's updates, and what the probes have observed if they ran."""
+
+    updates: dict[str, Updates]
+    recording: Recording | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class Patch:
-    """Installs updates on the hosts of `limit`. `updates` has each host's updates once the run has looked for them."""
+    """Installs updates on the hosts of `limit`."""
 
     limit: tuple[str, ...] = ()
     security_only: bool = False
     reboot: bool = True
     """Whether to reboot the hosts that need it."""
-    updates: dict[str, Updates] = field(default_factory=dict)
     probes: bool = True
     """Whether to measure the impact on pods."""
-    recording: Recording | None = None
-    run_id: str = ""
 
     @property
     def request(self) -> Request:
@@ -65,32 +71,31 @@ class Patch:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(self.limit)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[PatchSummary]:
         finder = UpdateFinder(run.cluster, run.emit, self.security_only, run.dry_run)
-        self.updates = finder.find(run.targets)
-        request = PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=self._steps)
-        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
-        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
+        summary = PatchSummary(finder.find(run.targets))
+        steps = partial(self._steps, summary.updates)
+        plan_ctx = check_and_plan(run, PlaybookRequest(rolling_playbook("patch"), limit=run.limit, extra_steps=steps))
+        run, stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
         @contextmanager
-        def downloaded() -> Iterator[None]:  # not a stage: a failed download leaves nothing to resume
-            finder.download(run.targets, self.updates)
+        def downloaded(run: Run) -> Iterator[Run]:  # not a stage: a failed download leaves nothing to resume
+            finder.download(run.targets, summary.updates)
             if not (self.probes and stage.plan.changes):
-                yield
+                yield run
                 return
-            emit, self.recording, self.run_id = run.emit, Recording(()), run.owner.run
-            with probe_across_reboots(run.cluster, run.connections, stage.plan, self.recording, emit) as run.emit:
-                yield
-            run.emit = emit
+            summary.recording = Recording(())
+            with probe_across_reboots(run.cluster, run.connections, stage.plan, summary.recording, run.emit) as emit:
+                yield replace(run, emit=emit)
 
-        return Proposal([stage], around=downloaded, health=run.cluster)
+        return Proposal(run, [stage], summary=summary, around=downloaded, health=run.cluster)
 
-    def _steps(self, phase: Phase, ctx: HostContext) -> Sequence[Step]:
+    def _steps(self, by_host: Mapping[str, Updates], phase: Phase, ctx: HostContext) -> Sequence[Step]:
         if phase.phase == "returns":
             return [_RESTART_AGENT, *([_RESUME_KEEPALIVED] if ctx.host in ctx.cluster.vip_hosts else [])]
         if not phase.rolling:
             return []
-        updates = self.updates[ctx.host.name]
+        updates = by_host[ctx.host.name]
         return [
             InstallUpdates(updates, ctx.distro),
             *([_RESTART_AGENT_IF_NEEDED] if updates.is_due else []),

@@ -43,25 +43,24 @@ class RollingReboot:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(self.limit)
 
-    def propose(self, run: Run) -> Proposal:
+    def propose(self, run: Run) -> Proposal[None]:
         is_resuming = not self.only_needed and _resumes(run)
         reboots_all = not (self.only_needed or is_resuming)
-        if not is_resuming:
-            run.memory[_UNMARKED] = run.owner.run
+        run = run.forgetting([_UNMARKED]) if is_resuming else run.remembering(_UNMARKED, run.owner.run)
 
         def steps(phase: Phase, _ctx: HostContext) -> Sequence[Step]:
             return [Reboot(requested=reboots_all)] if phase.rolling else []
 
         request = PlaybookRequest(rolling_playbook("reboot"), limit=run.limit, extra_steps=steps)
-        plan_ctx = check_and_plan(run.cluster, run.connections, request, run.emit)
-        stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
+        plan_ctx = check_and_plan(run, request)
+        run, stage = rollout_stage(run, run.cluster, plan_ctx, run.unfinished)
 
-        def apply(plan: Plan) -> None:
+        def apply(run: Run, plan: Plan) -> None:
             if reboots_all:
                 _mark(run)
-            stage.apply(plan)
+            stage.apply(run, plan)
 
-        return Proposal([replace(stage, apply=apply)], health=run.cluster)
+        return Proposal(run, [replace(stage, apply=apply)], health=run.cluster)
 
 
 def rolling_playbook(name: str) -> Playbook:
@@ -90,7 +89,6 @@ def _resumes(run: Run) -> bool:
         run.emit(Note("resuming an interrupted run, which has rebooted all its hosts"))
     else:
         return False
-    run.memory.pop(_UNMARKED, None)
     return True
 
 

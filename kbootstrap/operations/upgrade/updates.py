@@ -70,7 +70,7 @@ class UpdateFinder:
             commands = dict.fromkeys(f"`{distros[name].repair_command}`" for name in found if found[name].error)
             hint = f"repair the packages on the host, starting with {' or '.join(commands)}"
             hint += "; or omit --security-only" if self.security_only else ""
-            raise PreflightFailed("the updates cannot be determined; nothing was installed", problems, hint=hint)
+            raise PreflightFailed("the updates cannot be determined", problems, hint=hint)
         for held, names in grouped(found, lambda name: found[name].held).items():
             if held:
                 why = "on hold, phased, or in need of another package's removal"
@@ -159,7 +159,5 @@ class UpdateFinder:
         with log_as(action):
             result = host.run_script(task.text, timeout=SCRIPT_SECONDS * host.scale, on_line=on_line)
         output = "\n".join(line for line in result.text.splitlines() if not line.startswith(task.marker))
-        replace(result, stdout=output.encode(), command="").require(
-            f"could not {action}; nothing was installed", hint=hint
-        )
+        replace(result, stdout=output.encode(), command="").require(f"could not {action}", hint=hint)
         return output

@@ -3,36 +3,33 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
-from pathlib import Path
+from functools import partial
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.etcd.leaving import require_no_move
 from kbootstrap.components.etcd.unknown_hosts import api_nodes
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem
-from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Facts, read_facts
-from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
+from kbootstrap.events import Note
+from kbootstrap.facts.fact import Facts
 from kbootstrap.grouping import named
 from kbootstrap.guards.drain_checks import DRAINED, Evictions, drained_nodes, plan_batches
 from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import minors, skew
-from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
 from kbootstrap.operations.runner.converge import gather_and_preflight
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
 from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.upgrade.compatibility import require_compatible_addons, require_no_removed_apis
 from kbootstrap.operations.upgrade.flags import flag_trials
 from kbootstrap.operations.upgrade.gates import rollout_stage
 from kbootstrap.operations.upgrade.target import default_target, request_for, reverts, unfinished_path
 from kbootstrap.planning.artifacts import release_of
-from kbootstrap.planning.planner import PlanContext, build_plan
+from kbootstrap.planning.component import Scope
+from kbootstrap.planning.planner import build_plan, check_components
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.transitions.immutable import require_immutable_unchanged
-from kbootstrap.planning.transitions.services import require_dns_moved
 from kbootstrap.planning.versions import (
     Stage,
     UpgradePath,
@@ -50,8 +47,6 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import RATE
 from kbootstrap.records.maintenance import require_in_service
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.transport.connection import Connection
-from kbootstrap.transport.parallel import on_all
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
 """The guards that `--no-drain` skips."""
@@ -100,17 +95,22 @@ class Rollout:
 
 
 @dataclass(slots=True)
-class Upgrade:
-    """Upgrades or downgrades Kubernetes. The other attributes are results, which a failed run has too."""
+class UpgradeSummary:
+    """An upgrade's rollout, and how far it has come. A failed run has this too."""
 
-    options: UpgradeOptions
-    rollout: Rollout = field(init=False)
-    run_id: str = ""
+    rollout: Rollout
     recording: Recording | None = None
     """What the probes observed, if they ran."""
-    is_applied: bool = False
     snapshot: str = ""
     """The name of the snapshots from before the upgrade, once that has begun."""
+    is_applied: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Upgrade:
+    """Upgrades or downgrades Kubernetes. playbooks/upgrade.yml and downgrade.yml have the phases."""
+
+    options: UpgradeOptions
 
     @property
     def request(self) -> Request:
@@ -119,76 +119,96 @@ class Upgrade:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs(self.options.limit)
 
-    def propose(self, run: Run) -> Proposal:
-        unreachable = {host.name for host in run.cluster.hosts if not host.is_only_worker} - run.connections.keys()
-        run.cluster = replace(run.cluster, away=run.cluster.away | unreachable)
-        self.rollout, plan_ctx, target = _plan(run, self.options)
-        path, begun = self.rollout.route, unfinished_path(run)
-        self.run_id, run.request = run.owner.run, request_for(run, path)
-        run.skipped_guards = frozenset() if self.options.drain else DRAIN_GUARDS
+    def propose(self, run: Run) -> Proposal[UpgradeSummary]:
+        options, begun = self.options, unfinished_path(run)
+        run = run.with_away(
+            {host.name for host in run.cluster.hosts if not host.is_only_worker} - run.connections.keys()
+        )
+        facts = gather_and_preflight(run, run.targets)
+        path = _allowed_path(run, facts, options)
+        target = replace(
+            run.cluster, kubernetes=path.target, inventory=text_with_version(run.cluster.inventory, path.target)
+        )
+        playbook = builtin_playbook(path.playbook)
+        scope = Scope(
+            target,
+            run.connections,
+            facts,
+            playbook,
+            run.emit,
+            only={*run.targets},
+            extra_steps=flag_trials,
+            migrates=False,
+        )
+        plan_ctx = build_plan(check_components(scope))
+        summary = UpgradeSummary(_rollout(run, facts, path, plan_ctx.plan))
+        _require_skew(run, summary.rollout)
+
+        run = replace(
+            run, request=request_for(run, path), skipped_guards=frozenset() if options.drain else DRAIN_GUARDS
+        )
+        run, stage = rollout_stage(
+            run, target, plan_ctx, [other for other in run.unfinished if not reverts(path, other)]
+        )
         turns_back = path.is_downgrade and not (begun and begun.target == path.target)
-        not_reverted = [one for one in run.unfinished if not reverts(path, one)]
-        stage = rollout_stage(run, target, plan_ctx, not_reverted)
-        drains = drained_nodes(stage.plan) if self.options.drain else []
-        prompt = Prompt.ON_TERMINAL if turns_back and self.rollout.stages else Prompt.NONE
-        return Proposal([stage], prompt, drains, lambda: self._measuring(run, target, drains), health=target)
+        prompt = Prompt.ON_TERMINAL if turns_back and summary.rollout.stages else Prompt.NONE
+        measuring = partial(self._measuring, summary, target, drained_nodes(stage.plan) if options.drain else [])
+        return Proposal(run, [stage], prompt, summary=summary, around=measuring, health=target)
 
     @contextmanager
-    def _measuring(self, run: Run, target: Cluster, drains: Sequence[Collection[str]]) -> Iterator[None]:
+    def _measuring(
+        self, summary: UpgradeSummary, target: Cluster, drains: Sequence[Collection[str]], run: Run
+    ) -> Iterator[Run]:
         """Probe the cluster during the block. Only a new upgrade is refused if the probes cannot start."""
-        emit, settings = run.emit, ProbeSettings(rate=self.options.rate or RATE, drains=drains, pod=PodPace())
+        rollout, settings = summary.rollout, ProbeSettings(rate=self.options.rate or RATE, drains=drains, pod=PodPace())
         with ExitStack() as probes:
             try:
-                if self.options.probes and self.rollout.plan.changes:
-                    self.recording = probes.enter_context(probe_paced(target, run.connections, emit, settings))
-                    run.emit = self.recording.watch(emit)
+                if self.options.probes and rollout.plan.changes:
+                    summary.recording = probes.enter_context(probe_paced(target, run.connections, run.emit, settings))
             except KbootstrapError as error:
-                if self.rollout.is_new:
+                if rollout.is_new:
                     unmeasured = Advice("{} upgrades without measuring", (*run.request.arguments, "--no-probes"))
                     error.hint = (error.hint or "the probes cannot start") + "; " + unmeasured
                     raise
-                emit(Note(f"the impact on clients is not measured: {error}", level="warning"))
-            if self.rollout.route.origin < target.kubernetes and (self.rollout.is_new or unfinished_path(run)):
-                self.snapshot = f"before-{target.kubernetes}"
-            yield
-            run.emit, self.is_applied = emit, True
+                run.emit(Note(f"the impact on clients is not measured: {error}", level="warning"))
+            if rollout.route.origin < target.kubernetes and (rollout.is_new or unfinished_path(run)):
+                summary.snapshot = f"before-{target.kubernetes}"
+            yield replace(run, emit=summary.recording.watch(run.emit)) if summary.recording is not None else run
+            summary.is_applied = True
 
 
-def _plan(run: Run, options: UpgradeOptions) -> tuple[Rollout, PlanContext, Cluster]:
-    """Return the rollout, its plan, and the cluster after it. Raises an error if the upgrade is not allowed."""
-    cluster, connections, changing, emit = run.cluster, run.connections, run.targets, run.emit
-    gathered = gather_and_preflight(cluster, connections, changing, emit)
-    seen = {name: initial.facts for name, initial in gathered.items()}
-    require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), seen, cluster.away_members)
-    require_in_service(seen, changing)
-    require_immutable_unchanged(cluster, seen)
-    require_dns_moved(cluster, seen)
-    require_no_move(cluster, seen)
-    versions = installed_versions(seen)
-    known = [Version.parse(release.newest) for release in load_catalogue().releases.values()]
+def _allowed_path(run: Run, facts: Mapping[str, Facts], options: UpgradeOptions) -> UpgradePath:
+    """Return the versions that the upgrade moves between. Raises an error if it is not allowed."""
+    cluster, versions = run.cluster, installed_versions(facts)
+    require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), facts, cluster.away_members)
+    require_in_service(facts, run.targets)
+    require_immutable_unchanged(cluster, facts)
+    releases = load_catalogue().releases
+    known = [Version.parse(release.newest) for release in releases.values()]
     path = upgrade_path(versions, options.target or default_target(run, versions, rollback=options.rollback), known)
-    is_new = not unfinished_path(run) and all(one < path.target for one in skew.control_plane_versions(versions))
-    _require_compatible_addons(cluster, path.target)
-    _require_no_removed_apis(cluster, connections, path, options, emit)
+    require_compatible_addons(cluster, path.target)
+    require_no_removed_apis(cluster, run.connections, path, run.emit, accepted=options.accept_removed_apis)
     if not options.drain and path.origin.series != path.target.series:
-        emit(Note(NO_DRAIN_WARNING, level="warning"))
-    target = replace(cluster, kubernetes=path.target, inventory=text_with_version(cluster.inventory, path.target))
-    playbook = builtin_playbook(path.playbook)
-    plan_ctx = build_plan(
-        target, changing, gathered, playbook, Path(), emit, extra_steps=flag_trials, peers=connections
+        run.emit(Note(NO_DRAIN_WARNING, level="warning"))
+    if path.target != cluster.kubernetes and minors.is_next_minor(path.target, releases):
+        run.emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
+    return path
+
+
+def _rollout(run: Run, facts: Mapping[str, Facts], path: UpgradePath, plan: Plan) -> Rollout:
+    installed, changing = installed_versions(facts), run.targets
+    is_new = not unfinished_path(run) and all(
+        version < path.target for version in skew.control_plane_versions(installed)
     )
-    if path.target != cluster.kubernetes and minors.is_next_minor(path.target, load_catalogue().releases):
-        emit(Note(minors.UNTESTED.format(version=path.target), level="warning"))
-    versions = {**versions, **_absent_versions(run, seen, path)}
+    versions = {**installed, **_absent_versions(run, facts, path)}
     skipped = {
         host.name: min({*versions.get(host.name, {}).values()} - {path.target}, default=None)
-        for host in cluster.hosts
+        for host in run.cluster.hosts
         if host.name not in changing
     }
-    stages = tuple(rollout_stages(versions, plan_batches(plan_ctx.plan), path.target))
-    rollout = Rollout(path, plan_ctx.plan, stages, skipped=skipped, is_new=is_new)
-    _require_skew(run, rollout)
-    return rollout, plan_ctx, target
+    return Rollout(
+        path, plan, tuple(rollout_stages(versions, plan_batches(plan), path.target)), skipped=skipped, is_new=is_new
+    )
 
 
 def _absent_versions(run: Run, seen: Mapping[str, Facts], path: UpgradePath) -> skew.Installed:
@@ -205,50 +225,10 @@ def _absent_versions(run: Run, seen: Mapping[str, Facts], path: UpgradePath) -> 
         begun = unfinished_path(run)
         if not (begun and path.target in (begun.origin, begun.target)):
             hint = Advice("{} shows what is wrong with the API", "status")
-            raise PreflightFailed(f"{unknown}; nothing was changed", hint=hint, code="version-unknown")
+            raise PreflightFailed(unknown, hint=hint, code="version-unknown")
         run.emit(Note(unknown, level="warning"))
     kubelets = {name: reported[name] for name in absent if name in reported}
     return absent_versions(run.cluster, kubelets, run.maintenance)
-
-
-def _require_compatible_addons(cluster: Cluster, target: Version) -> None:
-    """Raise PreflightFailed, listing the add-ons that do not support the target version."""
-    problems = [
-        Problem(f"{name} needs Kubernetes {supported}", hint=Advice("remove it from `addons`, and run {}", "up"))
-        for name, supported in incompatible_addons(cluster.settings.addons, target)
-    ]
-    if problems:
-        raise PreflightFailed(f"add-ons do not run on Kubernetes {target}; nothing was changed", problems)
-
-
-def _require_no_removed_apis(
-    cluster: Cluster, connections: Mapping[str, Connection], path: UpgradePath, options: UpgradeOptions, emit: Sink
-) -> None:
-    """Raise PreflightFailed if an API server has counted requests for API versions that the target removes."""
-    if path.is_downgrade:
-        return
-    port = cluster.apiserver_port
-
-    def read_requests(name: str, connection: Connection) -> tuple[DeprecatedRequest, ...]:
-        fact = DeprecatedRequests(kubectl(f"--server=https://{cluster.host(name).address}:{port}"))
-        return read_facts(connection, (fact,))[fact]
-
-    hosts = {host.name: connections[host.name] for host in cluster.control_planes if host.name in connections}
-    requests = {request for of_host in on_all(hosts, read_requests).values() for request in of_host}
-    in_use = [str(request) for request in sorted(requests) if _is_removed(request.removed, path.target)]
-    if in_use and not options.accept_removed_apis:
-        raise PreflightFailed(
-            f"API versions that Kubernetes {path.target} no longer has are in use; nothing was changed",
-            [Problem(request) for request in in_use],
-            hint="the audit log shows which clients use them; --accept-removed-apis continues anyway",
-        )
-    if in_use:
-        emit(Note(f"in use, but removed in {path.target}: {', '.join(in_use)}", level="warning"))
-
-
-def _is_removed(removed: str, target: Version) -> bool:
-    major, _, minor = removed.partition(".")
-    return (int(major), int(minor)) <= (target.major, target.minor)
 
 
 def _require_skew(run: Run, rollout: Rollout) -> None:
@@ -259,7 +239,7 @@ def _require_skew(run: Run, rollout: Rollout) -> None:
             problems.setdefault(violation, Problem(f"after {stage.phase} on {', '.join(stage.hosts)}: {violation}"))
     if problems:
         raise PreflightFailed(
-            f"moving to {rollout.route.target} would violate the version skew policy; nothing was changed",
+            f"moving to {rollout.route.target} would violate the version skew policy",
             [*problems.values()],
             hint=f"the run skips {rollout.left_behind}: " + _inclusion(run, rollout) if rollout.left_behind else None,
             code="version-skew",

@@ -49,7 +49,7 @@ def require_immutable_unchanged(cluster: Cluster, seen: Mapping[str, Facts]) -> 
     stranded = dict.fromkeys(item for facts in seen.values() for item in stranded_services(cluster, facts))
     problems = [*pod_cidr_problems(cluster, seen), *conflicts, *stranded]
     if problems:
-        raise PreflightFailed("a running cluster cannot change these settings directly; nothing was done", problems)
+        raise PreflightFailed("a running cluster cannot change these settings directly", problems)
 
 
 def _conflicts(cluster: Cluster, facts: Facts) -> Iterator[Problem]:

@@ -52,7 +52,7 @@ def require_unused_issuers(cluster: Cluster, connections: Mapping[str, Connectio
         if (hosts := [name for name, issuers in in_use.items() if issuer in issuers])
     ]
     if problems:
-        raise PreflightFailed("the apiservers would reject the tokens of running pods; nothing was done", problems)
+        raise PreflightFailed("the apiservers would reject the tokens of running pods", problems)
 
 
 def _dropped(cluster: Cluster, flags: Flags) -> set[str]:

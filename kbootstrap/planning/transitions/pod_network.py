@@ -77,7 +77,7 @@ def require_updated_controllers(cluster: Cluster, seen: Mapping[str, Facts], pla
     if moving and outdated:
         raise PreflightFailed(
             f"{', '.join(moving)} cannot leave the former pod CIDR until the controller-managers on"
-            f" {', '.join(outdated)} have the new one; nothing was changed",
+            f" {', '.join(outdated)} have the new one",
             hint=Advice("run {} for the control-plane hosts first, or without --limit", "up"),
         )
 

@@ -56,7 +56,7 @@ def require_dns_moved(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
     known = [facts.get(SERVICES, None) for facts in seen.values()]
     if cluster.settings.network.former_services and not all(is_migrated(cluster, cidr) for cidr in known if cidr):
         raise PreflightFailed(
-            f"the cluster's DNS has no address in {cluster.settings.network.services} yet; nothing was done",
+            f"the cluster's DNS has no address in {cluster.settings.network.services} yet",
             hint=Advice("{} assigns one; while a worker is down: {}", "up", "up --limit control-plane"),
         )
 

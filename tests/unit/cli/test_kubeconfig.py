@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import yaml
@@ -22,10 +23,11 @@ CA = create_ca("kubernetes-ca", "demo", NOW, 400)
 def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[workflow.KubeconfigOptions]:
     requests = []
 
-    def issue(cluster: Cluster, operation: workflow.IssueKubeconfig, _: object) -> None:
+    def issue(cluster: Cluster, operation: workflow.IssueKubeconfig, _: object):
         requests.append(operation.options)
-        operation.text, operation.record = workflow.make_kubeconfig(cluster, CA, operation.options, direct=True)
-        operation.deliver(operation.text)
+        text, record = workflow.make_kubeconfig(cluster, CA, operation.options, direct=True)
+        operation.deliver(text)
+        return SimpleNamespace(summary=(text, record))
 
     monkeypatch.setattr(runner, "run_operation", issue)
     monkeypatch.chdir(tmp_path)

@@ -6,15 +6,18 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.cli.main import run
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import CheckFailed
+from kbootstrap.events import ignore
 from kbootstrap.guards.blockers import AllowedLosses
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.runner import runner
-from kbootstrap.operations.runner.proposal import Outcome
-from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions
+from kbootstrap.operations.runner.proposal import Outcome, Proposal, Stage
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions, UpgradeSummary
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import UpgradePath, rollout_stages
 from tests.unit.model.inventories import BASE
@@ -97,13 +100,15 @@ class FakeUpgrade:
         )
         monkeypatch.setattr(runner, "run_operation", self.upgrade)
 
-    def upgrade(self, cluster: Cluster, operation: Upgrade, _operator: runner.Operator) -> Outcome:
+    def upgrade(self, cluster: Cluster, operation: Upgrade, operator: runner.Operator) -> Outcome:
         self.given.append(operation.options)
         self.batch = cluster.settings.upgrades.batch
+        summary = UpgradeSummary(self.rollout, is_applied=not self.fails)
+        started = Run(cluster, {}, operation.request, new_owner("upgrade"), ignore)
+        operator.review(Proposal(started, [Stage(self.rollout.plan, lambda *_: None)], summary=summary))
         if self.fails:
             raise CheckFailed("node-ready did not pass within 120 s", host="w1")
-        operation.rollout, operation.is_applied = self.rollout, True
-        return Outcome(self.rollout.plan)
+        return Outcome(started, self.rollout.plan, summary)
 
 
 @pytest.fixture

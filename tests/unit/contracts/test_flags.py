@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT
 from kbootstrap.operations.upgrade.flags import flag_trials
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.contracts.cached import programs
@@ -28,7 +28,7 @@ def test_a_daemon_accepts_all_its_flags(name: str) -> None:
             place = replace(
                 place, release=replace(place.release, versions={**place.release.versions, "etcd": str(version)})
             )
-        files = {step.path.name: step for step in COMPONENTS[name](place) if isinstance(step, File)}
+        files = {step.path.name: step for step in COMPONENTS[name].steps(place) if isinstance(step, File)}
         lines = files[f"{name}.service"].content.decode().replace("\\\n", " ").splitlines()
         (command,) = (line.removeprefix("ExecStart=") for line in lines if line.startswith("ExecStart="))
         _, *flags = shlex.split(command)

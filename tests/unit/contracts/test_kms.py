@@ -21,7 +21,7 @@ from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.kube.client import ApiError
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import ApiServer
-from kbootstrap.operations.rotation.api import Hosts
+from kbootstrap.operations.rotation.api import RotationHosts
 from kbootstrap.operations.rotation.reencryption import reencrypt, refresh_kms_values
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import new_secret, secretbox
@@ -96,7 +96,7 @@ def kms_apiserver(small, directory):
     scratch = LocalScratch(directory)
     try:
         api = start_apiserver(scratch, small.programs["kube-apiserver"], keys, pki, small.member)
-        yield replace(small, api=api, maker=replace(small.maker, pki=pki))
+        yield replace(small, api=api, maker=replace(small.maker, keys=pki))
     finally:
         scratch.stop()
 
@@ -111,7 +111,7 @@ def test_a_rotation_gives_all_secrets_the_current_version_of_the_key(loopback, t
         )
         tls = f"--cacert={member.ca} --cert={member.certificate} --key={member.key}"
         loopback.paths[OWN.etcdctl] = f"{small.programs['etcdctl']} --endpoints={member.url} {tls}"
-        hosts = Hosts(contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {}), {"cp1": loopback})
+        hosts = RotationHosts(contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {}), {"cp1": loopback})
 
         def current():
             values = loopback.run_script(f"{OWN.etcdctl} get --prefix --print-value-only /registry/secrets/").stdout

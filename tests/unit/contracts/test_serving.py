@@ -19,6 +19,7 @@ from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.errors import CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.operations.restore.database import served
+from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.validation import require_free_space
 from kbootstrap.pki.encryption import Encryption, Provider
 from tests.e2e.small_cluster import INVENTORY, small_cluster, write_segment
@@ -75,7 +76,10 @@ def test_a_restore_gets_a_compacted_database_that_has_served(factory):
     assert 3_900_000 < size < 5_000_000
     with pytest.raises(PreflightFailed, match="rejects writes at its quota"):
         require_free_space(
-            16 * size, {}, contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"etcd": {"quota_bytes": 2**26}})
+            16 * size,
+            {},
+            contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"etcd": {"quota_bytes": 2**26}}),
+            OwnInstallation().data_space,
         )
 
 

@@ -105,8 +105,8 @@ def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -
     shutil.rmtree(directory)
     (other := world.add_volume("other", annotations={"kbootstrap.io/backup": "false"})).rmdir()
     run = world.operation()
-    stage = volume_stage(run, world.plan(), BackupSelection(world.root / "key"))
-    stage.apply(stage.plan)
+    stage = volume_stage(world.plan(), BackupSelection(world.root / "key"))
+    stage.apply(run, stage.plan)
     assert {path.name for path in directory.iterdir()} == {"small", "large: file.damaged"}
     assert ((directory / "small").read_text(), other.exists()) == ("readable", True)
     with pytest.raises(CommandFailed) as failure:

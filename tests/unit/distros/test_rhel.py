@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.host import distro as host_steps
 from kbootstrap.distros.catalogue import distro_with, for_own_distro
 from kbootstrap.distros.debian import DEBIAN
@@ -21,6 +20,7 @@ from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCING, check_distro
 from kbootstrap.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from tests.golden.contexts import TOPOLOGIES, ctx
 from tests.unit.workflows.preflight_facts import facts
@@ -49,7 +49,7 @@ def test_no_file_has_debians_names(topology: str) -> None:
     for host in (debian.host, debian.cluster.hosts[-1]):
         rocky = replace(debian, host=host, facts=Facts({Identity(): replace(debian.facts[Identity()], **ROCKY)}))
         for name in ("nginx", "edge", "packages", *(("keepalived", "registry") if host == debian.host else ())):
-            for step in COMPONENTS[name](rocky):
+            for step in COMPONENTS[name].steps(rocky):
                 text = f"{step!r} {step.content if isinstance(step, File) else ''!s}"
                 assert not [word for word in ("www-data", "nogroup", "libnginx", " modules/ngx") if word in text]
 

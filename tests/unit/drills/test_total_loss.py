@@ -38,11 +38,12 @@ def run(
         at = datetime.fromtimestamp(NOW - age, UTC)
         yield SimpleNamespace(at=at)
 
-    def run_operation(_cluster: object, restore: Any, operator: Any) -> None:
+    def run_operation(_cluster: object, restore: Any, operator: Any):
         with opened() as backup:
-            restore.manifest, restore.moment, restore.source = SimpleNamespace(made=backup.at), "then", "offsite"
-        operator.review()
+            data = SimpleNamespace(manifest=SimpleNamespace(made=backup.at), moment="then", source="offsite")
+        operator.review(proposal := SimpleNamespace(summary=SimpleNamespace(data=data)))
         restored.append(restore)
+        return proposal
 
     for name, value in {"open_backup": opened, "run_operation": run_operation}.items():
         monkeypatch.setattr(total_loss, name, value)

@@ -4,9 +4,9 @@ import pytest
 from pydantic import ValidationError
 
 from kbootstrap.checks.catalogue import CHECKS
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.engine.playbook import FORMER_NAMES, Phase
 from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.planning.catalogue import COMPONENTS
 
 
 @pytest.mark.parametrize(

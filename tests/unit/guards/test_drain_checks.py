@@ -31,7 +31,7 @@ def test_blockers_on_all_nodes_are_reported_at_once() -> None:
     stage = Stage(VIP)
     pods = pod("hook-1", namespace="guard") + pod("alone", kind="", node="w2") + pod("web-1", empty_dirs="cache")
     expect_workload(stage.hosts["cp1"], pods, [budget("web", "web", 0)], admission(webhook()), api(METRICS))
-    with pytest.raises(PreflightFailed, match=r"w1, w2 .* nothing was changed") as caught:
+    with pytest.raises(PreflightFailed, match=r"w1, w2 cannot be drained safely") as caught:
         require(stage)
     assert caught.value.exit_code == 5
     messages = "\n".join(problem.message for problem in caught.value.problems)

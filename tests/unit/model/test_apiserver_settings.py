@@ -8,7 +8,6 @@ import pytest
 import yaml
 
 from kbootstrap.backups.inventory.references import list_references
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster.additions import admin_objects
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.components.control_plane import kube_apiserver
@@ -19,6 +18,7 @@ from kbootstrap.model.sections.flag_files import SECTIONS, files_directory
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.pki.create import create_pki
 from kbootstrap.planning.artifacts import read_daemon_files, read_inventory_files
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import MASKED, Step
 from kbootstrap.steps.unit import Unit
@@ -43,7 +43,7 @@ BAD_POLICIES = [
 
 
 def steps_of(cluster: Cluster, component: str = "kube-apiserver") -> list[Step]:
-    return COMPONENTS[component](replace(ctx(cluster, "cp1"), files=read_daemon_files(cluster)))
+    return COMPONENTS[component].steps(replace(ctx(cluster, "cp1"), files=read_daemon_files(cluster)))
 
 
 def apiserver_files(cluster: Cluster) -> dict[str, str]:

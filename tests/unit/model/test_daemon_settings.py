@@ -7,12 +7,12 @@ import pytest
 import yaml
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections import daemon_configs
 from kbootstrap.model.validation import flag_checks
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from tests.golden.contexts import ctx
 from tests.unit.model.inventories import BASE, InventoryLoader
@@ -20,7 +20,7 @@ from tests.unit.model.inventories import BASE, InventoryLoader
 
 def rendered_file(cluster: Cluster, component: str, name: str) -> str:
     """Return the content of a component's file on cp1."""
-    steps = COMPONENTS[component](ctx(cluster, "cp1"))
+    steps = COMPONENTS[component].steps(ctx(cluster, "cp1"))
     return next(step.content.decode() for step in steps if isinstance(step, File) and step.path.name == name)
 
 

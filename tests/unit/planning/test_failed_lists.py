@@ -11,7 +11,7 @@ from kbootstrap.facts.kubernetes.node_ports import NodePorts
 from kbootstrap.facts.kubernetes.objects import Ingresses
 from kbootstrap.facts.kubernetes.releases import RELEASES, ApiVersions
 from kbootstrap.health.status.foreign import NetworkDaemonSets
-from kbootstrap.planning.failed_lists import warn_of_failed_lists
+from kbootstrap.operations.runner.converge import warn_of_failed_lists
 
 LISTS = (LastAppliedRecords, ClusterNodes, SavedNodes, NodePorts, Ingresses, ApiVersions, NetworkDaemonSets)
 

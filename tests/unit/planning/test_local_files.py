@@ -38,7 +38,11 @@ class Site:
 
     def __init__(self, monkeypatch):
         self.installed = {}
-        monkeypatch.setattr(planner, "InstalledArtifacts", lambda cluster, *_: SimpleNamespace(cluster=cluster))
+        monkeypatch.setattr(
+            planner,
+            "InstalledArtifacts",
+            lambda cluster, *_: SimpleNamespace(cluster=cluster, architectures=dict.fromkeys(_[0], "amd64")),
+        )
         monkeypatch.setattr(planner, "fetch_cluster_artifacts", self._fetch)
         monkeypatch.setattr(planner, "gather_pki", lambda *_: None)
         monkeypatch.setattr(planner, "in_recorded_order", lambda cluster, _: cluster)
@@ -59,9 +63,9 @@ class Site:
 
     def plan(self, playbook="up", *, new=False):
         cluster, hosts = options.load(Path("inventory.yml")), {name: name for name in ("cp1", "cp2", "lb1", "lb2")}
-        looks = {name: planner.InitialFacts(contexts.ctx(cluster, name).facts, 0) for name in hosts}
+        facts = {name: contexts.ctx(cluster, name).facts for name in hosts}
         pki = None if new else contexts.pki()
-        return planner.build_plan(cluster, hosts, looks, builtin_playbook(playbook), Path(), ignore, pki=pki)
+        return planner.build_plan(planner.Scope(cluster, hosts, facts, builtin_playbook(playbook), ignore, pki=pki))
 
 
 def files_of(plan):

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.service import ServiceFile
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.model.policy import skew
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.artifacts import release_of
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.planning.mixed_versions import require_version_in_use, with_versions
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import rollout_stages
@@ -44,7 +44,7 @@ def test_each_member_has_the_flags_of_its_etcd_and_a_new_one_is_as_old_as_the_ol
     cluster = with_versions(contexts.TOPOLOGIES["vip"], linked, {})
     assert release_of(cluster).etcd == release_of(cluster, "cp3").ref("etcdctl").version == "3.5.24"
     for name in linked:
-        steps = COMPONENTS["etcd"](replace(contexts.ctx(cluster, name), release=release_of(cluster, name)))
+        steps = COMPONENTS["etcd"].steps(replace(contexts.ctx(cluster, name), release=release_of(cluster, name)))
         unit = next(step for step in steps if isinstance(step, ServiceFile))
         assert (b"--experimental-" in unit.content) == (name == "cp2")
 

@@ -12,7 +12,6 @@ from kbootstrap.artifacts.images.pull import PullSource
 from kbootstrap.artifacts.release import ReleaseSource
 from kbootstrap.artifacts.source import ProvidedFiles
 from kbootstrap.artifacts.store.cache import Cache
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.node.images import PULLED, Imported, ImportedImages, images
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note
@@ -21,6 +20,7 @@ from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredFile, De
 from kbootstrap.planning import installed, supply
 from kbootstrap.planning.artifacts import architecture_of, release_of
 from kbootstrap.planning.binaries import binaries_of, files_of
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.transport.capture import OUTPUT_LIMIT
 from tests.fakes import FakeConnection
@@ -93,7 +93,7 @@ class Site:
         """The deliveries and the changes to images that a plan would have, as titles with their diffs."""
         ctx = contexts.ctx(self.cluster, host)
         ctx = replace(ctx, artifacts=self.chosen.artifacts[host], pulls=frozenset(self.chosen.pulls[host]))
-        files = [step for step in COMPONENTS["node-binaries"](ctx) if isinstance(step, ArtifactFile)]
+        files = [step for step in COMPONENTS["node-binaries"].steps(ctx) if isinstance(step, ArtifactFile)]
         due = (
             step.diff(self.read_facts(self.connections[host], step.needs()), frozenset())
             for step in (*files, *images(ctx))
@@ -250,7 +250,7 @@ def test_the_test_image_is_pulled_ahead_but_never_built_or_required(site, availa
 def test_a_playbook_may_deliver_the_binaries_of_another_role(site):
     site.supply("w1")
     ctx = replace(contexts.ctx(CLUSTER, "w1"), artifacts=site.chosen.artifacts["w1"])
-    assert COMPONENTS["control-plane-binaries"](ctx)[0].artifact in site.chosen.all
+    assert COMPONENTS["control-plane-binaries"].steps(ctx)[0].artifact in site.chosen.all
 
 
 def test_an_unsupported_architecture_is_named():
@@ -265,5 +265,7 @@ def test_a_host_gets_exactly_the_binaries_that_its_components_deliver(topology):
         ctx = contexts.ctx(cluster, host.name)
         files = files_of(binaries_of(cluster, host), ctx.release)
         own = replace(ctx, artifacts={ref.name: ctx.artifacts[ref.name] for ref in files})
-        steps = [step for component, _ in contexts.steps(cluster, host.name) for step in COMPONENTS[component](own)]
+        steps = [
+            step for component, _ in contexts.steps(cluster, host.name) for step in COMPONENTS[component].steps(own)
+        ]
         assert {step.path for step in steps if isinstance(step, ArtifactFile)} == set(files.values())

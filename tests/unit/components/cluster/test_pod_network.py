@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.cluster.charts import Uninstall
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.facts.kubernetes.releases import ReleaseKey
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import Link
 from tests.golden.contexts import TOPOLOGIES, ctx
 
@@ -38,7 +38,9 @@ def applied(cni):
         return [step.key.name] if isinstance(step, Uninstall) else ["helm"] * isinstance(step, Link)
 
     components = ("pod-network", "inventory-objects", "charts", "custom-objects")
-    return [" ".join(name for step in COMPONENTS[component](host) for name in names(step)) for component in components]
+    return [
+        " ".join(name for step in COMPONENTS[component].steps(host) for name in names(step)) for component in components
+    ]
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ def content(steps: list[Step], path: object) -> bytes:
 def test_a_new_encryption_key_is_used_only_after_a_second_restart() -> None:
     old, new = CONTEXT.pki.encryption, ensure_key()
     loaded = dict.fromkeys(("cp1", "cp2", "cp3"), old)
-    ctx = replace(CONTEXT, pki=replace(CONTEXT.pki, encryption=add_readers(new, old), loaded_encryption=loaded))
+    ctx = replace(CONTEXT, keys=replace(CONTEXT.pki, encryption=add_readers(new, old), loaded_encryption=loaded))
     assert parse_encryption(content(key_files(ctx), paths.ENCRYPTION_CONFIG)) == add_readers(old, new)
     assert parse_encryption(content(token_issuer(ctx), paths.ENCRYPTION_CONFIG)) == add_readers(new, old)
     assert token_issuer(replace(ctx, limit=frozenset({"cp1", "cp2"}))) == []
@@ -46,7 +46,7 @@ def test_in_a_bundle_the_certificate_that_matches_the_key_signs(signer: CA) -> N
     leaf, _ = issue_certificate(bundle, CertificateSpec("somebody", client=True), contexts.NOW, 1)
     assert issued_by(leaf, signer)
     assert issued_by(leaf, CA(bundle.certificate, b""))
-    ctx = replace(CONTEXT, pki=replace(CONTEXT.pki, kubernetes=bundle))
+    ctx = replace(CONTEXT, keys=replace(CONTEXT.pki, kubernetes=bundle))
     steps = [*key_files(ctx), *kube_controller_manager(ctx)]
     assert content(steps, paths.CA_SIGNER) == signer.certificate
     assert f"--cluster-signing-cert-file={paths.CA_SIGNER}" in content(steps, unit_path(UNIT)).decode()

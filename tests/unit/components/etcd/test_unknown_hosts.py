@@ -6,18 +6,12 @@ from datetime import UTC, datetime
 
 import pytest
 
-from kbootstrap.components.control_plane import etcd as component
-from kbootstrap.components.etcd.unknown_hosts import require_known_members
-from kbootstrap.engine.plan import Plan, Task
+from kbootstrap.components.etcd.unknown_hosts import require_known_members, require_node_roles, warn_of_unknown_hosts
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, NodeState
 from kbootstrap.model.cluster import Cluster, Role
-from kbootstrap.operations.runner.away import require_quorum_on_restart
-from kbootstrap.planning.playbooks import builtin_playbook
-from kbootstrap.steps.effects import Restarts
-from kbootstrap.steps.step import Change
 from tests.unit.workflows.etcd import World, listed, world
 from tests.unit.workflows.rollouts import ctx
 
@@ -33,7 +27,9 @@ def seen(cluster: Cluster, etcd: World, nodes: Sequence[str] = ()) -> dict[str, 
 
 def notes_for(cluster: Cluster, facts: dict[str, Facts]) -> list[str]:
     notes: list[str] = []
-    require_known_members(cluster, facts, lambda event: notes.append(event.text) if isinstance(event, Note) else None)
+    require_known_members(cluster, facts)
+    require_node_roles(cluster, facts)
+    warn_of_unknown_hosts(cluster, facts, lambda event: notes.append(event.text) if isinstance(event, Note) else None)
     return notes
 
 
@@ -70,20 +66,6 @@ def test_the_inventory_must_contain_a_quorum() -> None:
     with pytest.raises(PreflightFailed, match=r"needs 2 of its 3 members, .* has only 1: it lacks cp2 cp3") as caught:
         notes_for(one, seen(one, world()))
     assert "add cp2 cp3 back to the inventory, then run `kbootstrap node remove cp2 cp3`" in str(caught.value.hint)
-
-
-def test_etcd_does_not_restart_if_the_quorum_needs_unknown_members() -> None:
-    def plan(unit: str) -> Plan:
-        return Plan(
-            builtin_playbook("up"),
-            (Task("etcd", "cp1", (Change("any", "true", "", effects=frozenset({Restarts(unit)})),)),),
-        )
-
-    five = seen(THREE, world(count=5))
-    require_quorum_on_restart(THREE, five, plan("kubelet.service"))
-    require_quorum_on_restart(THREE, seen(THREE, world()), plan(component.UNIT))
-    with pytest.raises(PreflightFailed, match=r"etcd restarts on cp1, .*: cp4 cp5"):
-        require_quorum_on_restart(THREE, five, plan(component.UNIT))
 
 
 @pytest.mark.parametrize("answers", [True, False])

@@ -6,13 +6,13 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from kbootstrap.components.catalogue import COMPONENTS
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager
 from kbootstrap.components.node.flannel import NETWORK_CONFIG, pod_cidr_fact
 from kbootstrap.components.node.kube_proxy import CONFIG
 from kbootstrap.components.node.pod_cidr_migration import ResumePods, leave_network, pod_cidr_migration
 from kbootstrap.facts.fact import Facts
+from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from tests.golden import contexts
@@ -36,7 +36,7 @@ def ranges(steps: list[Step]) -> set[str]:
 
 
 def usual(place: HostContext) -> list[Step]:
-    return [step for name in ("kube-proxy", "flannel") for step in COMPONENTS[name](place)]
+    return [step for name in ("kube-proxy", "flannel") for step in COMPONENTS[name].steps(place)]
 
 
 @pytest.mark.parametrize(

@@ -81,8 +81,8 @@ class Hosts:
             new_owner(node_request.command),
             ignore,
             taken_over=self.unfinished,
+            unreachable={name: Unreachable("no route to host", host=name) for name in self.off},
         )
-        run.unreachable = {name: Unreachable("no route to host", host=name) for name in self.off}
         return assess_request(run, node_request)
 
 
@@ -184,7 +184,7 @@ def test_all_problems_are_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> N
     assert [problem.text for problem in hosts.assess(REPLACE).problems] == ["cp3: no route to host"]
     case = hosts.assess(NodeRequest(("cp1",)))  # only the loss of a live host needs the others to be healthy
     assert [problem.where for problem in case.problems] == ["cp1", "cp2", "cp3"]
-    with pytest.raises(PreflightFailed, match="nothing was changed") as caught:
+    with pytest.raises(PreflightFailed, match="is not safe now") as caught:
         case.require()
     assert len(caught.value.problems) == 3
 

@@ -42,7 +42,9 @@ class World:
         monkeypatch.setattr(decommissioning, "read_facts", self.read)
         monkeypatch.setattr(decommissioning, "plan_reset", lambda _cluster, own, *_rest: f"reset {' '.join(own)}")
         monkeypatch.setattr(
-            decommissioning, "script_stage", lambda _run, plan: SimpleNamespace(plan=plan, apply=self.done.append)
+            decommissioning,
+            "script_stage",
+            lambda plan: SimpleNamespace(plan=plan, apply=lambda *_: self.done.append(plan)),
         )
 
     def read(self, host: Connection, facts: Sequence[object]) -> dict[object, object]:

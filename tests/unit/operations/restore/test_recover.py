@@ -23,6 +23,7 @@ from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.health.status.status import Status
 from kbootstrap.operations.restore import liveness
 from kbootstrap.operations.restore.liveness import _speaks_tls, require_lost, require_no_quorum
+from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.survivors import Survivor, choose_survivor, newer_backups
 from kbootstrap.operations.restore.validation import HAS_WAL, recovery_advice
 from kbootstrap.operations.restore.wal import LogEnd, _frame, read_log_end
@@ -181,7 +182,9 @@ def test_newer_snapshot_in_backups(tmp_path: Path) -> None:
 def test_restore_points_to_recover(state: dict[str, int] | None, has_data: bool, advice: str) -> None:
     seen = {name: Facts({STATUS: None, HAS_WAL: False}) for name in LOST}
     own = state and member("cp1", cluster=int(manifest().cluster_id, 16), **state)
-    found = recovery_advice(manifest(), {**seen, "cp1": Facts({STATUS: own, HAS_WAL: has_data})}, CLUSTER)
+    found = recovery_advice(
+        manifest(), {**seen, "cp1": Facts({STATUS: own, HAS_WAL: has_data})}, CLUSTER, OwnInstallation().serves
+    )
     assert (advice in found, "`kbootstrap recover`" in found) == (True, bool(advice))
 
 

@@ -3,21 +3,21 @@
 from unittest.mock import Mock
 
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.operations.restore import start
+from kbootstrap.operations.restore import own
 from tests.golden.contexts import TOPOLOGIES
 
 
 def test_unavailable_charts_are_neither_applied_nor_pruned(monkeypatch):
-    def build_plan(_cluster, _connections, _looks, playbook, *_):
-        components = {name for phase in playbook.phases for name in phase.components}
+    def build_plan(scope):
+        components = scope.playbook.components
         if "charts" in components:
-            raise InvalidInput("nothing was done", [Problem("charts.shop: no route")])
+            raise InvalidInput("invalid", [Problem("charts.shop: no route")])
         return components
 
     execute, run = Mock(), Mock(cluster=TOPOLOGIES["vip"], connections={})
-    monkeypatch.setattr(start, "build_plan", build_plan)
-    monkeypatch.setattr(start, "apply_late_plan", execute)
-    start.apply_playbook(run, "up")
+    monkeypatch.setattr(own, "build_plan", build_plan)
+    monkeypatch.setattr(own, "apply_late_plan", execute)
+    own.apply_playbook(run, "up")
     applied = execute.call_args.args[2]
     assert {"kube-apiserver", "kubelet", "coredns"} <= applied
     assert not {"inventory-objects", "custom-objects", "pod-network"} & applied

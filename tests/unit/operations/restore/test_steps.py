@@ -8,6 +8,7 @@ import pytest
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.etcd import member_setup
 from kbootstrap.layouts.layout import Layout
+from kbootstrap.operations.restore import own
 from kbootstrap.operations.restore import steps as module
 from kbootstrap.records.restore_record import RestoreRecord
 from kbootstrap.steps.file import File
@@ -93,13 +94,13 @@ def aside(module: ModuleType = module) -> Step:
 
 
 def back() -> Step:
-    return module.move_data_back(HOST, RECORD, members())[0]  # type: ignore[arg-type]
+    return module.move_data_back(HOST, RECORD, members())
 
 
 def restored(world: World) -> Step:
     hosts = cluster()
     ctx = SimpleNamespace(cluster=hosts, host=hosts.host("cp2"))
-    return module._restore_snapshot(ctx, RECORD, member_setup.member_setups(hosts, {}))  # type: ignore[arg-type]
+    return module.restore_snapshot(ctx, RECORD, member_setup.member_setups(hosts, {}))  # type: ignore[arg-type]
 
 
 def test_old_data_are_moved_not_deleted(world: World) -> None:
@@ -189,7 +190,7 @@ def test_a_second_attempt_keeps_the_old_data_for_the_undo(world: World, undone: 
     assert all(
         map(
             apply_steps,
-            (*module.move_data_aside(host, again, members()), module._restore_snapshot(host, again, members())),
+            (*module.move_data_aside(host, again, members()), module.restore_snapshot(host, again, members())),
         )
     )
     assert "-again --bump-revision" in world.log.read_text()
@@ -220,9 +221,9 @@ def test_members_that_start_together_do_not_wait_for_each_other(
     steps = etcd.etcd(ctx(TOPOLOGIES["vip"], "cp2"))
     unit = next(step for step in steps if isinstance(step, File) and step.path.name == etcd.UNIT)
     (tmp_path / etcd.UNIT).write_bytes(unit.content)
-    monkeypatch.setattr(module, "unit_path", lambda name: PurePosixPath(tmp_path / name))
-    monkeypatch.setattr(module, "ETCD_DROP_IN", PurePosixPath(tmp_path / "run" / "restore.conf"))
-    assert apply_steps(module._skip_corruption_check())
+    monkeypatch.setattr(own, "unit_path", lambda name: PurePosixPath(tmp_path / name))
+    monkeypatch.setattr(own, "ETCD_DROP_IN", PurePosixPath(tmp_path / "run" / "restore.conf"))
+    assert apply_steps(own._skip_corruption_check())
     command = unit.content.decode().partition("ExecStart=")[2].partition("\nExecStartPost")[0]
     assert "InitialCorruptCheck=true" in command
     changed = command.replace("InitialCorruptCheck=true", "InitialCorruptCheck=false")

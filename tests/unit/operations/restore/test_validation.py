@@ -17,6 +17,7 @@ from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.hosts.remaining import cluster_without
 from kbootstrap.model.versions import Version
+from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.validation import SPACES, STATUS, estimate_loss, require_free_space
 from kbootstrap.records.restore_record import DONE, IN_PROGRESS, RestoreRecord, last_restore
 from tests.unit.backups.restore.backups import BACKUP, MADE
@@ -86,10 +87,10 @@ def disk_facts(data: tuple[str, int], stage: tuple[str, int]) -> dict[str, Facts
 def test_free_space_is_counted_by_file_system(data: tuple[str, int], stage: tuple[str, int], fits: bool) -> None:
     seen = disk_facts(data, stage)
     if fits:
-        require_free_space(manifest().db_bytes, seen, cluster())
+        require_free_space(manifest().db_bytes, seen, cluster(), OwnInstallation().data_space)
         return
     with pytest.raises(PreflightFailed) as error:
-        require_free_space(manifest().db_bytes, seen, cluster())
+        require_free_space(manifest().db_bytes, seen, cluster(), OwnInstallation().data_space)
     assert {problem.message.partition(":")[0] for problem in error.value.problems} == {"cp1", "cp2", "cp3"}
 
 

@@ -75,7 +75,7 @@ def run(task: Task, *, without: frozenset[str] = frozenset()) -> None:
         ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {}),
     )
     started = Run(CLUSTER, {task.host: host}, Request(Kind.UPGRADE), OWNER, ignore, skipped_guards=without)
-    playbook_stage(started, CLUSTER, plan_ctx).apply(plan_ctx.plan)
+    playbook_stage(started, CLUSTER, plan_ctx).apply(started, plan_ctx.plan)
 
 
 def test_a_serving_host_gets_guards_and_gates(log: Log) -> None:

@@ -5,16 +5,12 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.checks.catalogue import CheckContext, etcd_in_sync
-from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, MaintenanceRecord
 from kbootstrap.hosts.gather import GatheredFacts
-from kbootstrap.operations.runner.away import require_quorum_without_away
-from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records import maintenance
 from kbootstrap.records.maintenance import require_in_service
-from kbootstrap.steps.step import Change
 from tests.unit.workflows.rollouts import ctx
 
 CLUSTER = ctx(3, 2)
@@ -24,17 +20,6 @@ RECORD = MaintenanceRecord(3, tuple(Maintenance(name, "me", "today") for name in
 def test_a_run_that_cannot_skip_them_is_refused() -> None:
     with pytest.raises(PreflightFailed, match="in maintenance"):
         require_in_service({"cp2": Facts({MAINTENANCE: RECORD})}, {"w1", "w2"})
-
-
-def test_only_hosts_without_an_etcd_member_reboot_while_one_of_three_is_away() -> None:
-    def rebooting(host: str) -> Plan:
-        return Plan(builtin_playbook("reboot"), (Task("any", host, (Change("reboot", "", "", reboots=True),)),))
-
-    without = replace(CLUSTER, away=frozenset({"cp1"}))
-    require_quorum_without_away(CLUSTER, rebooting("cp2"))
-    require_quorum_without_away(without, rebooting("w1"))
-    with pytest.raises(PreflightFailed, match="restart on cp2, but without cp1"):
-        require_quorum_without_away(without, rebooting("cp2"))
 
 
 def test_the_etcd_gate_queries_only_members_that_are_not_away() -> None:

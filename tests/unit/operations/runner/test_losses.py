@@ -47,7 +47,7 @@ def executed(plan: Plan, *, confirmed: bool = False) -> tuple[Plan, list[str]]:
     events: list[Event] = []
     run = Run(TOPOLOGIES["vip"], {"cp1": host}, Request(Kind.UP), new_owner("up"), events.append)
     done = confirm_losses(plan, lambda _losses: confirmed)
-    playbook_stage(run, run.cluster, plan_ctx).apply(done)
+    playbook_stage(run, run.cluster, plan_ctx).apply(run, done)
     return done, [event.text for event in events if isinstance(event, Note)]
 
 

@@ -34,11 +34,13 @@ FIX = Update("some", "all", "1", "2", security=True)
 
 @pytest.mark.parametrize("reboot", [True, False])
 def test_patch_has_the_guards_and_gates_of_reboot(reboot: bool) -> None:
-    work: Any = patch.Patch(reboot=reboot, updates={"w1": Updates((FIX,))})
+    work: Any = patch.Patch(reboot=reboot)
     for own, theirs in zip(rolling_playbook("patch").phases, builtin_playbook("reboot").phases, strict=True):
         assert (own.guards, own.gates, own.checks) == (theirs.guards, theirs.gates, theirs.checks)
         assert "reboot" not in own.components
-        steps = work._steps(own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN))
+        steps = work._steps(
+            {"w1": Updates((FIX,))}, own, SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host("w1"), distro=DEBIAN)
+        )
         wanted = [
             InstallUpdates(Updates((FIX,))),
             patch._RESTART_AGENT_IF_NEEDED,

@@ -5,7 +5,6 @@ import secrets
 from collections.abc import Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import cast
 
 import pytest
@@ -16,7 +15,6 @@ from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.engine.plan import Plan
-from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Facts
@@ -28,13 +26,12 @@ from kbootstrap.formats import to_value
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed, with_version
 from kbootstrap.model.versions import Version
-from kbootstrap.operations.runner.away import require_quorum_without_away
+from kbootstrap.operations.runner.preconditions import Prospect, require_preconditions
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.operations.upgrade import upgrade
+from kbootstrap.operations.upgrade import compatibility, upgrade
 from kbootstrap.operations.upgrade.target import JOURNAL
 from kbootstrap.operations.upgrade.upgrade import NO_DRAIN_WARNING, Rollout, Upgrade, UpgradeOptions
 from kbootstrap.planning.artifacts import ClusterArtifacts
-from kbootstrap.planning.initial_facts import InitialFacts
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
@@ -85,11 +82,19 @@ class World:
             expect_facts(self.hosts[host.name], {fact: self.counted.get(host.name, "").encode()})
         operation, cluster = Upgrade(options), replace(self.cluster, away=frozenset(self.maintenance))
         connections = {name: self.hosts[name] for name in self.present}
-        run = Run(cluster, connections, operation.request, new_owner("upgrade"), self.events.append)
-        run.limit, run.maintenance = (*options.limit, *(f"!{name}" for name in cluster.away)), self.maintenance
-        plan = operation.propose(run).plan
-        require_quorum_without_away(run.cluster, plan)
-        return operation.rollout
+        limit = (*options.limit, *(f"!{name}" for name in cluster.away))
+        run = Run(
+            cluster,
+            connections,
+            operation.request,
+            new_owner("upgrade"),
+            self.events.append,
+            limit=limit,
+            maintenance=self.maintenance,
+        )
+        proposal = operation.propose(run)
+        require_preconditions(Prospect(proposal.run, proposal.plan, facts={}))
+        return proposal.summary.rollout
 
     def queried_hosts(self) -> list[str]:
         return [name for name, host in self.hosts.items() if any("/metrics" in line for line in host.commands)]
@@ -100,7 +105,7 @@ class World:
     def present(self) -> list[str]:
         return [name for name in self.hosts if name not in {*self.unreachable, *self.maintenance}]
 
-    def gather_and_preflight(self, *_arguments: object) -> dict[str, InitialFacts]:
+    def gather_and_preflight(self, *_arguments: object) -> dict[str, Facts]:
         seen = {
             host: {part: BinaryVersions(found, found) for part, found in parts.items()}
             for host, parts in self.there.items()
@@ -112,20 +117,12 @@ class World:
         )
         api = ApiView(tuple(nodes), ()) if self.api_responds else None
         return {
-            host: InitialFacts(Facts({VERSIONS: parts, ETCD_VERSION: {}, ENDPOINT_VIP: None, NODES: api}), 0.0)
+            host: Facts({VERSIONS: parts, ETCD_VERSION: {}, ENDPOINT_VIP: None, NODES: api})
             for host, parts in seen.items()
         }
 
-    def build_plan(
-        self,
-        cluster: Cluster,
-        connections: Mapping[str, object],
-        _looks: object,
-        playbook: Playbook,
-        _directory: Path,
-        _emit: object,
-        **_options: object,
-    ) -> PlanContext:
+    def build_plan(self, scope) -> PlanContext:
+        cluster, playbook, connections = scope.cluster, scope.playbook, scope.targets
         self.planned.append(cluster)
         tasks = tuple(
             task for task in tasks_of(cluster, playbook, self.there, cluster.kubernetes) if task.host in connections
@@ -144,7 +141,7 @@ def world(monkeypatch: pytest.MonkeyPatch) -> World:
 
 def in_place(made: World, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
-    monkeypatch.setattr(upgrade, "require_no_move", lambda _cluster, _seen: None)
+    monkeypatch.setattr(upgrade, "check_components", lambda scope: scope)
     for name in ("gather_and_preflight", "build_plan"):
         monkeypatch.setattr(upgrade, name, getattr(made, name))
     return made
@@ -224,13 +221,12 @@ def test_removed_apis_in_use_are_refused_by_name(world: World) -> None:
         "flowschemas in flowcontrol.apiserver.k8s.io/v1, removed in 1.37",
         "flowschemas in other.k8s.io/v1, removed in 1.37",
     ]
-    assert "nothing was changed" in caught.value.message
     assert "--accept-removed-apis" in (caught.value.hint or "")
     assert world.planned == []
 
 
 def test_an_add_on_that_does_not_run_on_the_target_is_named(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(upgrade, "incompatible_addons", lambda _addons, target: [("old", f"before {target}")])
+    monkeypatch.setattr(compatibility, "incompatible_addons", lambda _addons, target: [("old", f"before {target}")])
     with pytest.raises(PreflightFailed) as caught:
         world.plan(UpgradeOptions(target=NEW))
     assert [problem.message for problem in caught.value.problems] == [f"old needs Kubernetes before {NEW}"]
@@ -257,5 +253,5 @@ def test_route_that_would_violate_the_skew_policy_is_refused(world: World, monke
     monkeypatch.setattr(upgrade, "builtin_playbook", lambda _name: builtin_playbook("downgrade"))
     with pytest.raises(PreflightFailed) as caught:
         world.plan(UpgradeOptions(target=NEW))
-    assert "would violate the version skew policy; nothing was changed" in caught.value.message
+    assert "would violate the version skew policy" in caught.value.message
     assert caught.value.problems[0].message.startswith("after workers on w1: kubelet 1.37.1 on w1 is newer than")

@@ -63,7 +63,7 @@ def test_a_restore_keeps_later_revocations(world: World, lost: str) -> None:
 def test_a_host_that_was_away_learns_of_a_revocation(world: World) -> None:
     record = world.issue()
     world.up = ["cp1", "cp2"]
-    assert world.revoke("ada").unrecorded == ("cp3",)
+    assert world.revoke("ada").unrecorded == ["cp3"]
     shutil.rmtree(world.directory / "local")
     world.up = ["cp3"]
     world.sync()

@@ -68,13 +68,10 @@ class World:
 
     def issue(self, user: str = "ada", groups: tuple[str, ...] = (), **more: Any) -> IssuedKubeconfig:
         operation = IssueKubeconfig(KubeconfigOptions(user, groups, timedelta(hours=8), **more))
-        run_operation(CLUSTER, operation, Operator(ignore))
-        return operation.record
+        return run_operation(CLUSTER, operation, Operator(ignore)).summary[1]
 
     def revoke(self, name: str) -> Revocation:
-        operation = Revoke(name)
-        run_operation(CLUSTER, operation, Operator(ignore))
-        return operation.result
+        return run_operation(CLUSTER, Revoke(name), Operator(ignore)).summary
 
     def is_bound(self, record: IssuedKubeconfig) -> bool:
         return bool(self.objects.get(("ClusterRoleBinding", record.object_name), {}).get("subjects"))
