@@ -2,6 +2,8 @@
 
 `preflight`, `up`, `status`, `verify`, `certs check`, `reset` and `restore` all read this table. Ports are in
 model/reference/ports.py, and the state that the daemons of a node keep in its kernel is in node/data_path.py.
+
+A daemon that older clusters lack is `optional`, so that they stay healthy until their next `up`.
 """
 
 from collections.abc import Callable, Iterator

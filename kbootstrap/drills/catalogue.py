@@ -2,7 +2,7 @@
 
 To add a drill, define a `Drill` (model/drill.py) in a file in `faults/`, as in faults/endpoint.py, and list it here.
 Its undo must be safe to run twice, concurrently, and without a preceding fault. A condition other than successful
-requests, such as a new leader, is a `Condition` with the name of its rule. `make test-drills` runs all drills.
+requests, such as a new leader, is a `Condition` with the name of its rule. `make test-journey-drills` runs all drills.
 """
 
 from kbootstrap.drills.faults import (

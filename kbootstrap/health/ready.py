@@ -162,7 +162,7 @@ def require_working(cluster: Cluster, connections: Mapping[str, Connection], emi
         find = partial(failed_requests, settings=cluster.settings)
         status = _poll_status(cluster, connections, find, WORKING_SECONDS)
         found, ready = find(status), [one for one in cluster.control_planes if one.name in status.endpoint.responded]
-        if ready and not found and status.layout.converges:
+        if ready and not found and not status.layout.tool:
             seconds = cluster.settings.timeouts.scaled(WORKING_SECONDS)
             with new_service_check(cluster, connections[ready[0].name]) as check:
                 found = poll_until_empty(check, seconds, 3 * PAUSE_SECONDS)

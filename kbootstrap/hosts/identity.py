@@ -139,13 +139,13 @@ def _other_name(cluster: Cluster, name: str, host: Membership, references: list[
         hint = _MOVE + _if_lost(cluster, name)
     else:  # no advised command: a program that follows it would rename the wrong cluster
         hint = "correct `cluster.name` or the addresses"
-        if layout_of(cluster).converges:
+        if layout_of(cluster).supports("up"):
             hint += f"; to rename that cluster, run `up` with --rename-from {actual}"
     return Problem.of(name, "wrong-cluster", f"belongs to the cluster {actual}, not to {cluster.name}", hint)
 
 
 def _if_lost(cluster: Cluster, name: str) -> str:
-    if not layout_of(cluster).converges:
+    if not layout_of(cluster).supports("node remove"):
         return ""
     if is_removable(cluster, [name]):
         text = "; if this cluster has lost the host, {} does not touch the machine that has its address now"

@@ -36,6 +36,7 @@ _CERTIFICATES = (paths.PKI, KUBELET_PKI, *(paths.KUBERNETES / f"{name}.conf" for
 _KUBESPRAY_ETCD = PurePosixPath("/etc/ssl/etcd/ssl")
 _ETCD_JOIN_PHASE = Version(1, 33, 0)
 """From here on, ControlPlaneKubeletLocalMode is on by default, and etcd joins in a phase of its own."""
+_COMMANDS = frozenset({"adopt", "backup", "etcd", "recover", "restore", "resume"})
 _UNITS = ("kubelet.service", "etcd-backup.timer", "etcd-backup-changes.service")
 
 
@@ -116,15 +117,20 @@ class KubeadmLayout(Layout):
     """A cluster that kubeadm manages."""
 
     tool: str = "kubeadm"
-    converges: bool = False
     etcdctl: str = f"""sh -c {shlex.quote(FUNCTIONS + 'run_etcdctl "$@"')} etcdctl"""
     kubectl: str = f"kubectl --kubeconfig={ADMIN_CONF} --cache-dir="
     certificates: CertificateFiles = CertificateFiles(tuple(map(str, _CERTIFICATES)))  # noqa: RUF009 - it is frozen
     backup_installer: str = "kbootstrap backup run"
+    backup_capabilities: str = "CAP_DAC_OVERRIDE CAP_SYS_PTRACE"
+    drain_command: str = "kubectl drain"
+    etcd_data: str = ETCD_DATA
 
     @property
     def etcd_members(self) -> EtcdMembers:
         return EtcdMembers(self.etcdctl)  # etcdctl 3.5 has no option for the local view
+
+    def supports(self, command: str) -> bool:
+        return command in _COMMANDS
 
     def has_daemon(self, unit: str) -> bool:
         return unit in _UNITS or _pod(unit) in STATIC_PODS

@@ -18,8 +18,6 @@ class Layout:
 
     tool: str = ""
     """The other tool that manages the cluster; empty for kbootstrap."""
-    converges: bool = True
-    """Whether the inventory determines the hosts' configuration, so that `up` installs and repairs it."""
     etcdctl: str = "/usr/local/bin/etcdctl"
     """The command that runs etcdctl against the host's member."""
     kubectl: str = "/usr/local/bin/kubectl"
@@ -27,6 +25,11 @@ class Layout:
     certificates: CertificateFiles = CertificateFiles()  # noqa: RUF009 - it is frozen
     backup_installer: str = "kbootstrap up"
     """The command that installs or updates the backup script."""
+    backup_capabilities: str = "CAP_DAC_OVERRIDE"
+    """What that script needs to read the keys."""
+    drain_command: str = "kbootstrap node drain"
+    etcd_data: str = ""
+    """A shell expression for the data directory of the host's member, if that is not kbootstrap's."""
 
     @property
     def etcd_status(self) -> EtcdStatus:
@@ -37,6 +40,10 @@ class Layout:
     def etcd_members(self) -> EtcdMembers:
         """The fact with the member list; the host's own view of it, if etcdctl can show that."""
         return EtcdMembers(self.etcdctl, local_view=True)
+
+    def supports(self, command: str) -> bool:
+        """Whether a command that changes clusters, such as `up`, works on this one, so that advice may name it."""
+        return True
 
     def has_daemon(self, unit: str) -> bool:
         """Whether clusters of this layout can have one of kbootstrap's daemons."""

@@ -73,7 +73,7 @@ def release_of(cluster: Cluster, host: str = "") -> ReleaseSet:
     A cluster that another tool manages needs only tools such as age, so it may have any version.
     """
     catalogue = load_catalogue()
-    version = cluster.kubernetes if layout_of(cluster).converges else catalogue.newest()
+    version = catalogue.newest() if layout_of(cluster).tool else cluster.kubernetes
     settings = cluster.settings.artifacts
     release = catalogue.release(version, settings.versions, allow_next_minor=settings.allow_next_minor)
     kept = cluster.kept_versions.get(host) or {

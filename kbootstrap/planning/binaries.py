@@ -1,4 +1,8 @@
-"""Decide where each host's binaries come from."""
+"""Decide where each host's binaries come from.
+
+A host keeps what it has, and a source is chosen only for what is missing. So the network of the moment never changes a
+plan.
+"""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace

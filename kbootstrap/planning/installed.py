@@ -1,4 +1,7 @@
-"""The artifacts that the hosts already have, as a source for other hosts."""
+"""The artifacts that the hosts already have, as a source for other hosts.
+
+Files are copied only from control-plane and etcd hosts.
+"""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

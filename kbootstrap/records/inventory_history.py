@@ -83,7 +83,7 @@ def inventory_problems(cluster: Cluster, seen: Mapping[str, Facts], request: Req
         message = f"has earlier values for {named(keys)}, changed {origin}"
         text = "if that is not intended, update it: see `kbootstrap manual operations cluster-identity`"
         problems.append(Problem.of("inventory", "inventory-reverted", message, text, warning=True))
-    if not layout_of(cluster).converges:
+    if not layout_of(cluster).supports("up"):
         return [replace(one, hint="update it, if the cluster has not changed", warning=True) for one in problems]
     return problems
 

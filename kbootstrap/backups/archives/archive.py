@@ -142,7 +142,7 @@ def open_archive(
         keys = _with_export(select_keys(members), extra_keys, listing.manifest.made)
         markers = tuple(one for one in MARKERS if str(one.path.relative_to("/")) in members)
         layout = layout_in((unpacked / INVENTORY).read_text(encoding="utf-8", errors="replace"))
-        markers = markers if layout.converges else (KUBEADM_DEFAULTS, DNS_PORT)
+        markers = (KUBEADM_DEFAULTS, DNS_PORT) if layout.tool else markers
         yield Archive(listing.manifest, unpacked, keys, markers, layout)
 
 

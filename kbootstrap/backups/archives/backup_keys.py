@@ -30,7 +30,7 @@ def require_complete(found: Collection[PurePosixPath], where: str) -> None:
 
 def keys_with_etcd_ca(archive: Archive, days: int) -> Mapping[PurePosixPath, bytes]:
     """Return a backup's keys, with a new etcd CA if another tool has kept its key elsewhere. No data depends on it."""
-    if archive.layout.converges or paths.ETCD_CA_KEY in archive.keys:
+    if not archive.layout.tool or paths.ETCD_CA_KEY in archive.keys:
         return archive.keys
     ca = create_ca(ETCD_CA, archive.manifest.cluster, datetime.now(UTC), days)
     return {**archive.keys, paths.ETCD_CA_CERTIFICATE: ca.certificate, paths.ETCD_CA_KEY: ca.key}

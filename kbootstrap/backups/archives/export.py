@@ -69,7 +69,7 @@ def _collect_members(cluster: Cluster, now: datetime, emit: Sink) -> dict[str, b
             require_all(failures)
         for failure in failures.values():
             emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
-        keys = _keys(cluster, connections, now) if layout_of(cluster).converges else _foreign_keys(connections)
+        keys = _foreign_keys(connections) if layout_of(cluster).tool else _keys(cluster, connections, now)
     metadata = {"kind": KIND, "cluster": cluster.name, "made": now.isoformat(timespec="seconds")}
     files = read_inventory_files(cluster)
     return {

@@ -25,7 +25,7 @@ def can_read(reader: Version, writer: Version) -> bool:
 
 def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) -> None:
     """Raise WrongVersion unless the cluster's etcd and Kubernetes versions can read the backup."""
-    is_own = layout_of(cluster).converges
+    is_own = not layout_of(cluster).tool
     kubernetes = cluster.kubernetes if is_own else Version.parse(release.kubernetes)
     oldest = min(Version.parse(known.newest) for known in load_catalogue().releases.values())
     written = Version.parse(manifest.kubernetes)
@@ -46,7 +46,7 @@ def require_versions(manifest: Manifest, cluster: Cluster, release: ReleaseSet) 
 
 def restoring_release(cluster: Cluster, manifest: Manifest, emit: Sink) -> ReleaseSet | None:
     """Return the versions with which a restore would open a backup; None if only the backup's own remain."""
-    if not layout_of(cluster).converges:
+    if layout_of(cluster).tool:
         cluster = with_running_versions(cluster)
         if {part for versions in cluster.kept_versions.values() for part in versions} != {"etcd", "kubernetes"}:
             return None

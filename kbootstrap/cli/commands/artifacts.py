@@ -124,7 +124,7 @@ def _defaults(
     settings = artifacts.source_settings(cluster)
     if settings.origin is Origin.CACHE:  # this command fills that cache
         settings = replace(settings, origin=Origin.AUTO)
-    if not layout_of(cluster).converges:
+    if layout_of(cluster).tool:
         from kbootstrap.operations.backup.install import foreign_artifacts
 
         return (*foreign_artifacts(cluster, asks_hosts=not kubernetes), settings)

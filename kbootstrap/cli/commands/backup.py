@@ -63,7 +63,7 @@ def run(
 
     cluster = options.load(inventory, foreign=True)
     screen, title, operation = _screen(stderr=json_), f"backup run {cluster.name}", TakeBackups(tuple(limit or ()))
-    if not layout_of(cluster).converges:
+    if not layout_of(cluster).supports("up"):
         operation.needs(cluster)  # rejects a wrong limit before the installation
         screen.operate(title, cluster, InstallBackups(Request(Kind.BACKUP_SETUP, "backup run")))
     created = screen.operate(title, cluster, operation).summary

@@ -1,6 +1,8 @@
 """An Nginx stream proxy that balances connections across all apiservers, with its own unit and configuration.
 
 The distribution's nginx.service is left unmodified, but does not run.
+
+The data path does not depend on the agent: nginx starts without Python.
 """
 
 from dataclasses import dataclass

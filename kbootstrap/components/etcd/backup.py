@@ -185,7 +185,7 @@ def _sealed_keys(ctx: HostContext, wanted: Backup) -> list[Step]:
 def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
     """Return the configuration of the host's `etcd-backup`."""
     cluster, keep = ctx.cluster, wanted.keep
-    reloads, is_own = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args, layout_of(cluster).converges
+    reloads, is_own = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args, not layout_of(cluster).tool
     return job.Config(
         cluster=cluster.name,
         host=ctx.host.name,
@@ -273,7 +273,7 @@ def _sandbox(ctx: HostContext, wanted: Backup) -> dict[str, str]:
     optional = sorted({str(wanted.metrics), *(str(path) for path in local if path.parts[1:2] in _READ_ONLY)})
     writes = " ".join((str(DIRECTORY), *(unit_word(f"-{path}", dollar="$") for path in optional)))
     # Another tool's etcdctl and keys are found through /proc.
-    capabilities = "CAP_DAC_OVERRIDE" if layout_of(ctx.cluster).converges else "CAP_DAC_OVERRIDE CAP_SYS_PTRACE"
+    capabilities = layout_of(ctx.cluster).backup_capabilities
     options = {**STRICT_SANDBOX, "CapabilityBoundingSet": capabilities, "ReadWritePaths": writes, "UMask": "0077"}
     if any(target.type not in _REMOTE_TYPES for target in wanted.targets.values()):
         # ReadWritePaths would not cover a directory that is created, or recreated, after the unit has started.

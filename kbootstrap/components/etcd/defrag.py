@@ -15,7 +15,6 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import NETWORK_SANDBOX, unit_path
 from kbootstrap.facts.installed.runs import RUN_FILES
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.layouts.kubeadm import ETCD_DATA
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.pki import paths
@@ -42,7 +41,7 @@ def units_to_stop(cluster: Cluster, host: Host) -> tuple[str, ...]:
     stopped if there are others, and etcd itself if remote apiservers use it and the other members have a quorum.
     Another tool's daemons are never stopped.
     """
-    if not layout_of(cluster).converges:
+    if layout_of(cluster).tool:
         return ()
     members = len(cluster.etcd_members)
     has_remote_clients = any(not other.is_etcd for other in cluster.control_planes)
@@ -61,7 +60,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         host=host.name,
         etcdctl=shlex.split(layout.etcdctl),
         etcdutl=str(LOCAL_BIN / "etcdutl"),
-        data=str(etcd.DATA) if layout.converges else ETCD_DATA,
+        data=layout.etcd_data or str(etcd.DATA),
         user=etcd.USER,
         etcd_unit=etcd.UNIT,
         ca=str(paths.CA_CERTIFICATE),

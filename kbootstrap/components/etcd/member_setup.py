@@ -33,7 +33,7 @@ class MemberSetup:
 def member_setups(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, MemberSetup]:
     """Return the members by host. Those that are not connected, or not configured, have the layout's defaults."""
     hosts = {host.name: host for host in cluster.etcd_members}
-    if layout_of(cluster).converges:
+    if not layout_of(cluster).tool:
         owner, etcdutl = f"{etcd.USER}:{etcd.USER}", ETCD.path("etcdutl")
         return {name: MemberSetup(name, etcd.peer_url(one), etcd.DATA, owner, etcdutl) for name, one in hosts.items()}
     connected = {name: connections[name] for name in hosts if name in connections}

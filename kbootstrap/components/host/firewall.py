@@ -1,4 +1,7 @@
-"""The cluster's ports in the host's own firewall, with `host: {firewall: manage}`."""
+"""The cluster's ports in the host's own firewall, with `host: {firewall: manage}`.
+
+The rules are derived from the table of ports. A run opens ports first and closes them last.
+"""
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.model.reference.openings import host_openings, manages_firewall

@@ -1,4 +1,7 @@
-"""Detection and repair of faults in a node's data path: forwarding, kube-proxy's rules and the pod network."""
+"""Detection and repair of faults in a node's data path: forwarding, kube-proxy's rules and the pod network.
+
+The plan of `up` contains these repairs.
+"""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,4 +1,7 @@
-"""The marker files from which a cluster takes the defaults that depend on its history. Backups contain them."""
+"""The marker files from which a cluster takes the defaults that depend on its history. Backups contain them.
+
+A new default that workloads can observe also needs its row in docs/reference/kubeadm-differences.md.
+"""
 
 from collections.abc import Collection, Mapping
 

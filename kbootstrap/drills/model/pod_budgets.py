@@ -46,9 +46,9 @@ def pod_budgets(
     """
     scale = cluster.settings.timeouts.of_daemons
     control_plane = any(cluster.host(name).is_control_plane for name in hosts)
-    unproxied = control_plane and (not layout_of(cluster).converges or cluster.settings.endpoint.mode == "external")
+    unproxied = control_plane and (layout_of(cluster).tool or cluster.settings.endpoint.mode == "external")
     stale = DEAD_CONNECTION_SECONDS if unproxied and not settings.fast else 0
-    if stalls_watches and not layout_of(cluster).converges:
+    if stalls_watches and layout_of(cluster).tool:
         stale = LIVENESS_SECONDS
     service = settings.grace + settings.period + (FAST_MARGIN if settings.fast else UPSTREAM_MARGIN) * scale + stale
     if leader in hosts or (control_plane and not leader):
@@ -69,7 +69,7 @@ def advice(cluster: Cluster, settings: FailoverSettings, failed: Collection[str]
     """Yield what would shorten the outages of the `failed` probes."""
     if settings.fast or not {POD_DNS, POD_SERVICE, POD_API} & {*failed}:
         return
-    if layout_of(cluster).converges:
+    if layout_of(cluster).supports("up"):
         yield "set `failover: {timing: fast}` in the inventory, and run `kbootstrap up`"
         return
     if POD_DNS in failed and not settings.local_dns:

@@ -334,7 +334,7 @@ def _dns(status: Status, _: Settings) -> Iterator[Problem]:
 
 def _second_kube_proxy(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report kubeadm's kube-proxy beside kbootstrap's. It returns with a backup from before the adoption."""
-    if status.layout.converges and settings.has_kube_proxy and status.api and status.api.has_kube_proxy_pods:
+    if not status.layout.tool and settings.has_kube_proxy and status.api and status.api.has_kube_proxy_pods:
         what = "kubeadm's kube-proxy runs beside kbootstrap's, and is never upgraded"
         yield Problem.of("DaemonSet kube-proxy", "kube-proxy-duplicate", what, Advice("{} deletes it", "up"))
 

@@ -53,7 +53,7 @@ def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
 
 def replacement_advice(status: Status, host: str) -> str:
     """Return the advice for repairing an etcd member that has damaged data or was removed."""
-    if host in status.non_members and status.layout.converges:  # all at once: `node replace` needs the rest healthy
+    if host in status.non_members and status.layout.supports("node replace"):  # all at once: it needs the rest healthy
         removed = (
             name
             for name in status.non_members
@@ -72,7 +72,7 @@ def _without_etcd(status: Status) -> str:
     """Return the advice if etcd is installed on none of its reachable hosts, so that there is nothing to recover."""
     missing = [one for one in status.stopped if one.state == "not installed"]
     bare = {one.host for one in missing if one.unit == etcd.UNIT}
-    if not status.layout.converges or not bare or bare != status.members.keys() - status.unreachable.keys():
+    if not status.layout.supports("up") or not bare or bare != status.members.keys() - status.unreachable.keys():
         return ""
     machines = "with a freshly installed machine for each lost host, " if status.unreachable else ""
     is_new = {one.host for one in missing} == {*status.hosts_read}
@@ -83,7 +83,7 @@ def _recover(status: Status) -> str:
     if advice := _without_etcd(status):
         return advice
     advice = recover_command(status.unreachable) + " rebuilds etcd from the newest data that is left"
-    return advice if status.layout.converges or status.intact_members else advice + "; if none is, " + RESTORE
+    return advice if not status.layout.tool or status.intact_members else advice + "; if none is, " + RESTORE
 
 
 def lost_hosts_advice(status: Status) -> str:
@@ -105,7 +105,11 @@ def _start_members(status: Status) -> str:
     drained = [host for host in stopped if host in status.maintenance]
     limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
     command = ("node", "resume", drained[0]) if drained else ("up", *limit)
-    return Advice("{} starts stopped members; otherwise, ", command) if stopped and status.layout.converges else ""
+    return (
+        Advice("{} starts stopped members; otherwise, ", command)
+        if stopped and status.layout.supports(command[0])
+        else ""
+    )
 
 
 def _split(status: Status) -> Iterator[Problem]:

@@ -21,8 +21,6 @@ from kbootstrap.model.sections.settings import Settings
 EXPIRY_WARNING = timedelta(days=90)
 """kubeadm renews certificates only in an upgrade or on request, so its users need more notice."""
 
-_SUPPORTED = frozenset({"adopt", "backup", "etcd", "recover", "restore", "resume"})
-"""The advised commands that also work on another tool's cluster."""
 _PODS = f"its manifest belongs in {MANIFESTS}; `crictl ps --all` and `crictl logs ID` show why it exits"
 _ETCD = f"on the host: journalctl -u etcd; for a static pod, {_PODS}"
 _HOSTS = "update `hosts` in the inventory; see kubectl get nodes -o wide"
@@ -49,7 +47,7 @@ _WITHOUT_COMMANDS = {
 
 def with_working_advice(problem: Problem, status: Status) -> Problem:
     """Return the problem with advice that works in the cluster's layout."""
-    if status.layout.converges:
+    if not status.layout.tool:
         return problem
     if status.emptied and (problem.code or "").startswith(_OF_EMPTY_ETCD):
         return replace(problem, hint="etcd has lost data: repair that first")
@@ -57,7 +55,7 @@ def with_working_advice(problem: Problem, status: Status) -> Problem:
         return replace(problem, hint=_member_advice(status, problem.where))
     if problem.code in _ADVICE:
         return replace(problem, hint=_ADVICE[problem.code])
-    if all(command[0] in _SUPPORTED for command in problem.commands):
+    if all(status.layout.supports(command[0]) for command in problem.commands):
         return problem
     default = f"repair it with {status.layout.tool}, which manages this cluster"
     return replace(problem, hint=_WITHOUT_COMMANDS.get(problem.code or "", default))
@@ -72,8 +70,10 @@ def _member_advice(status: Status, host: str) -> str:
     return f"{_ETCD}. If its data is lost or damaged, {status.rejoin[host]}"
 
 
-def foreign_unit_advice(status: Status, host: str, unit: str) -> str:
-    """Return the advice for a stopped or unhealthy daemon of another tool's cluster."""
+def unit_advice(status: Status, host: str, unit: str, own: str) -> str:
+    """Return the advice for a stopped or unhealthy daemon: `own`, unless another tool manages it."""
+    if not status.layout.tool:
+        return own
     if unit in (backup.TIMER, backup.RECORDER):
         return Advice("{} installs and starts it", "backup run")
     if unit in CONTROL_PLANE_UNITS:

@@ -16,7 +16,7 @@ from kbootstrap.facts.system.python import NO_PYTHON, REINSTALL
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
 from kbootstrap.grouping import grouped, named
 from kbootstrap.health.rules.etcd import replacement_advice
-from kbootstrap.health.rules.foreign import foreign_unit_advice
+from kbootstrap.health.rules.foreign import unit_advice
 from kbootstrap.health.status.advice import RESTORE_FILES, SHOW_DNS_ENDPOINTS
 from kbootstrap.health.status.new_service import stale_pods
 from kbootstrap.health.status.status import Status, describe_response
@@ -41,7 +41,7 @@ def stopped_units(status: Status, _: Settings) -> Iterator[Problem]:
         names = ", ".join(service.unit.removesuffix(".service") for service in services)
         unit = services[0].unit
         own = Advice(f"{{}} installs and starts missing services; on the host: journalctl -u {unit} -n 50", "up")
-        advice = own if status.layout.converges else foreign_unit_advice(status, host, unit)
+        advice = unit_advice(status, host, unit, own)
         if status.is_removed_member(host):
             advice = "its member was removed from etcd: " + replacement_advice(status, host)  # `up` refuses its data
         yield Problem.of(host, "unit-stopped", f"{state}: {names}", advice)
@@ -97,7 +97,7 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
             continue
         needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
         own = status.restart_advice(host, unit)
-        restart = own if status.layout.converges else foreign_unit_advice(status, host, unit)
+        restart = unit_advice(status, host, unit, own)
         advice = "it needs etcd: repair that first" if needs_etcd else restart
         if unit == kube_apiserver.UNIT and host in status.host_runtimes and status.host_runtimes[host].kms:
             advice = "it needs its KMS plugin: repair that first"

@@ -32,7 +32,7 @@ def unprotected(status: Status, settings: Settings) -> list[Problem]:
 def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
     point = status.backups.recovery_point if status.backups else None
     if status.backups is None:
-        start = "up" if status.layout.converges else "backup run"
+        start = status.layout.backup_installer.removeprefix("kbootstrap ")
         advice = Advice("`age-keygen -o backup.key`; put its public key into `backup.recipients`; {}", start)
         yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
         return

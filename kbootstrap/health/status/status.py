@@ -276,9 +276,7 @@ def read_status(cluster: Cluster) -> Status:
     """Read the status of the reachable hosts. Never raises because of the cluster's state."""
 
     def facts_of(host: Host) -> Sequence[Fact[Any]]:
-        claims = [_CLAIMS] if host.is_control_plane and cluster.settings.backup.on else []
-        own: Sequence[Fact[Any]] = (_UPDATES, *claims) if layout_of(cluster).converges else ()
-        return (*all_facts(cluster, host), *history_facts(host), *own)
+        return (*all_facts(cluster, host), *history_facts(host), *_reader(cluster).overview_facts(cluster, host))
 
     found = gather_facts(cluster, facts_of, partial(further_facts, cluster))
     status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
@@ -288,10 +286,7 @@ def read_status(cluster: Cluster) -> Status:
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host."""
-    converges = layout_of(cluster).converges
-    more = runtime_facts if converges else foreign_facts
-    data = (HAS_DATA,) if host.is_etcd and converges else ()
-    return (*status_facts(cluster, host), *more(cluster, host), *operation_facts(host), *data)
+    return (*status_facts(cluster, host), *_reader(cluster).runtime_facts(cluster, host), *operation_facts(host))
 
 
 def build_full_status(
@@ -299,11 +294,57 @@ def build_full_status(
 ) -> Status:
     """Build the cluster's status, including the runtime checks."""
     status = replace(build_status(cluster, seen, unreachable, now), unfinished=unfinished_operations(seen))
-    if status.layout.converges:
+    return _reader(cluster).with_runtime(status, cluster, seen)
+
+
+class _Reader:
+    """What `status` reads from kbootstrap's own hosts, where that differs from another tool's."""
+
+    member_facts: Sequence[Fact[Any]] = ()
+
+    def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+        return (*runtime_facts(cluster, host), *((HAS_DATA,) if host.is_etcd else ()))
+
+    def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+        """Return the facts that only the command `status` shows."""
+        return (_UPDATES, _CLAIMS) if host.is_control_plane and cluster.settings.backup.on else (_UPDATES,)
+
+    def is_endpoint_for_nodes(self, cluster: Cluster) -> bool:
+        return cluster.settings.endpoint.mode == "local"
+
+    def emptied(self, cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
+        """kbootstrap's members never start without their data."""
+        return {}
+
+    def with_runtime(self, status: Status, cluster: Cluster, seen: Mapping[str, Facts]) -> Status:
         return replace(status, runtime=runtime(cluster, seen, status.api))
-    if status.emptied:  # such a member lists only itself
-        status = replace(status, non_members=(), stale_member_lists=())
-    return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
+
+
+class _ForeignReader(_Reader):
+    """What `status` reads from the hosts of kubeadm or kubespray."""
+
+    member_facts = RECORD_FACTS
+
+    def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+        return (*foreign_facts(cluster, host),)
+
+    def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+        return ()
+
+    def is_endpoint_for_nodes(self, cluster: Cluster) -> bool:
+        return True
+
+    def emptied(self, cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
+        return emptied_members(cluster, seen)
+
+    def with_runtime(self, status: Status, cluster: Cluster, seen: Mapping[str, Facts]) -> Status:
+        if status.emptied:  # such a member lists only itself
+            status = replace(status, non_members=(), stale_member_lists=())
+        return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
+
+
+def _reader(cluster: Cluster) -> _Reader:
+    return _ForeignReader() if layout_of(cluster).tool else _Reader()
 
 
 def read_basic_status(
@@ -333,7 +374,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         found += [_RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
         found += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
-        found += () if layout.converges else RECORD_FACTS
+        found += _reader(cluster).member_facts
         found += [BACKUPS] if cluster.settings.backup.on else []
         found += [CHANGES] if cluster.settings.backup.continuous else []
     return found
@@ -341,7 +382,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 def _can_query_endpoint(cluster: Cluster, host: Host) -> bool:
     """Whether the host has a route to the endpoint, and the cluster's CA certificate."""
-    is_for_nodes = not layout_of(cluster).converges or cluster.settings.endpoint.mode == "local"
+    is_for_nodes = _reader(cluster).is_endpoint_for_nodes(cluster)
     return host.is_node or not (is_for_nodes or is_director(cluster, host))
 
 
@@ -378,7 +419,7 @@ def build_status(
     return Status(
         cluster=cluster.name,
         layout=layout,
-        emptied={} if layout.converges else emptied_members(cluster, seen),
+        emptied=_reader(cluster).emptied(cluster, seen),
         rejoin={host.name: layout.rejoin_advice(cluster, host) for host in cluster.etcd_members},
         version=str(cluster.kubernetes),
         seen_at=now,
@@ -490,7 +531,7 @@ def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str
         if (member := facts[layout.etcd_status])
     }
     urls = {url for member in current_list(cluster, views) for url in member.peer_urls}
-    if not layout.converges and urls - {*map(etcd.peer_url, cluster.etcd_members)}:
+    if layout.tool and urls - {*map(etcd.peer_url, cluster.etcd_members)}:
         return ()  # its members have DNS names, or addresses in another network
     return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
 

@@ -103,7 +103,8 @@ class Adopt:
         remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
         summary = AdoptionSummary(found.adopted.inventory, remaining, differences, found.draft.unmanaged)
         limits = (word for name in (order if self.limit else ()) for word in ("--limit", name))
-        run = run.with_rollback(("adopt", "--undo", *limits))
+        settings = cluster.settings.model_copy(update={"etcd": found.adopted.settings.etcd})  # the quota to check
+        run = replace(run.with_rollback(("adopt", "--undo", *limits)), cluster=replace(cluster, settings=settings))
         certificates = _plan(run.of(found.adopted), steps.CERTIFICATES, found.facts, found.pki)
         stages = [playbook_stage(run, found.adopted, certificates), *(_turn(run, found, name) for name in order)]
         if self.limit:

@@ -26,6 +26,7 @@ from kbootstrap.operations.adoption.survey import DONE, SAVED_ETCD_KEY, apiserve
 from kbootstrap.pki import paths
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.command import Command, after_change
+from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -160,9 +161,10 @@ def _etcd(ctx: HostContext) -> list[Step]:
     own = f"chown -R {etcd.USER}:{etcd.USER} {etcd.DATA}"
     is_owned = f'[ "$(stat --format=%U {etcd.DATA}/member)" = {etcd.USER} ] && [ -e {STAMPS / etcd.UNIT} ]'
     is_stopped = f"[ -e {STAMPS / etcd.UNIT} ] || ! systemctl is-active --quiet {etcd.UNIT}"
+    restarts = frozenset({Restarts(etcd.UNIT)})
     return [
-        replace(_stop_pods(etcd.UNIT), effects=etcd.STOPS),
-        Command(f"stop the former {etcd.UNIT}", f"systemctl stop {etcd.UNIT}", unless=is_stopped, effects=etcd.STOPS),
+        replace(_stop_pods(etcd.UNIT), effects=restarts),
+        Command(f"stop the former {etcd.UNIT}", f"systemctl stop {etcd.UNIT}", unless=is_stopped, effects=restarts),
         Command(f"give {etcd.DATA} to the user {etcd.USER}", own, unless=is_owned),
         *_units(ctx, etcd.UNIT),
     ]

@@ -1,4 +1,8 @@
-"""Read a kubeadm cluster, and derive its inventory and keys for kbootstrap. Changes nothing."""
+"""Read a kubeadm cluster, and derive its inventory and keys for kbootstrap. Changes nothing.
+
+A host's previous configuration is read from the copy that its turn makes first, so a resumed run derives the same
+inventory.
+"""
 
 import os
 from collections.abc import Collection, Mapping, Sequence

@@ -54,7 +54,7 @@ class ScheduleBackups:
         return Proposal(run, [*edits, *self._installation(run.cluster).propose(run).stages], summary=next_run)
 
     def _installation(self, cluster: Cluster) -> Operation[None]:
-        if not layout_of(cluster).converges:
+        if not layout_of(cluster).supports("up"):
             return InstallBackups(self.request)
         return Converge(self.request, PlaybookRequest(builtin_playbook("backup")))
 

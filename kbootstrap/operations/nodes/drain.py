@@ -106,7 +106,7 @@ def _redundancy_problems(ctx: GuardContext) -> Iterator[Problem]:
     apiservers = (other for other in cluster.control_planes if other != host and other.name in ctx.connections)
     if host.is_control_plane and not any(is_apiserver_ready(replace(ctx, host=other)) for other in apiservers):
         yield _lack("no other apiserver is ready", cluster.control_planes)
-    if not layout_of(cluster).converges and cluster.endpoint_host == str(host.address):
+    if layout_of(cluster).tool and cluster.endpoint_host == str(host.address):
         yield Problem("its address is the API endpoint", hint="put a load balancer in front of the apiservers")
     holders = ctx.connections_to(other for other in cluster.vip_hosts if other != host)
     if host in cluster.vip_hosts and not any_can_take_vip(holders):
@@ -116,7 +116,7 @@ def _redundancy_problems(ctx: GuardContext) -> Iterator[Problem]:
 def _votes(ctx: GuardContext) -> tuple[int, int]:
     """Return the number of healthy etcd voters on other hosts, and the quorum."""
     cluster = ctx.cluster
-    if not layout_of(cluster).converges:
+    if layout_of(cluster).tool:
         fact = layout_of(cluster).etcd_status
         others = ctx.connections_to(host for host in cluster.etcd_members if host != ctx.host)
         states = on_all(others, lambda _name, host: read_facts(host, (fact,))[fact]).values()

@@ -131,7 +131,7 @@ def _power_stages(ctx: GuardContext, own: Connection | None) -> Iterator[Stage]:
         )
     require_redundancy(ctx)
     if own:
-        drain = "kbootstrap node drain" if layout_of(ctx.cluster).converges else "kubectl drain"
+        drain = layout_of(ctx.cluster).drain_command
         ctx.emit(Note(f"is running, and loses unsaved data; `{drain} {name}` moves pods gracefully", name, "warning"))
     command = expand_command(power.turn_off, ctx.host)
 

@@ -59,7 +59,7 @@ class Resume:
         untaint = [action("untaint", title, lambda _run: remove_taint(ctx), host=name)] if may_be_fenced(ctx) else []
         if not (entry or untaint):
             run.emit(Note("is not in maintenance, and not fenced", name))
-        if not layout_of(cluster).converges:
+        if not layout_of(cluster).supports("up"):
             return Proposal(run, untaint)
         request = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())
         catch_up = playbook_stage(run, cluster, check_and_plan(run, request))

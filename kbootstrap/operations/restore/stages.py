@@ -1,4 +1,7 @@
-"""What `restore`, its undo and `recover` share: their hosts, their checks, and the stages that replace etcd's data."""
+"""What `restore`, its undo and `recover` share: their hosts, their checks, and the stages that replace etcd's data.
+
+Replaced data always gets a new cluster ID and a higher revision.
+"""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

@@ -70,7 +70,7 @@ def _next_generation(run: Run, cluster: Cluster) -> str:
     leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
     left_out = {host.name for host in run.cluster.hosts} - summary.hosts.keys()
     older = compare(summary, history, run.records, {*leaving, *left_out}) if history else Comparison({})
-    lacking = {} if request.reverts or not layout_of(cluster).converges else older.lacking
+    lacking = {} if request.reverts or not layout_of(cluster).supports("up") else older.lacking
     undated = history.current.settings if history and not history.serial else {}
     script = ""
     if lacking:

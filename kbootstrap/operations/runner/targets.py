@@ -69,7 +69,7 @@ def _advising_on_loss(run: Run, needs: Needs, lost: Mapping[str, KbootstrapError
         yield
     except KbootstrapError as error:
         is_installed = any(facts[RECORDED_VERSION] for facts in run.records.values())
-        if needs.if_lost and is_installed and layout_of(run.cluster).converges:
+        if needs.if_lost and is_installed and layout_of(run.cluster).supports("node replace"):
             error.hint = f"{error.hint or 'fix access'}; if lost permanently: " + needs.if_lost(
                 run.cluster, [*lost], run.connections
             )

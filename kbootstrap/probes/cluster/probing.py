@@ -268,7 +268,7 @@ def _etcd_probe(
     """Yield the probe that writes directly to etcd, if a member stays reachable throughout."""
     cluster, connections = routes.cluster, routes.connections
     if targets := etcd_writes.write_targets(cluster, routes, hurt):
-        credentials = etcd_writes.credentials if layout_of(cluster).converges else etcd_writes.apiserver_credentials
+        credentials = etcd_writes.apiserver_credentials if layout_of(cluster).tool else etcd_writes.credentials
         client = credentials(_control_plane(cluster, connections))
         etcd = etcd_writes.etcd_client(cluster, connections, hurt)
         lease = routes.stack.enter_context(etcd_writes.grant_lease(etcd, emit))

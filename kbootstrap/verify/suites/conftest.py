@@ -4,7 +4,7 @@ To add a test:
 1. Add it to a suite. The first line of its docstring is its title. `assert found == expected, "what to do"` is
    enough for a good message. Prefer testinfra's modules. Each distinct command runs only once, and costs a round
    trip unless `support.queries.module_commands` lists it.
-2. Record the responses of a healthy cluster in a lab: `python -m tests.unit.verify.record INVENTORY`.
+2. Record the responses of a healthy cluster in a lab: `python -m tests.support.verify.record INVENTORY`.
 3. Break the recording in `tests/unit/verify`, where a test that has never failed is an error.
 """
 

@@ -46,7 +46,7 @@ def test_members(etcd: EtcdCluster, cluster: Cluster) -> None:
     if not etcd.members:
         pytest.skip("no member responds; another test reports it")
     members = {member.name or "(never started)" for member in etcd.members}
-    if not layout_of(cluster).converges:  # kubespray numbers its members
+    if layout_of(cluster).tool:  # kubespray numbers its members
         hosts = {peer_url(host): host.name for host in cluster.etcd_members}
         members = {hosts.get(url, member.name) for member in etcd.members for url in member.peer_urls}
     assert members == {host.name for host in cluster.etcd_members}, "members"

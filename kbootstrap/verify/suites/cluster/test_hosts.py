@@ -18,7 +18,7 @@ SHARED = (paths.CA_KEY, paths.ETCD_CA_KEY, paths.FRONT_PROXY_CA_KEY, paths.SERVI
 def test_authority(hosts: HostGroup, cluster: Cluster, path: PurePosixPath) -> None:
     """All hosts trust the same CA."""
     _require_known(cluster, path)
-    names = None if layout_of(cluster).converges else [host.name for host in cluster.nodes]
+    names = [host.name for host in cluster.nodes] if layout_of(cluster).tool else None
     assert differing(hosts.run(f"sha256sum <{path}", names)) == {}, f"{path} differs on these hosts, or cannot be read"
 
 

@@ -42,7 +42,7 @@ def test_version(nodes: dict[str, Object], node: Host, cluster: Cluster) -> None
     """The node's kubelet version matches the inventory."""
     info = _node(nodes, node)["status"]["nodeInfo"]
     assert info["kubeletVersion"] == f"v{cluster.kubernetes}", "kubelet has the wrong version"
-    if layout_of(cluster).converges:
+    if not layout_of(cluster).tool:
         assert info["containerRuntimeVersion"].partition(":")[0] == "containerd", (
             "the node has the wrong container runtime"
         )
@@ -77,7 +77,7 @@ def test_pod_ranges(nodes: dict[str, Object], cluster: Cluster) -> None:
     """Every node has its own pod CIDR."""
     cidrs = {name: node["spec"].get("podCIDR", "") for name, node in nodes.items()}
     without = {name for name, network in cidrs.items() if not network}
-    is_undeclared = not layout_of(cluster).converges and without == set(nodes)
+    is_undeclared = layout_of(cluster).tool and without == set(nodes)
     if is_undeclared or not cluster.settings.network.allocate_node_cidrs:
         pytest.skip("the pod network assigns addresses itself")
     assert without == set(), "nodes without a pod CIDR"
@@ -92,7 +92,7 @@ def test_dns(api: Kube, cluster: Cluster) -> None:
     deployment = api.get("/apis/apps/v1/namespaces/kube-system/deployments/coredns")
     wanted, ready = deployment["spec"]["replicas"], deployment["status"].get("readyReplicas", 0)
     assert ready == wanted, "ready CoreDNS pods; kubectl -n kube-system describe deployment/coredns"
-    if layout_of(cluster).converges:  # kubespray's Service has another name and address
+    if not layout_of(cluster).tool:  # kubespray's Service has another name and address
         service = api.get("/api/v1/namespaces/kube-system/services/kube-dns")
         assert service["spec"]["clusterIP"] == str(cluster.dns_addresses[0]), "pods use a different DNS address"
     former = {str(address) for address in cluster.dns_addresses[1:]}
