@@ -1,4 +1,5 @@
 # What can be installed, which versions belong together, and how each project's files are had.
+# After adding a Kubernetes release, run scripts/daemon-config-keys.
 # Placeholders in `download` and `stamp`: {version} without a leading v, {major}, {minor}, {arch} (amd64, arm64), {name};
 # in `download` also {os} (linux, darwin) and {machine}, another name of the architecture (x86_64, arm64).
 # `darwin` is like `download`, for binaries that run on a Mac as the control machine. Without it, they are built there.

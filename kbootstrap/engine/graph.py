@@ -1,4 +1,8 @@
-"""Dependencies between tasks."""
+"""Dependencies between tasks.
+
+A phase starts on a host when that host has finished the phases in `after`, and every host those in `after_all`. Serving
+units are never disrupted on two hosts at once, unless `serial` allows it.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass

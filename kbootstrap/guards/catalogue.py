@@ -1,4 +1,9 @@
-"""The guards, keyed by the names that playbooks use."""
+"""The guards, keyed by the names that playbooks use.
+
+A killed run skips their cleanup, so desired state makes up for it: the component `cordons` uncordons the nodes that
+kbootstrap cordoned, and `apiserver-upstreams` puts apiservers back into the proxies. No guard of a node lists all pods:
+they are selected on the server, by node and by label.
+"""
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager

@@ -3,6 +3,8 @@
 Existing material is never replaced with newly generated material. A valid copy replaces a damaged one, and encryption
 keys are merged. It is an error if hosts have different valid CAs, or if a file is missing on all hosts although a
 cluster may exist. Only files that an interrupted first run did not write are generated.
+
+The keys are stored only on control-plane hosts. A run keeps them in memory.
 """
 
 from collections import Counter, defaultdict

@@ -1,4 +1,8 @@
-"""systemd units, restarted when their input files have changed since they were started."""
+"""systemd units, restarted when their input files have changed since they were started.
+
+A digest of the inputs is recorded at each start, so there are no handlers to lose: after a run that died before the
+restart, the next run does it.
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass

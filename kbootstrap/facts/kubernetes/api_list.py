@@ -1,4 +1,7 @@
-"""The base class of facts that list objects in the API."""
+"""The base class of facts that list objects in the API.
+
+A list that has failed is None, never empty. Steps then remove nothing, and the run warns.
+"""
 
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
