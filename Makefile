@@ -17,12 +17,12 @@ SUITES := env --unset=PYTHONPATH KBOOTSTRAP=$(INSTALLED)/bin/kbootstrap $(BIN)/p
 # A test that hangs fails with its stack, instead of taking all of CI's time.
 PYTEST := $(BIN)/pytest --dist=worksteal -o faulthandler_timeout=600 -o faulthandler_exit_on_timeout=true
 # More processes than CPUs, because many tests wait.
-UNIT := $(PYTEST) --numprocesses=4 --ignore=tests/unit/contracts tests/unit tests/golden
+UNIT := $(PYTEST) --numprocesses=4 tests/unit tests/golden
 # By module and in order, so that each server starts once, and the contract tests do not wait alone at the end.
-LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 --dist=loadfile --no-loadscope-reorder tests/golden tests/unit
+LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 --dist=loadfile --no-loadscope-reorder tests/golden tests/contracts tests/unit
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
-NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/e2e/versions.py)
+NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/support/e2e/versions.py)
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
 BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
@@ -106,12 +106,12 @@ binaries: lab-packages $(VENV)/.installed
 
 contracts: test-packages binaries ## Run all contract tests against the programs that kbootstrap depends on
 	@$(FETCH) restic
-	@GOGC=400 $(PYTEST) --numprocesses=auto tests/unit/contracts
+	@GOGC=400 $(PYTEST) --numprocesses=auto tests/contracts
 
-suites: $(VENV)/.installed ## List the journeys and end-to-end suites
+suites: $(VENV)/.installed ## List the end-to-end suites and their parts
 	@$(SUITES)
 
-test-%: installed ## Run a journey or a suite (as root); test-journeys and test-long (many hours) run them all
+test-%: installed ## Run a suite, or its PART=a,b (as root); test-journeys and test-long (many hours) run several
 	@$(SUITES) $*
 
 coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests cover; details in build/coverage

@@ -27,7 +27,7 @@ from kbootstrap.probes.reports.summary import percentile
 from kbootstrap.probes.samples import Track
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
-from tests.e2e.object_store import ObjectStore, bucket_target
+from tests.support.e2e.object_store import ObjectStore, bucket_target
 
 ROUNDS = 4
 WINDOW_SECONDS = 2 * ROUND_SECONDS + 0.5

@@ -17,9 +17,9 @@ from kbootstrap.grouping import grouped
 from kbootstrap.lab.spec import standard
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
-from tests.e2e import foreign
-from tests.e2e.kubeadm import Kubeadm
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import foreign
+from tests.support.e2e.kubeadm import Kubeadm
+from tests.support.e2e.testbed import Testbed
 
 ROUNDS = 3
 RATE = 10.0

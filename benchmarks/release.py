@@ -14,7 +14,7 @@ from benchmarks.report import columns, digits
 from benchmarks.testbed import PROGRAM, Testbed, run, temporary_testbed
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import fitness, health, keepalived
-from tests.e2e.releases import LATEST, current_artifacts, install_release
+from tests.support.e2e.releases import LATEST, current_artifacts, install_release
 
 ROUNDS, REPEATS = 2, 5
 SETTLE_SECONDS, IDLE_SECONDS = 15, 30

@@ -20,8 +20,8 @@ from kbootstrap.agent.backup.config import ROUND_SECONDS, Config
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.backups.serving.replay import read_keys
 from kbootstrap.errors import CheckFailed
-from tests.e2e.small_cluster import KUBERNETES, segment_lines, segment_path, small_cluster, write_segment
-from tests.unit.backups.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.support.backup_files import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.support.e2e.small_cluster import KUBERNETES, segment_lines, segment_path, small_cluster, write_segment
 
 ROUNDS = 3
 SECRETS = 2000

@@ -7,6 +7,8 @@ import pytest
 
 from kbootstrap.masking import text
 
+pytest.register_assert_rewrite("tests.support")
+
 
 @pytest.fixture(autouse=True)
 def no_registered_secrets() -> None:

@@ -1,4 +1,4 @@
-"""Run end-to-end suites, each after installing what it needs: `python -m tests.run_suites [NAME...]`.
+"""Run end-to-end suites, each after installing what it needs: `python -m tests.run_suites [NAME]`.
 
 Without a name, list the suites.
 The Makefile calls this with `KBOOTSTRAP` set to the installed package.
@@ -10,84 +10,93 @@ import os
 import random
 import subprocess
 import sys
+import textwrap
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from tests.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
-from tests.suites import BEFORE_A_RELEASE, JOURNEYS, SUITES, TESTS, Suite
+from tests.suites import BEFORE_A_RELEASE, SUITES, TESTS, Needs, needs_of, path_of
+from tests.support.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
 
 Command = list[str | Path]
 
 BIN = Path(sys.executable).parent
-GROUPS = {"long": SUITES, "journeys": JOURNEYS, "release": BEFORE_A_RELEASE}
+GROUPS = {
+    "long": dict.fromkeys(SUITES, ()),
+    "journeys": {name: () for name, suite in SUITES.items() if suite.is_journey},
+    "release": BEFORE_A_RELEASE,
+}
 
 
-def fetch_commands(suite: Suite) -> Iterator[Command]:
-    """The commands that put a suite's binaries and images into the cache."""
+def fetch_commands(needs: Needs) -> Iterator[Command]:
+    """The commands that put binaries and images into the cache."""
     fetch: Command = [BIN / "kbootstrap", "artifacts", "fetch", "--inventory", LAB_INVENTORY, "--kubernetes"]
-    for version in dict.fromkeys((DEFAULT, *suite.versions)):
+    for version in dict.fromkeys((DEFAULT, *needs.versions)):
         yield [*fetch, version]
-    if suite.artifacts:
-        names = (f"{name}={SUBSTITUTES[name]}" if name in SUBSTITUTES else name for name in suite.artifacts)
+    if needs.artifacts:
+        names = (f"{name}={SUBSTITUTES[name]}" if name in SUBSTITUTES else name for name in needs.artifacts)
         yield [*fetch, DEFAULT, *names]
 
 
-def pytest_command(suite: Suite) -> Command:
-    """The command that runs a suite's tests."""
-    stop = ["--exitfirst"] if suite.stop_at_failure else []
-    return [BIN / "pytest", "--durations=10", *stop, "-k", suite.select, *suite.paths]
-
-
-def run_suite(name: str, parts: list[str]) -> bool:
-    """Prepare and run a suite, a journey or some of its parts. Return whether it passed."""
-    environment = dict(os.environ)
-    if journey := JOURNEYS.get(name):
+def run_suite(name: str, parts: Sequence[str]) -> bool:
+    """Prepare and run a suite, or some of its parts. Return whether it passed."""
+    suite, environment = SUITES[name], dict(os.environ)
+    if environment.get("SEED") == "all":
+        del environment["SEED"]
+    elif suite.is_journey:
         drawn = "1" if environment.get("CI") else str(random.randrange(1000))
         seed = environment["SEED"] = environment.get("SEED") or drawn
-        suite = journey.as_suite(parts or journey.draw_parts(seed))
-        print(f"parts: {suite.modules}; to repeat one: make test-{name} SEED={seed} PART=NAME", flush=True)
-    else:
-        suite = SUITES[name]
-    install: Command = [TESTS.parent / "scripts/install-packages", *suite.packages]
-    commands = (install, *fetch_commands(suite), pytest_command(suite))
+        parts = parts or suite.draw_parts(seed)
+        print(f"parts: {' '.join(parts)}; to repeat one: make test-{name} SEED={seed} PART=NAME", flush=True)
+    parts = [*(parts or suite.parts)]
+    needs, stop = needs_of(parts), ["--exitfirst"] if name == "lifecycle" else []
+    install: Command = [TESTS.parent / "scripts/install-packages", *needs.packages]
+    pytest: Command = [BIN / "pytest", "--durations=10", *stop, *map(path_of, parts)]
+    commands = (install, *fetch_commands(needs), pytest)
     return all(subprocess.call(command, cwd=TESTS.parent, env=environment) == 0 for command in commands)
 
 
 def list_suites() -> Iterator[str]:
-    """Yield a line for each journey and suite, with its estimated duration, and one for each part of a journey."""
-    for name, suite in (JOURNEYS | SUITES).items():
-        yield f"  make test-{name:<20}{f'~{suite.minutes} min':>8}  {suite.summary}"
-        for part in JOURNEYS[name].parts if name in JOURNEYS else ():
-            yield f"       PART={part}"
+    """Yield a line for each suite, with its estimated duration, and its parts below it."""
+    for name, suite in SUITES.items():
+        yield f"  make test-{name:<18}{f'~{suite.minutes} min':>9}  {suite.summary}"
+        yield from textwrap.wrap(
+            f"PART={' '.join(suite.parts)}", 120, initial_indent=" " * 7, subsequent_indent=" " * 12
+        )
+
+
+def unlisted_modules() -> list[str]:
+    """Return the end-to-end modules that no suite would ever run."""
+    listed = {path_of(part) for suite in SUITES.values() for part in suite.parts}
+    return [
+        str(path)
+        for directory in ("e2e", "vagrant")
+        for path in sorted({*TESTS.glob(f"{directory}/test_*.py")} - listed)
+    ]
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument(
-        "names", nargs="*", metavar="NAME", help="a suite or a journey; `long`, `journeys` or `release`"
-    )
-    names = parser.parse_args().names
-    if not names:
+    parser.add_argument("name", nargs="?", metavar="NAME", help="a suite; `long`, `journeys` or `release`")
+    name, parts = parser.parse_args().name, os.environ.get("PART", "").replace(",", " ").split()
+    if unlisted := unlisted_modules():
+        parser.exit(2, f"add these modules to a suite in tests/suites.py: {', '.join(unlisted)}\n")
+    if name is None:
         print("\n".join(list_suites()))
         return 0
-    if len(names) == 1:
-        names = list(GROUPS.get(names[0], names))
-    if unknown := [name for name in names if name not in SUITES | JOURNEYS]:
-        parser.exit(2, f"no suite is named {', '.join(unknown)}: `make suites` lists them\n")
-    parts = os.environ.get("PART", "").replace(",", " ").split()
-    for name in names:
-        if unknown := [part for part in parts if name not in JOURNEYS or part not in JOURNEYS[name].parts]:
-            parser.exit(2, f"{name} has no part {', '.join(unknown)}: `make suites` lists them\n")
+    if name not in SUITES | GROUPS:
+        parser.exit(2, f"no suite is named {name}: `make suites` lists them\n")
+    if unknown := [part for part in parts if name not in SUITES or part not in SUITES[name].parts]:
+        parser.exit(2, f"{name} has no part {', '.join(unknown)}: `make suites` lists them\n")
     if os.geteuid() != 0:
         parser.exit(1, "the lab's hosts need root: run this with sudo\n")
     summary, failed = [], False
-    for name in names:
-        print(f"== make test-{name}", flush=True)
+    for suite, its_parts in GROUPS.get(name, {name: parts}).items():
+        print(f"== make test-{suite}", flush=True)
         began = time.monotonic()
-        passed = run_suite(name, parts)
+        passed = run_suite(suite, its_parts)
         minutes = math.ceil((time.monotonic() - began) / 60)
-        summary.append(f"test-{name:<20}{'passed' if passed else 'FAILED':<7}{minutes:>4} min")
+        summary.append(f"test-{suite:<20}{'passed' if passed else 'FAILED':<7}{minutes:>4} min")
         failed |= not passed
     print("", *summary, sep="\n")
     return int(failed)

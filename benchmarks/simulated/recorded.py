@@ -6,7 +6,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-_DIRECTORY = Path(__file__).parents[2] / "tests" / "unit" / "verify" / "recorded"
+_DIRECTORY = Path(__file__).parents[2] / "tests" / "support" / "verify" / "recorded"
 _ADDRESS = re.compile(r"198\.18\.\d+\.\d+")
 
 

@@ -1,32 +1,26 @@
 """Fixtures for temporary labs and a cluster that several modules share, and diagnostics after a failure."""
 
 import os
-import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any
 
 import pytest
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.lab.spec import LabSpec, standard
-from tests.e2e import foreign
-from tests.e2e.continuous import Continuous, continuous_cluster
-from tests.e2e.damage import problems
-from tests.e2e.journey import DRILL_SETTINGS, Journey
-from tests.e2e.kubeadm import HighlyAvailable
-from tests.e2e.observe import footprint, installed_state
-from tests.e2e.testbed import CHANGES, DEFAULT_TIMEOUTS, SLOWDOWN, Outcome, Testbed
-from tests.e2e.variants import not_drawn
-
-PREFIX = "e2e-"
-"""Name prefix of every lab in these tests."""
-
-REPAIRS_SUBNET = IPv4Network("198.18.67.0/24")
-DRILLS_SUBNET = IPv4Network("198.18.51.0/24")
+from tests.support.e2e import foreign
+from tests.support.e2e.continuous import Continuous, continuous_cluster
+from tests.support.e2e.journey import DRILL_SETTINGS, Journey
+from tests.support.e2e.kubeadm import HighlyAvailable
+from tests.support.e2e.labs import DRILLS_SUBNET, PREFIX, REPAIRS_SUBNET, Shared, TestbedFactory, ordinary_hosts
+from tests.support.e2e.observe import footprint
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.variants import not_drawn
+from tests.support.e2e.waiting import wait_until
 
 TESTBEDS = pytest.StashKey[list[Testbed]]()
 NOTES = pytest.StashKey[list[str]]()
@@ -44,64 +38,6 @@ ready='{range .items[*]}{.metadata.name} {.status.conditions[-1:]}{"\\n"}{end}'
 timeout 10 kubectl get nodes --output=jsonpath="$ready" | grep -v '"status":"True"'
 journalctl --no-pager --unit=kubelet --lines=300 | grep 'kubelet\\[[0-9]*\\]: [EW]' | cut -c1-300 | tail -n 8"""
 """Script that prints diagnostics for a host, and for the cluster as seen from it."""
-
-
-class TestbedFactory(Protocol):
-    """Creates a testbed; `settings` override its inventory, and `environment` is passed to the CLI."""
-
-    def __call__(self, spec: LabSpec, settings: dict[str, Any] | None = None, **environment: str) -> Testbed: ...
-
-
-def ordinary_hosts(name: str, subnet: IPv4Network) -> tuple[LabSpec, dict[str, Any]]:
-    """Return five differently configured, realistic hosts and their inventory settings."""
-    alike = standard(name=name, subnet=subnet)
-    differences: dict[str, dict[str, Any]] = {
-        "cp1": {"like": "cloud", "login": "admin"},
-        "cp2": {"like": "installer", "login": "deploy"},
-        "cp3": {"like": "used"},
-        "w1": {"like": "cloud", "resolver": "dnsmasq"},
-        "w2": {"release": "trixie"},
-    }
-    hosts = {host: one.model_copy(update=differences[host]) for host, one in alike.hosts.items()}
-    settings = {"hosts": {"cp2": {"ssh": {"sudo_password": {"env": "DEPLOY_SUDO"}}}}}
-    return alike.model_copy(update={"hosts": hosts}), settings
-
-
-class Shared:
-    """The cluster that several modules use: three control planes, two workers, of ordinary hosts. Created on first
-    use.
-    """
-
-    def __init__(self, testbed: Testbed) -> None:
-        self.testbed = testbed
-        self.bare_plan: Outcome | None = None
-        self.saved_plan = testbed.directory / "first.plan"
-        self.first_up: Outcome | None = None
-        self.found: dict[str, str] = {}
-        """The cluster-related state that the hosts had before the cluster was created."""
-
-    def make(self) -> None:
-        """Create the cluster on bare hosts, from a saved plan."""
-        if self.first_up is None:
-            self.testbed.boot()
-            self.found = installed_state(self.testbed)
-            self.bare_plan = self.testbed.run("plan", "--out", str(self.saved_plan)).expect(CHANGES)
-            self.first_up = self.testbed.run("up", "--plan", str(self.saved_plan))
-            self.first_up.expect()
-        if self.first_up.code != 0:
-            pytest.skip("the shared cluster has not come up")
-
-    def bare(self) -> Testbed:
-        """Return the testbed without a cluster: the existing hosts after a reset, otherwise new ones."""
-        if self.first_up is not None:
-            self.remove()
-        self.testbed.boot()
-        return self.testbed
-
-    def remove(self) -> None:
-        """Delete the cluster and its hosts; the next request creates a new one."""
-        self.testbed.lab.down()
-        self.first_up = None
 
 
 SHARED = pytest.StashKey[Shared]()
@@ -297,39 +233,3 @@ def kubeadm_journey(journey: Journey) -> Iterator[Testbed]:
         spec, {}, lambda testbed, _: foreign.install(HighlyAvailable(testbed)), foreign.require_intact
     ) as testbed:
         yield testbed
-
-
-def wait_until(reached: Callable[[], bool], *, seconds: float, what: str) -> float:
-    """Wait for a condition and return the elapsed time; fail the test after `seconds`.
-
-    Polling takes at most half of the time, because the hosts share this machine's CPUs.
-    """
-    began = polled = time.monotonic()
-    while not reached():
-        now = time.monotonic()
-        assert now - began < seconds * SLOWDOWN, f"not within {seconds} s: {what}"
-        time.sleep(max(0.2, now - polled))
-        polled = time.monotonic()
-    return time.monotonic() - began
-
-
-def wait_for_status(
-    testbed: Testbed, expected: Callable[[list[dict[str, str]]], bool], *, what: str, seconds: float = 120
-) -> list[dict[str, str]]:
-    """Return the problems of `status` once they are as expected; fail the test with the last ones after `seconds`."""
-    reports = []
-
-    def reached() -> bool:
-        reports.append(problems(testbed))
-        return expected(reports[-1])
-
-    try:
-        wait_until(reached, seconds=seconds, what=what)
-    except AssertionError as error:
-        error.add_note(str(reports[-1:]))
-        raise
-    return reports[-1]
-
-
-def wait_until_healthy(testbed: Testbed, *, seconds: float = 120) -> None:
-    wait_for_status(testbed, lambda found: not found, what="the cluster is healthy", seconds=seconds)

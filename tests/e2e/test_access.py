@@ -13,9 +13,10 @@ import pytest
 
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.observe import showing
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import showing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.42.0/24")
 PASSWORD = "Unmistakable-" + "0x7f3a"

@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SHOP = """\
 apiVersion: example.com/v1

@@ -1,29 +1,20 @@
 """A kubeadm cluster is taken over under probes, handed back, taken over again, restored and upgraded."""
 
-import base64
-import http.client
-import itertools
 import json
-import time
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from dataclasses import dataclass, field
-from pathlib import Path
 
 import pytest
 import yaml
 
-from tests.e2e import foreign
-from tests.e2e.applications import deploy, everywhere
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import REFUSED
-from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS
-from tests.e2e.probe import Probe, Request, probing
-from tests.e2e.testbed import CHANGES, Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e import foreign
+from tests.support.e2e.applications import deploy
+from tests.support.e2e.drilling import REFUSED
+from tests.support.e2e.foreign import IDENTITY
+from tests.support.e2e.kubeadm import MANIFESTS
+from tests.support.e2e.measured import unnoticed
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
-DNS_PROBE = "while sleep 0.2; do timeout 2 bash -c '</dev/tcp/10.96.0.10/53' && echo ok || echo failed; done"
 TUNE_CONTAINERD = """\
 mkdir -p /etc/containerd/certs.d/images.test
 echo "[host.'https://mirror.test']" >/etc/containerd/certs.d/images.test/hosts.toml
@@ -61,59 +52,6 @@ def test_the_plan_carries_over_or_lists_tuned_settings(testbed: Testbed) -> None
     assert inventory["hosts"]["w1"]["containerd"]["registries"] == {"images.test": {"mirrors": ["https://mirror.test"]}}
     assert "- Deployment revisionHistoryLimit: 7" in listed
     assert "max_container_log_line_size" not in listed
-
-
-@dataclass(slots=True)
-class Writer(Probe):
-    """A probe that creates ConfigMaps, and remembers those that the API has acknowledged."""
-
-    written: set[str] = field(default_factory=set)
-    numbers: Iterator[int] = field(default_factory=lambda: itertools.count(time.time_ns()))
-
-    def ask(self) -> None:
-        began, name, tls = time.monotonic(), f"written-{next(self.numbers)}", self._context()
-        try:
-            with closing(http.client.HTTPSConnection(self.address, self.port, timeout=10, context=tls)) as line:
-                body, headers = json.dumps({"metadata": {"name": name}}), {"Content-Type": "application/json"}
-                line.request("POST", "/api/v1/namespaces/default/configmaps", body, headers)
-                error = "" if (status := line.getresponse().status) == 201 else f"status {status}"
-        except (OSError, http.client.HTTPException) as failure:
-            error = f"{type(failure).__name__}: {failure}"
-        self.written.update(() if error else (name,))
-        self.requests.append(Request(began, time.monotonic(), error))
-
-
-def old_kubeconfig(testbed: Testbed) -> tuple[str, Path]:
-    """Return the CA and the credentials of the kubeconfig that kubeadm issued."""
-    config = yaml.safe_load(testbed.ssh("cp1", "cat /root/.kube/config"))
-    user, file = config["users"][0]["user"], testbed.directory / "old.pem"
-    file.write_bytes(b"".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
-    return base64.b64decode(config["clusters"][0]["cluster"]["certificate-authority-data"]).decode(), file
-
-
-@contextmanager
-def unnoticed(testbed: Testbed, what: str) -> Iterator[None]:
-    """Require that no request to the application or to DNS fails, no container restarts and no write is lost."""
-    containers = "get pods -l app=web -o jsonpath='{.items[*].status.containerStatuses[*].containerID}'"
-    ca, credentials = old_kubeconfig(testbed)
-    endpoint = yaml.safe_load(testbed.inventory.read_text())["cluster"]["endpoint"]
-    writer = Writer(endpoint["address"], endpoint["port"], ca, interval=0.5, credentials=credentials)
-    before, began = testbed.kubectl(containers), time.monotonic()
-    testbed.ssh("w1", f'systemd-run --collect --unit=dns-probe -p StandardOutput=truncate:/run/dns sh -c "{DNS_PROBE}"')
-    try:
-        with probing(everywhere(testbed)) as application, probing(writer):
-            yield
-    finally:
-        lookups = testbed.ssh("w1", "systemctl stop dns-probe; cat /run/dns").split()
-    testbed.note(
-        f"{what}: {time.monotonic() - began:.0f} s\napplication: {application.summary(began)}\n"
-        f"API: {writer.summary(began)}\nDNS: {lookups.count('failed')} of {len(lookups)} connections failed"
-    )
-    assert (application.failures(), set(lookups), testbed.kubectl(containers)) == ([], {"ok"}, before)
-    assert (
-        writer.written - set(testbed.kubectl("get configmaps -o jsonpath='{.items[*].metadata.name}'").split()) == set()
-    )
-    assert not writer.requests[-1].error, "kubeadm's kubeconfig no longer works"
 
 
 def test_adopt_is_killed_and_undone(testbed: Testbed) -> None:

@@ -8,9 +8,9 @@ import pytest
 from kbootstrap.components.control_plane import authorization
 from kbootstrap.components.endpoint import fitness, keepalived, nginx
 from kbootstrap.components.monitoring.watchdog import AGENT_UNITS
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.observe import vip_holders
-from tests.e2e.probe import Probe, probing
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 SIGNAL = f"for unit in {' '.join(AGENT_UNITS)}; do systemctl kill --signal={{}} $unit || :; done"
 

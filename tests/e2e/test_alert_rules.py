@@ -10,9 +10,9 @@ import yaml
 
 from kbootstrap.facts.installed.renewal import LONGEST_INTERVAL
 from kbootstrap.model.sections.addons import Addons
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.contracts.cached import program
-from tests.unit.model.test_addons import objects
+from tests.support.contracts.cached import program
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.settings.addons import objects
 
 STEP = 5
 BEFORE = 120

@@ -10,9 +10,10 @@ from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.lab.spec import Hardware, standard
 from kbootstrap.model.load import load_inventory
 from kbootstrap.probes.cluster.image import serve_image
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.waiting import wait_until
 
 ARCHITECTURES = {"cp1": "amd64", "w1": "arm64", "w2": "amd64"}
 GROUPS = {

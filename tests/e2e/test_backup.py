@@ -13,19 +13,15 @@ import pytest
 
 from kbootstrap.components.etcd.backup import JOB
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.damage import follow_advice
-from tests.e2e.object_store import SECRET_KEY, ObjectStore, bucket_target
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.backups import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, PROGRAM, STAMP
+from tests.support.e2e.damage import follow_advice
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.object_store import SECRET_KEY, ObjectStore, bucket_target
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.75.0/24")
-DIRECTORY = "/var/lib/kbootstrap/backups"
-PROGRAM = "/opt/kbootstrap/libexec/etcd-backup"
 RCLONE = "/etc/kbootstrap/backup/rclone.conf"
-ETCDCTL = "/usr/local/bin/etcdctl"
-CHECK_FAILED = 7
-KEEP = {"last": 2, "hourly": 0, "daily": 0, "weekly": 0, "monthly": 0}
-STAMP = "%Y%m%dT%H%M%SZ"
 PLACES = ["cp1", "disk", "offsite", "vault"]
 
 

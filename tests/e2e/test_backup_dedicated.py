@@ -7,10 +7,11 @@ import pytest
 
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, wait_until
-from tests.e2e.continuous import continuous_cluster
-from tests.e2e.test_recover import cluster_id, write
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.continuous import continuous_cluster
+from tests.support.e2e.labs import PREFIX
+from tests.support.e2e.members import cluster_id, write
+from tests.support.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.waiting import wait_until
 
 CONFIRMED = ("--yes", "--no-verify")
 

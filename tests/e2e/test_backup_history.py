@@ -17,12 +17,12 @@ import pytest
 
 from kbootstrap.facts.installed.changes import parse_segment
 from kbootstrap.lab.lab import Lab
-from tests.e2e.conftest import wait_until
-from tests.e2e.continuous import Continuous
-from tests.e2e.journey import QUOTA
-from tests.e2e.test_recover import wait_for_no_quorum
-from tests.e2e.test_volumes import Shop
-from tests.e2e.versions import NEWER
+from tests.support.e2e.continuous import Continuous
+from tests.support.e2e.journey import QUOTA
+from tests.support.e2e.members import wait_for_no_quorum
+from tests.support.e2e.shop import Shop
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until
 
 MOMENTS, PERIOD_MINUTES = 20, 4
 LATE_SECONDS = 30

@@ -28,9 +28,10 @@ from kbootstrap.operations.backup.operations import take_backups as make_backup
 from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.kinds import API_WRITES
 from kbootstrap.probes.recording import Observation
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.object_store import ObjectStore, bucket_target
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.object_store import ObjectStore, bucket_target
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.75.0/24")
 OBJECTS = 20_000

@@ -14,10 +14,11 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.object_store import ObjectStore, bucket_target
-from tests.e2e.test_backup import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, PROGRAM, STAMP
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.backups import CHECK_FAILED, DIRECTORY, ETCDCTL, KEEP, PROGRAM, STAMP
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.object_store import ObjectStore, bucket_target
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.75.0/24")
 STAGGER = 30

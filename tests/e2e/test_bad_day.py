@@ -2,7 +2,7 @@
 
 import json
 
-from tests.e2e.conftest import wait_until
+from tests.support.e2e.waiting import wait_until
 
 NOSPACE = """\
 eval "$(grep ETCDCTL_ "$(command -v etcdctl)" | grep -v exec)"

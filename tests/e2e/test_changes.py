@@ -13,8 +13,8 @@ from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.reports.report import Report
-from tests.e2e.observe import running_units
-from tests.e2e.testbed import Outcome, Testbed
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.testbed import Outcome, Testbed
 
 PODS = """\
 apiVersion: v1

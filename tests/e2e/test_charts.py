@@ -4,36 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import UP_SECONDS, Testbed
-from tests.e2e.versions import lab_release
+from tests.support.e2e.charts import FILES
+from tests.support.e2e.testbed import UP_SECONDS, Testbed
+from tests.support.e2e.waiting import wait_until
 
-PAUSE = lab_release().image_reference("pause")
-"""An image that every node has."""
-FILES = {
-    "Chart.yaml": "apiVersion: v2\nname: shop\nversion: 1.2.3\n",
-    "values.yaml": "data: {colour: red}\npassword: hunter2\nnodes: {}\n",
-    "templates/all.yaml": f"""\
-apiVersion: v1
-kind: ConfigMap
-metadata: {{name: shop}}
-data: {{{{ toJson .Values.data }}}}
----
-apiVersion: v1
-kind: Secret
-metadata: {{name: shop}}
-stringData: {{password: {{{{ .Values.password }}}}}}
----
-apiVersion: apps/v1
-kind: Deployment
-metadata: {{name: shop}}
-spec:
-  selector: {{matchLabels: {{app: shop}}}}
-  template:
-    metadata: {{labels: {{app: shop}}}}
-    spec: {{nodeSelector: {{{{ toJson .Values.nodes }}}}, containers: [{{name: shop, image: "{PAUSE}"}}]}}
-""",
-}
 ALL = "get configmaps,secrets,deployments --all-namespaces --output=name"
 
 

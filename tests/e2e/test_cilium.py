@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e import upstream
-from tests.e2e.applications import deploy, everywhere
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.drilling import REFUSED, require_passed
-from tests.e2e.probe import probing
-from tests.e2e.test_upgrade import PROBES, report, require_unnoticed
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e import upstream
+from tests.support.e2e.applications import deploy, everywhere
+from tests.support.e2e.drilling import REFUSED, require_passed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import PROBES, report, require_unnoticed
+from tests.support.e2e.versions import NEWER
 
 SETTINGS = {
     "cluster": {"endpoint": {"vip": "198.18.191.5"}},  # Cilium prefers the lowest address of an interface

@@ -5,9 +5,9 @@ from ipaddress import IPv4Network
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.test_charts import FILES, PAUSE
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.charts import FILES, PAUSE
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
 
 CONTROLLER = (
     """\

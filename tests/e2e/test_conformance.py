@@ -7,10 +7,10 @@ import pytest
 
 from kbootstrap.lab.spec import Options, standard
 from kbootstrap.verify.conformance import NAMESPACE
-from tests.e2e import upstream
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import DEFAULT
+from tests.support.e2e import upstream
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import DEFAULT
 
 DUAL_STACK = r"\[Feature:IPv6DualStack\]"
 CONFORMANCE = r"\[sig-(network|auth)\].*\[Conformance\]"

@@ -16,7 +16,7 @@ from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_inventory
-from tests.e2e.conftest import wait_until, wait_until_healthy
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 MOMENTS = 20
 WRITER = """\

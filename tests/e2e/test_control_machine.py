@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.e2e.continuous import Continuous
-from tests.e2e.testbed import Outcome, Testbed
+from tests.support.e2e.continuous import Continuous
+from tests.support.e2e.testbed import Outcome, Testbed
 
 MANUAL = Path(__file__).parents[2] / "docs/how-to/disaster-recovery.md"
 COPY = "/var/lib/kbootstrap/inventory.yml"

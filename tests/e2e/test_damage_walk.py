@@ -1,7 +1,7 @@
 """A seeded walk over manual damage and inventory edits. After each step, `status` is accurate, its advice restores a
 healthy cluster, and the data is intact.
 
-`make test-damage SEED=7,8 STEPS=30` takes two other walks on one cluster, of 30 steps each.
+`make test-changes PART=damage_walk SEED=7,8 STEPS=30` takes two other walks on one cluster, of 30 steps each.
 """
 
 import random
@@ -10,9 +10,9 @@ import time
 import pytest
 import yaml
 
-from tests.e2e import damage
-from tests.e2e.test_walk import REFUSED, SEED, STEPS, change, leave_out, reorder
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import damage
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.walks import REFUSED, SEED, STEPS, change, leave_out, reorder
 
 SEEDS = SEED.split(",")
 SPREAD_SECONDS = 8

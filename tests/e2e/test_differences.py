@@ -6,9 +6,9 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.layouts.comparison import differences
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.differences import PAGE, compare, listed, observe
-from tests.e2e.kubeadm import Unconfigured
+from tests.support.e2e.differences import PAGE, compare, listed, observe
+from tests.support.e2e.kubeadm import Unconfigured
+from tests.support.e2e.labs import PREFIX, TestbedFactory
 
 
 def test_the_page_lists_every_difference(testbeds: TestbedFactory, request: pytest.FixtureRequest) -> None:

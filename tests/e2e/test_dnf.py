@@ -18,7 +18,7 @@ from kbootstrap.lab import base, keys
 from kbootstrap.lab.likeness import recipes
 from kbootstrap.lab.nspawn import container
 from kbootstrap.steps.package import export_script
-from tests.e2e.test_patch import Proxy
+from tests.support.e2e.apt_proxy import Proxy
 
 _ENTER = """\
 mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" overlay root

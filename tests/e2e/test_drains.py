@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from kbootstrap.facts.system.boot import REBOOT_MARKER
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.testbed import Testbed
 
 PODS = """\
 apiVersion: v1

@@ -4,8 +4,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.e2e.observe import running_units
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.testbed import Testbed
 
 FORGET_SYSCTLS = "sed -i '/nonlocal_bind/d' /etc/sysctl.d/90-kbootstrap.conf; sysctl -qw net.ipv4.ip_nonlocal_bind=0"
 SWAP_BINARY = "cd /opt/kbootstrap/kube-proxy/current && cp kube-proxy other && echo >>other && mv other kube-proxy"

@@ -12,20 +12,12 @@ import pytest
 
 from kbootstrap.components.monitoring.watchdog import WATCHED
 from kbootstrap.errors import CheckFailed
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.damage import problems
-from tests.e2e.drilling import (
-    DRIFT,
-    HEALED_SECONDS,
-    INTERRUPTED,
-    MARK,
-    REFUSED,
-    drilled,
-    require_passed,
-)
-from tests.e2e.journey import IDENTITY
-from tests.e2e.observe import vip_holders
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.damage import problems
+from tests.support.e2e.drilling import DRIFT, HEALED_SECONDS, INTERRUPTED, MARK, REFUSED, drilled, require_passed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 
 @pytest.fixture(scope="module")

@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import (
+from tests.support.e2e.drilling import (
     NO_CHECKS,
     SLOW_ADVERTS,
     changed,
@@ -17,9 +16,10 @@ from tests.e2e.drilling import (
     require_failed,
     wait_healthy_except_drift,
 )
-from tests.e2e.journey import IDENTITY
-from tests.e2e.observe import vip_holders
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"
 SERVERS = "/etc/kbootstrap/nginx-apiservers.conf"

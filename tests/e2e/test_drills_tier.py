@@ -8,9 +8,8 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
-from tests.e2e.drilling import (
+from tests.support.e2e.applications import NAMES, deploy, external_ca, in_inventory, renew
+from tests.support.e2e.drilling import (
     NO_CHECKS,
     REFUSED,
     SLOW_ADVERTS,
@@ -20,8 +19,10 @@ from tests.e2e.drilling import (
     require_passed,
     wait_healthy_except_drift,
 )
-from tests.e2e.observe import vip_holders
-from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 BALANCERS = ["lb1", "lb2"]
 KEEPALIVED = "/etc/kbootstrap/keepalived.conf"

@@ -14,9 +14,9 @@ from kbootstrap.drills.results.result import EventKind, TimelineEvent
 from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.lab.lab import Lab
 from kbootstrap.model.load import load_inventory
-from tests.e2e.conftest import wait_until
-from tests.e2e.continuous import Continuous
-from tests.e2e.drilling import FAILED, MARK, drilled
+from tests.support.e2e.continuous import Continuous
+from tests.support.e2e.drilling import FAILED, MARK, drilled
+from tests.support.e2e.waiting import wait_until
 
 PHASES = (14, 2, 8, 11, 5)
 """Seconds between an upload of cp1, which uploads every 15 s, and the power cut."""

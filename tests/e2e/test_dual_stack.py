@@ -5,11 +5,11 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.damage import Damage, write_data
-from tests.e2e.drilling import REFUSED, drilled
-from tests.e2e.repairs import UP, Case, blocked
-from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.damage import Damage, write_data
+from tests.support.e2e.drilling import REFUSED, drilled
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.repairs import UP, Case, blocked
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
 
 CASES = {
     "deleted tables": Case(  # kube-proxy restores its table at the next change of any Service

@@ -10,10 +10,10 @@ import pytest
 
 from kbootstrap.components.etcd.backup import RECORDER_STATE
 from kbootstrap.components.etcd.defrag import JOB, SERVICE, TIMER
-from tests.e2e import damage
-from tests.e2e.conftest import wait_until
-from tests.e2e.test_etcd_moves import under_probes
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import damage
+from tests.support.e2e.measured import under_probes
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 MIB = 2**20
 PUT = "head -c 1000000 /dev/zero | etcdctl --command-timeout=60s put /filler"

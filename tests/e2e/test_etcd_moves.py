@@ -1,70 +1,18 @@
 """etcd is repaired after an alarm or damage, and moves to its own hosts and back while clients read and write."""
 
-import http.client
 import json
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
-from dataclasses import dataclass, field
-from uuid import uuid4
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.journey import QUOTA
-from tests.e2e.probe import InTurn, probing
-from tests.e2e.test_nodes import voters
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.journey import QUOTA
+from tests.support.e2e.measured import under_probes
+from tests.support.e2e.members import voters
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 STACKED, DEDICATED = ["cp1", "cp2", "cp3"], ["etcd1", "etcd2", "etcd3"]
 DATA = "/var/lib/etcd"
-CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 REMOVED = "remove the etcd member"
-
-
-@dataclass(slots=True)
-class Writes(InTurn):
-    """Creates a ConfigMap and reads it back; `written` are the names that were acknowledged."""
-
-    written: set[str] = field(default_factory=set)
-
-    def ask_host(self, host: str) -> str:
-        name = f"probe-{uuid4().hex}"
-        body = json.dumps({"metadata": {"name": name}})
-        for method, path, sent, expected in (
-            ("POST", CONFIG_MAPS, body, 201),
-            ("GET", f"{CONFIG_MAPS}/{name}", None, 200),
-        ):
-            connection = http.client.HTTPSConnection(host, self.port, timeout=self.timeout, context=self._context())
-            try:
-                connection.request(method, path, sent, {"Content-Type": "application/json"})
-                response = connection.getresponse()
-                if response.status != expected:
-                    return f"{method}: {response.status} {response.read(300)!r}"
-            finally:
-                connection.close()
-            self.written.add(name)
-        return ""
-
-
-@contextmanager
-def under_probes(testbed: Testbed) -> Iterator[None]:
-    """Assert that no request through the VIP fails in the block, and that no acknowledged write is lost."""
-    credentials, vip = testbed.directory / "admin.pem", str(testbed.spec.vip)
-    decode = (
-        'for k in certificate key; do sed -n "s/.*client-$k-data: //p" /etc/kubernetes/admin.conf | base64 -d; done'
-    )
-    credentials.write_text(testbed.ssh("cp1", decode) + "\n")
-    ca = testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt")
-    probe = Writes(vip, 6443, ca, interval=0.3, timeout=30, credentials=credentials, hosts=(vip,))
-    began = time.monotonic()
-    try:
-        with probing(probe):
-            yield
-    finally:
-        testbed.note(probe.summary(began)[:2000])
-    assert probe.failures() == []
-    assert {f"configmap/{name}" for name in probe.written} <= {*testbed.kubectl("get configmaps --output=name").split()}
 
 
 def require_members(testbed: Testbed, hosts: list[str]) -> None:

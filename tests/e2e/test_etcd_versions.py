@@ -4,8 +4,8 @@ import json
 from ipaddress import IPv4Network
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.61.0/24")
 PATH = ("3.7.1", "3.6.18", "3.5.33")

@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
 from kbootstrap.lab import network
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.waiting import wait_until
 
 MOVE_SECONDS = 60
 

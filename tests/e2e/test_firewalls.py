@@ -12,8 +12,9 @@ import pytest
 
 from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.171.0/24")
 UFW, FIREWALLD = ["cp1", "w1"], ["cp2", "cp3"]

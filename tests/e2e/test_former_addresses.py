@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.service_trial import NEW, OLD, trial_of
+from tests.support.e2e.service_trial import NEW, OLD, trial_of
+from tests.support.e2e.waiting import wait_until
 
 HOST = "198.18.0.11"
 """The first control-plane host's address, to which the API's Service routes while it is recreated."""

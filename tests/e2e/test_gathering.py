@@ -10,8 +10,8 @@ from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.formats import to_value
 from kbootstrap.records.history import DRILL_PREFIX
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 HOOK = "/tmp/webhook"
 RECEIVER = f"""#!/bin/bash

@@ -10,8 +10,9 @@ import yaml
 from pyrage import x25519  # type: ignore[import-untyped]
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 # The crun of Debian 12 is too old for containerd 2.
 OPTIONS = Options(release="trixie", packages=("crun",))

@@ -4,10 +4,10 @@ import time
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.observe import vip_holders
-from tests.e2e.probe import Probe, probing
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 LONGEST_OUTAGE = 3.0
 LONGEST_WITHOUT_ETCD = 6.0

@@ -11,9 +11,9 @@ import pytest
 
 from kbootstrap.lab.spec import HostSpec, LabSpec
 from kbootstrap.model.cluster import Role
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.observe import contents
-from tests.e2e.testbed import Outcome, Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import contents
+from tests.support.e2e.testbed import Outcome, Testbed
 
 SUBNET = IPv4Network("198.18.41.0/24")
 UNREACHABLE, PREFLIGHT_FAILED = 4, 5

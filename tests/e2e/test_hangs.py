@@ -5,11 +5,11 @@ import json
 import pytest
 
 from kbootstrap.components.monitoring.watchdog import UNIT, WATCHED
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import leads
-from tests.e2e.observe import vip_holders
-from tests.e2e.repairs import require_reported
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.drilling import leads
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.repairs import require_reported
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 
 @pytest.fixture(scope="module")

@@ -7,8 +7,8 @@ from typing import Any
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.model.load import load_inventory
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until
 
 REFUSED = 5
 PROVIDER = "/opt/credential-providers/example"

@@ -11,10 +11,11 @@ import pytest
 from kbootstrap.components.endpoint.health import SCRIPT
 from kbootstrap.components.host.distro import NETWORKD_FILE
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, wait_until, wait_until_healthy
-from tests.e2e.drilling import require_passed
-from tests.e2e.observe import vip_holders
-from tests.e2e.testbed import DEFAULT_TIMEOUTS
+from tests.support.e2e.drilling import require_passed
+from tests.support.e2e.labs import PREFIX
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 SUBNET = IPv4Network("198.18.165.0/24")
 VIP, API_PORT, REGISTRY_PORT = SUBNET[100], 443, 444

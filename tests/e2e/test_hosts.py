@@ -7,8 +7,8 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
 
 SUBNET = IPv4Network("198.18.103.0/24")
 VIP = SUBNET[100]

@@ -14,11 +14,11 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.e2e.observe import pods, running_units
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import lab_release
-from tests.image_registry import ImageRegistry
-from tests.unit.artifacts.gateway import gateway
+from tests.support.artifacts.gateway import gateway
+from tests.support.e2e.observe import pods, running_units
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import lab_release
+from tests.support.image_registry import ImageRegistry
 
 OUTSIDE = "images.example"
 """A registry name that no host can resolve."""

@@ -5,12 +5,13 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.e2e import pager, platform
-from tests.e2e.conftest import TestbedFactory, wait_until
-from tests.e2e.platform import as_member
-from tests.e2e.test_policies import AGNHOST
-from tests.e2e.testbed import Testbed
-from tests.unit.contracts.test_tenants import NFS, ingress, node_port, pod
+from tests.support.contracts.objects import NFS, ingress, node_port, pod
+from tests.support.e2e import pager, platform
+from tests.support.e2e.labs import TestbedFactory
+from tests.support.e2e.platform import as_member
+from tests.support.e2e.policies import AGNHOST
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 VIEW = "/api/v1/namespaces/tenant-views/services/views:{}/proxy".format
 LOGS = "/api/v1/namespaces/logs/services/logs:9428/proxy"

@@ -17,8 +17,8 @@ from kbootstrap.components.etcd.backup import SCRIPT
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by
 from kbootstrap.pki.issue import create_ca
-from tests.e2e.journey import IDENTITY
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.testbed import Testbed
 
 CONFIG = paths.ENCRYPTION_CONFIG
 

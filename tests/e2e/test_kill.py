@@ -18,9 +18,9 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import Testbed
-from tests.e2e.topology import LOCAL, SINGLE, THREE, Topology, require
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.topology import LOCAL, SINGLE, THREE, Topology, require
 
 RUN = random.Random(os.environ.get("PYTEST_XDIST_TESTRUNUID"))
 """Identical in all processes of a pytest run, which must collect the same tests."""

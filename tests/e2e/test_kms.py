@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from kbootstrap.backups.archives import protobuf
-from tests import kms_plugin
-from tests.e2e.conftest import wait_until
-from tests.e2e.journey import IDENTITY
-from tests.e2e.probe import Probe, probing
-from tests.e2e.rotating import PKI, admin_credentials
-from tests.e2e.testbed import Testbed
+from tests.support import kms_plugin
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.rotating import PKI, admin_credentials
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 REFUSED = 5
 SOCKET = "/run/kms.sock"

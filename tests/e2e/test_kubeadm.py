@@ -8,12 +8,12 @@ import tarfile
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from tests.e2e import foreign
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import MARK, REFUSED, drilled
-from tests.e2e.kubeadm import MANIFESTS, PODS, HighlyAvailable
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e import foreign
+from tests.support.e2e.drilling import MARK, REFUSED, drilled
+from tests.support.e2e.kubeadm import MANIFESTS, PODS, HighlyAvailable
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 DRILLS = (
     *("apiserver-stop", "apiserver-kill", "etcd-leader-kill", "controller-manager-kill", "scheduler-kill"),

@@ -9,12 +9,12 @@ import pytest
 from kbootstrap.components.etcd.backup import DIRECTORY, SERVICE
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import standard
-from tests.e2e import foreign
-from tests.e2e.conftest import PREFIX
-from tests.e2e.drilling import REFUSED
-from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS, OLDER_ETCD, Plain, older_apiserver
-from tests.e2e.versions import lab_release
+from tests.support.e2e import foreign
+from tests.support.e2e.drilling import REFUSED
+from tests.support.e2e.foreign import IDENTITY
+from tests.support.e2e.kubeadm import MANIFESTS, OLDER_ETCD, Plain, older_apiserver
+from tests.support.e2e.labs import PREFIX
+from tests.support.e2e.versions import lab_release
 
 BEFORE, AFTER = "1.33.4", "1.34.3"
 

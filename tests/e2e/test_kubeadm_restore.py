@@ -6,12 +6,12 @@ import subprocess
 
 import pytest
 
-from tests.e2e import foreign
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import REFUSED, drilled
-from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS, HighlyAvailable
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e import foreign
+from tests.support.e2e.drilling import REFUSED, drilled
+from tests.support.e2e.foreign import IDENTITY
+from tests.support.e2e.kubeadm import MANIFESTS, HighlyAvailable
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 RESTORE = ("restore", *IDENTITY, "--yes")
 ETCDCTL = "/opt/kbootstrap/libexec/etcdctl"

@@ -8,14 +8,15 @@ import pytest
 
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import standard
-from tests.e2e import foreign
-from tests.e2e.applications import deploy
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.drilling import REFUSED
-from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import MANIFESTS, ExternalEtcd, OwnNetwork, Plain
-from tests.e2e.test_adopt import unnoticed
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import foreign
+from tests.support.e2e.applications import deploy
+from tests.support.e2e.drilling import REFUSED
+from tests.support.e2e.foreign import IDENTITY
+from tests.support.e2e.kubeadm import MANIFESTS, ExternalEtcd, OwnNetwork, Plain
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.measured import unnoticed
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 pytestmark = pytest.mark.variant("cluster")
 

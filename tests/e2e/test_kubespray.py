@@ -5,12 +5,12 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e import foreign
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.drilling import REFUSED, drilled
-from tests.e2e.foreign import IDENTITY
-from tests.e2e.kubeadm import OLDER, Kubespray, older_apiserver
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import foreign
+from tests.support.e2e.drilling import REFUSED, drilled
+from tests.support.e2e.foreign import IDENTITY
+from tests.support.e2e.kubeadm import OLDER, Kubespray, older_apiserver
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
 
 
 @pytest.fixture(scope="module")

@@ -11,10 +11,10 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.laptop import laptop
-from tests.e2e.testbed import Outcome, Testbed
-from tests.e2e.versions import NEWER, lab_release
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.laptop import laptop
+from tests.support.e2e.testbed import Outcome, Testbed
+from tests.support.e2e.versions import NEWER, lab_release
 
 KEY = pyrage.x25519.Identity.generate()
 IDENTITY = ("--identity", "backup.key")

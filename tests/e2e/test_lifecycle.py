@@ -13,18 +13,19 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.resources import directory
-from tests.e2e import applications
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until_healthy
-from tests.e2e.lifecycle import UNHEALTHY, Life, bare_hosts, cluster_id, require_healthy
-from tests.e2e.observe import installed_state, vip_holders
-from tests.e2e.places.allowlist import not_allowed
-from tests.e2e.places.internet import Internet, stand_in
-from tests.e2e.probe import Probe, probing
-from tests.e2e.repairs import require_reported
-from tests.e2e.test_restore import require_as_before, write_after, write_before
-from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e import applications
+from tests.support.e2e.backups import require_as_before, write_after, write_before
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.lifecycle import UNHEALTHY, Life, bare_hosts, cluster_id, require_healthy
+from tests.support.e2e.observe import installed_state, vip_holders
+from tests.support.e2e.places.allowlist import not_allowed
+from tests.support.e2e.places.internet import Internet, stand_in
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.repairs import require_reported
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import PROBES, report, require_unnoticed, versions
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until_healthy
 
 SUBNET = IPv4Network("198.18.39.0/24")
 

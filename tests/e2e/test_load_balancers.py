@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
-from tests.e2e.applications import (
+from tests.support.e2e.applications import (
     NAMES,
     NamedProbe,
     application,
@@ -22,9 +22,10 @@ from tests.e2e.applications import (
     renew,
     service,
 )
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.probe import Probe, probing
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.54.0/24")
 VIP, SECOND = str(SUBNET[100]), str(SUBNET[101])

@@ -6,8 +6,8 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 LOCKED = 6
 SLOW = """\

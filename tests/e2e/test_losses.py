@@ -5,9 +5,9 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import CHANGES, Testbed
-from tests.e2e.topology import LOCAL, Topology
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.topology import LOCAL, Topology
 
 SHOP = """\
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}

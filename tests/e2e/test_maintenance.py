@@ -11,8 +11,8 @@ from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.hosts.leaders import leads_etcd
 from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.reports.report import Report
-from tests.e2e.observe import vip_holders
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.testbed import Testbed
 
 POWERLESS_SECONDS = 10
 

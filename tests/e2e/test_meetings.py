@@ -1,8 +1,8 @@
 """A seeded walk over interrupted operations: the next command works, or changes nothing and names one that does.
 
-The advised `commands` are run as they are, with `--yes`. Before `node replace`, a lost host gets a new machine.
-`make test-meetings SEED=7 MEETINGS=5,11-25` takes those meetings of another walk. After a failed meeting, the walk
-goes on with a new cluster. Each meeting's commands and output are in build/meetings.
+The advised `commands` are run as they are, with `--yes`. Before `node replace`, a lost host gets a new machine. `make
+test-changes PART=meetings SEED=7 MEETINGS=5,11-25` takes those meetings of another walk. After a failed meeting, the
+walk goes on with a new cluster. Each meeting's commands and output are in build/meetings.
 """
 
 import json
@@ -19,14 +19,14 @@ from typing import Any
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX
-from tests.e2e.damage import UNHEALTHY
-from tests.e2e.journey import Journey, as_written
-from tests.e2e.meetings import RESTORE, Meeting, draw_meeting
-from tests.e2e.test_nodes import voters
-from tests.e2e.test_upgrade import cordoned, versions
-from tests.e2e.testbed import SLOWDOWN, UP_SECONDS, Outcome, Testbed
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.damage import UNHEALTHY
+from tests.support.e2e.journey import Journey, as_written
+from tests.support.e2e.labs import PREFIX
+from tests.support.e2e.meetings import RESTORE, Meeting, draw_meeting
+from tests.support.e2e.members import voters
+from tests.support.e2e.testbed import SLOWDOWN, UP_SECONDS, Outcome, Testbed
+from tests.support.e2e.upgrades import cordoned, versions
+from tests.support.e2e.versions import DEFAULT, NEWER
 
 SEED = os.environ.get("SEED") or "1"
 _SPANS = [span.split("-") for span in (os.environ.get("MEETINGS") or "1-25").split(",")]

@@ -8,12 +8,13 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.debian_programs import unpacked
-from tests.e2e import upstream
-from tests.e2e.applications import deploy
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.drilling import require_passed
-from tests.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.debian_programs import unpacked
+from tests.support.e2e import upstream
+from tests.support.e2e.applications import deploy
+from tests.support.e2e.drilling import require_passed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.190.0/24")
 PREFIX6 = "2001:2:0:17c::"

@@ -16,14 +16,15 @@ import yaml
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
-from tests.e2e.applications import NAMES, NamedProbe, application, deploy, external_ca, in_inventory, renew
-from tests.e2e.applications import PROBES as EDGE_PROBES
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
-from tests.e2e.drilling import changed, require_failed, require_passed
-from tests.e2e.probe import Probe, probing
-from tests.e2e.test_upgrade import report, require_unnoticed, versions
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e.applications import NAMES, NamedProbe, application, deploy, external_ca, in_inventory, renew
+from tests.support.e2e.applications import PROBES as EDGE_PROBES
+from tests.support.e2e.drilling import changed, require_failed, require_passed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import report, require_unnoticed, versions
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 SUBNET = IPv4Network("198.18.55.0/24")
 VIP = str(SUBNET[100])

@@ -10,24 +10,16 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.observe import vip_holders
-from tests.e2e.probe import Probe, probing
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.members import GONE_SECONDS, lose, voters
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until
 
-GONE_SECONDS = 5
-"""Time after a power loss by which every proxy has detected it and the VIP has moved."""
 REGISTRATION_SECONDS = 30
 """A running kubelet tries to register at least every 7 s."""
 MOMENTS = (20, 50, 50)
 """Number of changes after which each attempt is killed: during the etcd, control plane and node phases."""
-
-
-def voters(testbed: Testbed, host: str) -> list[str]:
-    """Return the members that etcd lists; all must be started, voting members."""
-    rows = [line.split(", ") for line in testbed.ssh(host, "etcdctl member list").splitlines()]
-    assert {(state, learner) for _, state, _, _, _, learner in rows} == {("started", "false")}, rows
-    return sorted(name for _, _, name, *_ in rows)
 
 
 @contextmanager
@@ -40,14 +32,6 @@ def unnoticed(testbed: Testbed, but: str = "") -> Iterator[None]:
         yield
     testbed.note(probe.summary(began)[:1000])
     assert probe.failures() == []
-
-
-def lose(testbed: Testbed, host: str) -> None:
-    """Power off a host permanently and replace it with a bare machine."""
-    testbed.lab.power_off(host)
-    time.sleep(GONE_SECONDS)
-    testbed.lab.reinstall(host)
-    testbed.lab.wait_ssh([host])
 
 
 def require_whole(testbed: Testbed) -> None:

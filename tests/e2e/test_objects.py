@@ -11,13 +11,13 @@ from typing import Any
 import pytest
 
 from kbootstrap.facts.kubernetes.api import ADMIN_CONF
-from tests.e2e import postgresql
-from tests.e2e.applications import APPLICATION, AtNodes
-from tests.e2e.conftest import wait_until
-from tests.e2e.continuous import Continuous
-from tests.e2e.places.images import layer
-from tests.e2e.probe import probing
-from tests.unit.contracts.cached import program
+from tests.support.contracts.cached import program
+from tests.support.e2e import postgresql
+from tests.support.e2e.applications import APPLICATION, AtNodes
+from tests.support.e2e.continuous import Continuous
+from tests.support.e2e.places.images import layer
+from tests.support.e2e.probe import probing
+from tests.support.e2e.waiting import wait_until
 
 SERVICE = """\
 ---

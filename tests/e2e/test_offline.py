@@ -11,12 +11,13 @@ import yaml
 from pyrage import x25519
 
 from kbootstrap.lab.spec import standard
-from tests.debian_programs import unpacked
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.test_nodes import lose
-from tests.e2e.testbed import UP_SECONDS, Testbed, with_substitutes
-from tests.e2e.versions import NEWER
-from tests.unit.contracts.cached import program
+from tests.support.contracts.cached import program
+from tests.support.debian_programs import unpacked
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.members import lose
+from tests.support.e2e.testbed import UP_SECONDS, Testbed, with_substitutes
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until
 
 ADMIN = "bare1"
 """Where kbootstrap gets installed."""

@@ -13,10 +13,10 @@ from collections.abc import Iterator
 import pytest
 
 from kbootstrap.errors import CheckFailed, CommandFailed
-from tests.e2e.conftest import wait_until
-from tests.e2e.identity_provider import CLIENT, Provider, kubelogin_directory
-from tests.e2e.testbed import CHANGES, Testbed
-from tests.unit.contracts.cached import program
+from tests.support.contracts.cached import program
+from tests.support.e2e.identity_provider import CLIENT, Provider, kubelogin_directory
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until
 
 NAMESPACE = f"oidc-{secrets.token_hex(3)}"
 USERS = {"ann": ["shop"], "bob": ["platform"], "eve": ["shop", "system:masters"], "flannel": ["shop"]}

@@ -7,14 +7,14 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e import pager
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.damage import problems
-from tests.e2e.drilling import drilled
-from tests.e2e.journey import IDENTITY, as_written
-from tests.e2e.observe import vip_holders
-from tests.e2e.pager import alerts, configured, wait_for
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e import pager
+from tests.support.e2e.damage import problems
+from tests.support.e2e.drilling import drilled
+from tests.support.e2e.journey import IDENTITY, as_written
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.pager import alerts, configured, wait_for
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 LIMIT_SECONDS = 60
 OUTAGES = 'ALERTS{alertgroup="outages"}'

@@ -9,11 +9,11 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.company_pki import Company
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.probe import probing
-from tests.e2e.test_certs import API_PORT, _reader, certificates
-from tests.e2e.testbed import Testbed
+from tests.support.company_pki import Company
+from tests.support.e2e.certificates import API_PORT, _reader, certificates
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import Testbed
 
 CAS = ("ca", "etcd_ca", "front_proxy_ca")
 

@@ -7,11 +7,11 @@ from ipaddress import IPv4Address, IPv4Network
 import yaml
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.applications import deploy, everywhere
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.probe import probing
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import lab_release
+from tests.support.e2e.applications import deploy, everywhere
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.51.0/24")
 PODS = IPv4Network("10.250.0.0/16")

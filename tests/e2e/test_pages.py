@@ -9,8 +9,8 @@ from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
-from tests.e2e.conftest import Shared
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import Shared
+from tests.support.e2e.testbed import Testbed
 
 OPEN_SECONDS = 120
 PAGES = ("dashboards", "alerts", "own-alerts", "logs")

@@ -9,20 +9,21 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
-from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
+from http.server import ThreadingHTTPServer
 from pathlib import Path
 from platform import freedesktop_os_release
 
 import pytest
 
 from kbootstrap.guards.turns import UNFINISHED
-from tests.e2e.applications import NAMES, AtNodes
-from tests.e2e.conftest import wait_until
-from tests.e2e.observe import vip_holders
-from tests.e2e.probe import Probe, probing
-from tests.e2e.testbed import CHANGES, Testbed
-from tests.e2e.versions import lab_release
-from tests.unit.steps.dpkg_world import PackageWorld
+from tests.support.dpkg_world import PackageWorld
+from tests.support.e2e.applications import NAMES, AtNodes
+from tests.support.e2e.apt_proxy import Proxy
+from tests.support.e2e.observe import vip_holders
+from tests.support.e2e.probe import Probe, probing
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.versions import lab_release
+from tests.support.e2e.waiting import wait_until
 
 OUTDATED = ("libc6", "libc-bin", "nginx", "nginx-common", "libnginx-mod-stream")
 VERSIONS = "dpkg-query --show libc6 nginx | awk 'NF == 2'"
@@ -139,16 +140,6 @@ def test_updates_of_nginx_and_libc_fail_no_request(testbed: Testbed, tmp_path: P
     testbed.run("patch").expect(0, "Nothing to change")
     assert "reboot needed" not in testbed.run("status").expect().text
     testbed.require_converged()
-
-
-class Proxy(SimpleHTTPRequestHandler):
-    """An HTTP proxy that answers every request from a directory."""
-
-    def translate_path(self, path: str) -> str:
-        return super().translate_path("/" + path.split("/", 3)[-1])
-
-    def log_message(self, *_arguments: object) -> None:
-        pass
 
 
 @contextmanager

@@ -9,11 +9,12 @@ import pytest
 
 from kbootstrap.lab.spec import standard
 from kbootstrap.model.validation.target_checks import BACKENDS
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.releases import RELEASE_HOSTS, with_release
-from tests.e2e.test_registry import COPIED_SECONDS, PASSWORD, crane, push, registry
-from tests.e2e.testbed import Testbed
-from tests.unit.contracts.cached import program
+from tests.support.contracts.cached import program
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.registry import COPIED_SECONDS, PASSWORD, crane, push, registry
+from tests.support.e2e.releases import RELEASE_HOSTS, with_release
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 TAG = "/var/lib/kube-registry/images/docker/registry/v2/repositories/{}/_manifests/tags/1/current/link"
 RUNNING = "for u in kube-registry kube-registry-copies; do readlink /proc/$(systemctl show -P MainPID $u)/exe; done"

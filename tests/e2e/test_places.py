@@ -12,14 +12,14 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, Shared, TestbedFactory
-from tests.e2e.observe import pods, running_units
-from tests.e2e.places.allowlist import not_allowed
-from tests.e2e.places.images import layer
-from tests.e2e.places.internet import Internet, stand_in
-from tests.e2e.places.sites import PASSWORD, USER
-from tests.e2e.testbed import PROGRAM, Testbed
-from tests.e2e.versions import lab_release
+from tests.support.e2e.labs import PREFIX, Shared, TestbedFactory
+from tests.support.e2e.observe import pods, running_units
+from tests.support.e2e.places.allowlist import not_allowed
+from tests.support.e2e.places.images import layer
+from tests.support.e2e.places.internet import Internet, stand_in
+from tests.support.e2e.places.sites import PASSWORD, USER
+from tests.support.e2e.testbed import PROGRAM, Testbed
+from tests.support.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.40.0/24")
 COREDNS = lab_release().image_reference("coredns")

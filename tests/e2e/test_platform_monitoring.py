@@ -5,10 +5,11 @@ import time
 
 import pytest
 
-from tests.e2e import pager, platform
-from tests.e2e.conftest import TestbedFactory, wait_until
-from tests.e2e.pager import configured, wait_for
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import pager, platform
+from tests.support.e2e.labs import TestbedFactory
+from tests.support.e2e.pager import configured, wait_for
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

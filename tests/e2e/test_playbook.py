@@ -2,7 +2,7 @@
 
 import json
 
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.testbed import CHANGES, Testbed
 
 PLAYBOOK = """\
 name: sysadmin

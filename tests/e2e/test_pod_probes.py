@@ -12,9 +12,9 @@ from kbootstrap.model.load import load_inventory
 from kbootstrap.probes.cluster.pod import PodPace
 from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.kinds import POD_DNS
-from tests.e2e.conftest import wait_until
-from tests.e2e.drilling import drilled
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.drilling import drilled
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 
 @pytest.fixture(scope="module")

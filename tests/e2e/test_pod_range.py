@@ -6,9 +6,9 @@ import struct
 import time
 from ipaddress import IPv4Address, IPv4Network
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.probe import InTurn, probing
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.probe import InTurn, probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 OLD, NEW = IPv4Network("10.244.0.0/16"), IPv4Network("10.200.0.0/16")
 PORT = 30053

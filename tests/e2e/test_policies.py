@@ -4,16 +4,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import lab_release
+from tests.support.e2e.policies import AGNHOST, HOLDS_SECONDS
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
-AGNHOST = lab_release().image_reference("agnhost")
-"""An image that `verify` has put on every node."""
 TENANTS = {"shop": {"namespaces": ["shop", "shop-test"]}, "billing": {"namespaces": ["billing"]}}
 NAMESPACES = ("shop", "shop-test", "billing", "default")
 RULES = "iptables-save | grep -c -e KUBE-ROUTER -e KUBE-POD-FW; ipset list -name | grep -c KUBE-SRC; true"
-HOLDS_SECONDS = 30
 
 
 @pytest.fixture

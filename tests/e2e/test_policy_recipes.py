@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.test_policies import AGNHOST, HOLDS_SECONDS
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.policies import AGNHOST, HOLDS_SECONDS
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SHOP, PRODUCTION, STAGING = "recipes-shop", "recipes-production", "recipes-staging"
 CLIENTS = {

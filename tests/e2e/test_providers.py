@@ -11,9 +11,10 @@ import pytest
 
 from kbootstrap.components.node.flannel import OFFLOAD_RULE
 from kbootstrap.lab.spec import Options, standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.testbed import Testbed
-from tests.unit.contracts.test_kernel import LXC, UNDO_LXC
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.lxc import LXC, UNDO_LXC
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.163.0/24")
 SECOND_VIP = "198.19.163.100"

@@ -1,38 +1,20 @@
 """`recover`: a cluster that has lost etcd's quorum serves again with a survivor's data, and gets its members back."""
 
 import json
-import secrets
 
 import pytest
 
 from kbootstrap.components.etcd.unknown_hosts import SET_DATA_ASIDE
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.drilling import require_passed
-from tests.e2e.journey import IDENTITY
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.drilling import require_passed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.members import cluster_id, wait_for_no_quorum, write
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 PENDING, UNREACHABLE, REFUSED, UNHEALTHY = 2, 4, 5, 7
 LOST = ("cp1", "cp2")
 """They come first in the inventory, so that they are asked first when they return."""
 WITHOUT = ("--without", "cp1", "--without", "cp2")
-
-
-def write(testbed: Testbed, host: str) -> str:
-    """Create an object that no backup has yet, and return its name for kubectl."""
-    name = f"configmap/recover-{secrets.token_hex(4)}"
-    testbed.kubectl(f"create {name.replace('/', ' ')}", host=host)
-    return name
-
-
-def cluster_id(testbed: Testbed, host: str) -> int:
-    return json.loads(testbed.ssh(host, "etcdctl endpoint status --write-out=json"))[0]["Status"]["header"][
-        "cluster_id"
-    ]
-
-
-def wait_for_no_quorum(testbed: Testbed, host: str) -> None:
-    status = "etcdctl endpoint status --write-out=json"
-    wait_until(lambda: "no leader" in testbed.ssh(host, status, check=False), seconds=30, what="etcd has no leader")
 
 
 def require_three_members(testbed: Testbed, written: str) -> None:

@@ -3,9 +3,9 @@
 import json
 from ipaddress import IPv4Network
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.test_recover import wait_for_no_quorum, write
-from tests.e2e.topology import FIVE_ETCD, require
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.members import wait_for_no_quorum, write
+from tests.support.e2e.topology import FIVE_ETCD, require
 
 
 def test_five_dedicated_members_without_backups(testbeds: TestbedFactory) -> None:

@@ -1,21 +1,18 @@
 """The cluster's own image registry: pushed images survive the loss of any host, and nodes find them by any name."""
 
-import base64
 import json
 import os
 import subprocess
 from ipaddress import IPv4Network
-from pathlib import Path
 
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
-from tests.e2e.testbed import Testbed
-from tests.unit.contracts.cached import program
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.registry import COPIED_SECONDS, PASSWORD, crane, pull, push, registry
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
-PASSWORD = "s3cret word"
-COPIED_SECONDS = 30
 BACK_SECONDS = 120
 
 
@@ -27,35 +24,6 @@ def testbed(testbeds: TestbedFactory) -> Testbed:
     testbed.change({"registry": {"users": {"ci": {"file": "./ci"}}}})
     testbed.run("up").expect(0, "is ready")
     return testbed
-
-
-def registry(testbed: Testbed) -> str:
-    return f"{testbed.spec.vip}:5000"
-
-
-def crane(testbed: Testbed, *arguments: str | Path, password: str = PASSWORD) -> str:
-    """Run crane as an external client that trusts the cluster's CA."""
-    ca, home = testbed.directory / "ca.crt", testbed.directory / "docker"
-    if not ca.exists():
-        ca.write_text(testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
-    home.mkdir(exist_ok=True)
-    login = base64.b64encode(f"ci:{password}".encode()).decode()
-    (home / "config.json").write_text(json.dumps({"auths": {registry(testbed): {"auth": login}}}))
-    environment = {**os.environ, "DOCKER_CONFIG": str(home), "SSL_CERT_FILE": str(ca)}
-    done = subprocess.run(
-        [program("crane"), *arguments], env=environment, capture_output=True, text=True, check=False, timeout=120
-    )
-    return done.stdout if done.returncode == 0 else f"refused: {done.stderr}"
-
-
-def push(testbed: Testbed, name: str) -> None:
-    assert "refused" not in crane(testbed, "push", program("pause"), f"{registry(testbed)}/{name}")
-
-
-def pull(testbed: Testbed, image: str) -> None:
-    """Pull an image on a worker that does not have it."""
-    output = testbed.ssh("w1", f"crictl rmi {image} >&2; crictl pull {image} 2>&1 || true", timeout=120)
-    assert "up to date" in output, output
 
 
 def test_a_pushed_image_runs_by_its_own_name_and_by_that_of_another_registry(testbed: Testbed) -> None:

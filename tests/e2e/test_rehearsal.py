@@ -16,9 +16,9 @@ from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, ensure_key
-from tests.e2e.observe import showing
-from tests.e2e.small_cluster import KUBERNETES, small_cluster
-from tests.unit.backups.restore.backups import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.support.backup_files import BACKUP, CLUSTER, MADE, BackupFactory
+from tests.support.e2e.observe import showing
+from tests.support.e2e.small_cluster import KUBERNETES, small_cluster
 
 SECRETS = 1200
 """Enough objects for more than two pages of a list."""

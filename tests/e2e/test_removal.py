@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.testbed import Testbed
 
 HOSTS = ("cp1", "w1")
 THEIRS = "/etc/containerd/certs.d/theirs.example"

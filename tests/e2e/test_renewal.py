@@ -27,12 +27,13 @@ from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
-from tests.e2e.observe import running_units
-from tests.e2e.operations import install_kbootstrap
-from tests.e2e.probe import probing
-from tests.e2e.test_certs import BROKEN, CAS, USERS, _reader, certificates
-from tests.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.certificates import BROKEN, CAS, USERS, _reader, certificates
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.operations import install_kbootstrap
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 HOST, AWAY = "w2", "cp3"
 MINUTES = 12

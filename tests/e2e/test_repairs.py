@@ -10,10 +10,10 @@ from kbootstrap.facts.installed.baseline import BASELINE
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import issue_certificate
-from tests.e2e.conftest import wait_until_healthy
-from tests.e2e.damage import UNHEALTHY, Damage
-from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.damage import UNHEALTHY, Damage
+from tests.support.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until_healthy
 
 HOST_PORT = (
     '[{"op":"add","path":"/spec/template/spec/containers/0/ports","value":[{"containerPort":8080,"hostPort":8089}]},'

@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from tests.e2e import damage
-from tests.e2e.conftest import REPAIRS_SUBNET as SUBNET
-from tests.e2e.conftest import wait_until_healthy
-from tests.e2e.damage import Damage
-from tests.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import damage
+from tests.support.e2e.damage import Damage
+from tests.support.e2e.labs import REPAIRS_SUBNET as SUBNET
+from tests.support.e2e.repairs import UP, Case, blocked, require_repaired, require_reported
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until_healthy
 
 ALL, CP1, CP3 = "cp1 cp2 cp3", SUBNET[11], SUBNET[13]
 REPLACE = "kbootstrap node replace cp3 --force"

@@ -1,8 +1,8 @@
 """`reset` removes everything and leaves bare hosts, on which test_places.py can create a cluster."""
 
-from tests.e2e.conftest import Shared
-from tests.e2e.observe import installed_state
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import Shared
+from tests.support.e2e.observe import installed_state
+from tests.support.e2e.testbed import Testbed
 
 
 def test_reset_requires_confirmation(shared: Testbed) -> None:

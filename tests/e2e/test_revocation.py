@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.pki.kubeconfig import parse_credentials
-from tests.e2e.conftest import wait_until
-from tests.e2e.journey import IDENTITY
-from tests.e2e.journey import TENANT_NAMESPACE as NAMESPACE
-from tests.e2e.rotating import request_status
-from tests.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.journey import TENANT_NAMESPACE as NAMESPACE
+from tests.support.e2e.rotating import request_status
+from tests.support.e2e.testbed import SLOWDOWN, Testbed
+from tests.support.e2e.waiting import wait_until
 
 REVOKE_SECONDS = 10
 """From the start of the command until every apiserver refuses."""

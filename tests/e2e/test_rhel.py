@@ -6,9 +6,10 @@ import pytest
 
 from kbootstrap.components.host.distro import NETWORK_MANAGER_FILE
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until, wait_until_healthy
-from tests.e2e.observe import installed_state, vip_holders
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import installed_state, vip_holders
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 ROCKY = "cp1"
 PACKAGES = "rpm --query --all | sort"

@@ -3,8 +3,8 @@
 from ipaddress import IPv4Network
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.testbed import CHANGES
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import CHANGES
 
 SUBNET = IPv4Network("198.18.68.0/24")
 

@@ -7,11 +7,10 @@ import time
 
 import pytest
 
-from tests.e2e.journey import IDENTITY
-from tests.e2e.rotating import PKI, deploy, require_worthless, steal, without_failed_requests
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.journey import IDENTITY
+from tests.support.e2e.rotating import PKI, SECONDS, deploy, require_worthless, steal, without_failed_requests
+from tests.support.e2e.testbed import CHANGES, Testbed
 
-SECONDS = 1800
 SEED = (
     os.environ.get("SEED")
     or os.environ.get("E2E_SEED")

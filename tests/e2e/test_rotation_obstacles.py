@@ -10,14 +10,14 @@ from kbootstrap.facts.kubernetes.api import with_credentials
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import create_ca
-from tests.company_pki import Company
-from tests.e2e.conftest import PREFIX, TestbedFactory, wait_until
-from tests.e2e.journey import KEY
-from tests.e2e.rotating import PKI
-from tests.e2e.test_certs import LONG_AGO, USERS, _expiring
-from tests.e2e.test_registry import PASSWORD, pull, push, registry
-from tests.e2e.test_rotation import SECONDS
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.company_pki import Company
+from tests.support.e2e.certificates import LONG_AGO, USERS, _expiring
+from tests.support.e2e.journey import KEY
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.registry import PASSWORD, pull, push, registry
+from tests.support.e2e.rotating import PKI, SECONDS
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.waiting import wait_until
 
 INVALID, STOPPED = 3, 7
 MANY = 10_000

@@ -2,9 +2,9 @@
 
 from ipaddress import IPv4Network
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.test_rotation import SECONDS
-from tests.e2e.topology import LOCAL
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.rotating import SECONDS
+from tests.support.e2e.topology import LOCAL
 
 
 def test_a_new_service_resolves_as_soon_as_the_rotation_ends(testbeds: TestbedFactory) -> None:

@@ -1,8 +1,8 @@
 """An application scales up under load, and scales down afterward."""
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.test_policies import AGNHOST
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.policies import AGNHOST
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 HTTP_PORT = 30008
 LEAST, MOST = 2, 5

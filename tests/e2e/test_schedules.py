@@ -11,11 +11,12 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.lab.spec import standard
 from kbootstrap.planning.artifacts import TEST_IMAGE
-from tests.e2e.conftest import DRILLS_SUBNET, PREFIX, TestbedFactory, wait_until
-from tests.e2e.journey import DRILL_SETTINGS, IDENTITY, KEY
-from tests.e2e.operations import COMMAND, install_kbootstrap
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import lab_release
+from tests.support.e2e.journey import DRILL_SETTINGS, IDENTITY, KEY
+from tests.support.e2e.labs import DRILLS_SUBNET, PREFIX, TestbedFactory
+from tests.support.e2e.operations import COMMAND, install_kbootstrap
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import lab_release
+from tests.support.e2e.waiting import wait_until
 
 HOST = "w2"
 """A host outside the cluster: otherwise a drill could disrupt the machine that must revert its fault."""

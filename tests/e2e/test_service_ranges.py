@@ -9,8 +9,8 @@ import pytest
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrState
 from kbootstrap.planning.transitions.services import stranded_services
-from tests.e2e.service_trial import NEW, OLD, Trial, trial_of
-from tests.golden import contexts
+from tests.support.e2e.service_trial import NEW, OLD, Trial, trial_of
+from tests.support.golden import contexts
 
 
 @pytest.fixture

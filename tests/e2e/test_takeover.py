@@ -7,18 +7,13 @@ from pathlib import Path
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
-from kbootstrap.cli.arguments.options import load
 from kbootstrap.components.control_plane.kube_apiserver import EXTENSION_FLAG
-from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.lab.spec import standard
-from kbootstrap.probes.cluster.pod import PodPace
-from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
-from kbootstrap.probes.kinds import POD_DNS
-from kbootstrap.probes.reports.report import Report
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.releases import FIRST, FROM_SOURCE, RELEASE_HOSTS, RELEASES, with_release
-from tests.e2e.testbed import Testbed
-from tests.e2e.upstream import BUILD_SECONDS
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.measured import up_under_probes
+from tests.support.e2e.releases import FIRST, FROM_SOURCE, RELEASE_HOSTS, RELEASES, with_release
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upstream import BUILD_SECONDS
 
 SUBNET = IPv4Network("198.18.76.0/24")
 
@@ -45,22 +40,6 @@ def taken(testbeds: TestbedFactory, identity: Path) -> Testbed:
     testbed.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
     released.run("plan", "--out", str(testbed.directory / "old.plan")).expect(2)
     return testbed
-
-
-def up_under_probes(testbed: Testbed, *, from_pod: bool = False) -> None:
-    """Run `up` under probes, none of which may fail."""
-    cluster = load(testbed.inventory)
-    settings = ProbeSettings(rate=10, entry="endpoint", pod=PodPace(rate=5) if from_pod else None)
-    with (
-        connect_hosts(cluster) as connections,
-        probe_cluster(cluster, connections, lambda _: None, settings) as recording,
-    ):
-        testbed.run("up").expect(0, "is ready")
-    seen = Report.of("up", [], recording.observation()).summary
-    failed = {probe.name: probe.failed for probe in seen.probes}
-    testbed.note(f"failed of sent requests: { {probe.name: (probe.failed, probe.requests) for probe in seen.probes} }")
-    assert seen.unnoticed, seen.problems
-    assert not from_pod or failed[POD_DNS] == 0
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.releases import FROM_SOURCE, RELEASES, with_release
-from tests.e2e.upstream import BUILD_SECONDS
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.releases import FROM_SOURCE, RELEASES, with_release
+from tests.support.e2e.upstream import BUILD_SECONDS
 
 SUBNET = IPv4Network("198.18.76.0/24")
 

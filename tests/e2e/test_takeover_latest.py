@@ -16,15 +16,15 @@ from kbootstrap.engine.version_record import PATH as VERSION_RECORD
 from kbootstrap.lab.spec import HostSpec, standard
 from kbootstrap.model.cluster import Role
 from kbootstrap.pki.paths import ENCRYPTION_CONFIG
-from tests.e2e import applications
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.lifecycle import UNHEALTHY, Life, bare_hosts, cluster_id, require_healthy
-from tests.e2e.observe import installed_state, running_units
-from tests.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, released_file, with_release
-from tests.e2e.test_restore import write_before
-from tests.e2e.test_takeover import up_under_probes
-from tests.e2e.testbed import CHANGES, Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e import applications
+from tests.support.e2e.backups import write_before
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.lifecycle import UNHEALTHY, Life, bare_hosts, cluster_id, require_healthy
+from tests.support.e2e.measured import up_under_probes
+from tests.support.e2e.observe import installed_state, running_units
+from tests.support.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, released_file, with_release
+from tests.support.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.39.0/24")
 

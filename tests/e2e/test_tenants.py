@@ -2,9 +2,9 @@
 
 import json
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.test_charts import PAUSE
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.charts import PAUSE
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 TENANTS = {
     "shop": {"namespaces": ["shop", "shop-test"], "quota": {"pods": 1}, "access": {"admin": ["leads"]}},

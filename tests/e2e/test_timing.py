@@ -7,10 +7,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.conftest import wait_until
-from tests.e2e.test_upgrade import PROBES, report, require_unnoticed
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import PROBES, report, require_unnoticed
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until
 
 STALLS = [int(seconds) for seconds in os.environ.get("STALLS", "").split()] or (*range(3, 16), 20, 30)
 GRACE_SECONDS = 18

@@ -5,8 +5,8 @@ The other topologies come up in test_kill.py, where a run is killed meanwhile.
 
 from ipaddress import IPv4Network
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.topology import FIVE_ETCD, require
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.topology import FIVE_ETCD, require
 
 SUBNET = IPv4Network("198.18.44.0/24")
 

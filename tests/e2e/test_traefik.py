@@ -5,12 +5,14 @@ from collections.abc import Iterator
 import pytest
 import yaml
 
-from tests.e2e.applications import NamedProbe, deploy, external_ca, renew
-from tests.e2e.conftest import wait_until
-from tests.e2e.probe import probing
-from tests.e2e.test_upgrade import PROBES, older, report, require_unnoticed  # noqa: F401 - a fixture
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import NEWER
+from tests.support.e2e.applications import NamedProbe, deploy, external_ca, renew
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import PROBES, older, report, require_unnoticed
+from tests.support.e2e.versions import NEWER
+from tests.support.e2e.waiting import wait_until
+
+__all__ = ["older"]
 
 HTTPS_PORT = 30043
 MOVED_SECONDS = 240
@@ -80,7 +82,7 @@ def test_its_pods_move_and_no_request_is_lost(with_traefik: Testbed, shop: Named
     testbed.require_converged()
 
 
-def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Testbed, older: str) -> None:  # noqa: F811
+def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Testbed, older: str) -> None:
     """Runs with the add-ons that applications depend on continuously, and also probes an Ingress."""
     addons = {"traefik": {}, "metrics-server": {}, "local-path": {}, "network-policies": {}}
     shared.write({"addons": addons})

@@ -18,13 +18,13 @@ import pytest
 import yaml
 
 from kbootstrap.pki.create import create_pki
-from tests.image_archive import read_file
-from tests.unit.contracts.cached import program
-from tests.unit.contracts.test_apiserver import KUBECONFIG, Apiserver, apiserver
-from tests.unit.model.test_addons import objects, with_all_addons
-from tests.unit.model.test_load_balancers import NOW, write_certificate
-from tests.unit.transport.conftest import free_port
-from tests.waiting import until
+from tests.support.contracts.apiserver import KUBECONFIG, Apiserver, apiserver
+from tests.support.contracts.cached import program
+from tests.support.image_archive import read_file
+from tests.support.settings.addons import objects, with_all_addons
+from tests.support.settings.applications import NOW, write_certificate
+from tests.support.ssh.server import free_port
+from tests.support.waiting import until
 
 __all__ = ["apiserver"]
 

@@ -7,9 +7,9 @@ from pathlib import PurePosixPath
 
 import pytest
 
-from tests.e2e.conftest import Shared
-from tests.e2e.observe import pods, running_units, vip_holders
-from tests.e2e.testbed import CHANGES, Testbed
+from tests.support.e2e.labs import Shared
+from tests.support.e2e.observe import pods, running_units, vip_holders
+from tests.support.e2e.testbed import CHANGES, Testbed
 
 SECRETS = """\
 cat /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key

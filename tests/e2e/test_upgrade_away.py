@@ -5,11 +5,11 @@ import json
 import pytest
 
 from kbootstrap.checks.absent_nodes import tolerating_absent
-from tests.e2e.conftest import wait_until
-from tests.e2e.observe import running_units
-from tests.e2e.test_upgrade import cordoned, report, versions
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import cordoned, report, versions
+from tests.support.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.waiting import wait_until
 
 LABELS = {"app": "everywhere"}
 POD = {

@@ -6,10 +6,10 @@ Each version is minutes of building the first time.
 from ipaddress import IPv4Network
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
-from tests.e2e.testbed import Testbed
-from tests.e2e.versions import PATH
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.upgrades import PROBES, report, require_unnoticed, versions
+from tests.support.e2e.versions import PATH
 
 SUBNET = IPv4Network("198.18.45.0/24")
 PREFLIGHT_FAILED = 5

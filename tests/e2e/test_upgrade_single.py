@@ -4,11 +4,11 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.observe import running_units
-from tests.e2e.testbed import Testbed
-from tests.e2e.topology import SINGLE
-from tests.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.topology import SINGLE
+from tests.support.e2e.versions import DEFAULT, NEWER
 
 UPGRADE = ("upgrade", "--to", NEWER, "--no-verify")
 

@@ -3,12 +3,12 @@
 from ipaddress import IPv4Network
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.applications import PROBES as EDGE_PROBES
-from tests.e2e.applications import application, deploy, external_ca, in_inventory, renew
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.probe import probing
-from tests.e2e.test_upgrade import PROBES, report, require_unnoticed, versions
-from tests.e2e.versions import NEWER
+from tests.support.e2e.applications import PROBES as EDGE_PROBES
+from tests.support.e2e.applications import application, deploy, external_ca, in_inventory, renew
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import probing
+from tests.support.e2e.upgrades import PROBES, report, require_unnoticed, versions
+from tests.support.e2e.versions import NEWER
 
 SUBNET = IPv4Network("198.18.46.0/24")
 VIP = str(SUBNET[100])

@@ -3,8 +3,8 @@
 import json
 from xml.etree import ElementTree
 
-from tests.e2e.observe import pods, vip_holders
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.observe import pods, vip_holders
+from tests.support.e2e.testbed import Testbed
 
 BROKEN = 7
 

@@ -1,37 +1,31 @@
 """A seeded walk over inventory changes: each step is applied without downtime, or changes nothing.
 
-`make test-walk SEED=7 STEPS=30` takes another walk, and a longer one.
+`make test-changes PART=walk SEED=7 STEPS=30` takes another walk, and a longer one.
 """
 
-import os
 import random
 import time
 from collections.abc import Callable, Iterator
 from ipaddress import IPv4Address, IPv4Network
-from typing import Any
 
 import pytest
 import yaml
 
 from kbootstrap.lab.spec import standard
-from tests.e2e.applications import deploy, everywhere
-from tests.e2e.conftest import PREFIX, TestbedFactory
-from tests.e2e.damage import UNHEALTHY
-from tests.e2e.observe import running_units
-from tests.e2e.probe import probing
-from tests.e2e.testbed import Testbed
+from tests.support.e2e.applications import deploy, everywhere
+from tests.support.e2e.damage import UNHEALTHY
+from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.observe import running_units
+from tests.support.e2e.probe import probing
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.walks import REFUSED, SEED, STEPS, Inventory, change, leave_out, reorder, value
 
-SEED = os.environ.get("SEED") or "1"
-STEPS = int(os.environ.get("STEPS") or 15)
 SUBNET = IPv4Network("198.18.49.0/24")
 VIP = IPv4Address("198.18.49.100")
-REFUSED = (3, 4, 5)
-"""The exit codes for an invalid inventory, unreachable hosts, and a refused change."""
 
 NOTICED = "kube_proxy.mode"
 """The documented impact on clients: each node briefly refuses connections to Services."""
 
-Inventory = dict[str, Any]
 
 MOVES = {
     "cluster.endpoint.vip": ("cluster.endpoint.former_vips", (str(VIP), str(VIP + 1), str(VIP + 2))),
@@ -57,25 +51,6 @@ VALUES = {
     "hosts.w1.taints": ([], ["example.com/disk=fast:PreferNoSchedule"]),
     "hosts.w2.address": ("198.18.49.22", "198.18.49.99"),
 }
-
-
-def value(inventory: Inventory, path: str) -> Any:
-    found: Any = inventory
-    for key in path.split("."):
-        found = found.get(key) if isinstance(found, dict) else None
-    return found
-
-
-def change(inventory: Inventory, path: str, new: object) -> str:
-    """Set a key in the inventory, and return a description of the change."""
-    *sections, last = path.split(".")
-    section, was = inventory, value(inventory, path)
-    for key in sections:
-        section = section.setdefault(key, {})
-    section.pop(last, None)
-    if new is not None:
-        section[last] = new
-    return f"{path}: {was} -> {new}"
 
 
 def move(inventory: Inventory, choose: random.Random) -> str:
@@ -108,19 +83,6 @@ def another_mode(inventory: Inventory, choose: random.Random) -> str:
         vip = choose.choice(MOVES["cluster.endpoint.vip"][1])
         new = {"mode": "vip", "vip": vip, "former_vips": [one for one in former if one != vip]}
     return change(inventory, "cluster.endpoint", new)
-
-
-def reorder(inventory: Inventory, choose: random.Random) -> str:
-    hosts = list(inventory["hosts"].items())
-    choose.shuffle(hosts)
-    inventory["hosts"] = dict(hosts)
-    return f"hosts: {', '.join(inventory['hosts'])}"
-
-
-def leave_out(inventory: Inventory, choose: random.Random) -> str:
-    name = choose.choice(sorted(inventory["hosts"]))
-    del inventory["hosts"][name]
-    return f"hosts: without {name}"
 
 
 KINDS: dict[Callable[[Inventory, random.Random], str], int] = {

@@ -8,11 +8,11 @@ import pytest
 import yaml
 
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
-from tests.e2e import upstream
-from tests.e2e.conftest import wait_until, wait_until_healthy
-from tests.e2e.repairs import require_reported
-from tests.e2e.test_takeover import up_under_probes
-from tests.e2e.testbed import Testbed
+from tests.support.e2e import upstream
+from tests.support.e2e.measured import up_under_probes
+from tests.support.e2e.repairs import require_reported
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
 ISSUER, OWN_ISSUER = "https://identity.example.com/demo", "https://kubernetes.default.svc.cluster.local"
 SETTINGS = {

@@ -11,33 +11,13 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit
-from tests.golden import contexts
-from tests.golden.test_tools import needs, place, run
-from tests.golden.text import host_text
-from tests.local_host import shell
+from tests.support.golden import contexts
+from tests.support.golden.contexts import SECTION
+from tests.support.golden.text import host_text
+from tests.support.golden.tools import needs, place, run
+from tests.support.local_host import shell
 
 FILE = Path(__file__).parent / "backup/cp2.txt"
-SECTION = {
-    "schedule": "*-*-* 00/6:00:00",
-    "recipients": ["age1" + "q" * 58, "age1" + "p" * 58],
-    "targets": {
-        "offsite": {
-            "type": "s3",
-            "path": "bucket/with spaces/",
-            "options": {"provider": "Other", "endpoint": "https://s3.example", "access_key_id": "robot"},
-            "secrets": {"secret_access_key": {"file": "/password"}},
-        },
-        "vault": {
-            "type": "sftp",
-            "path": "/srv/backups",
-            "options": {"host": "vault.example"},
-            "secrets": {"key_pem": {"file": "/ca.pem"}},
-            "known_hosts": "/ca.pem",
-        },
-        "disk": {"type": "local", "path": "/mnt/backup"},
-    },
-    "on_failure": ["page-somebody.service"],
-}
 
 
 def steps(section: object, name: str = "cp2") -> list[Step]:

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from kbootstrap.components.etcd import defrag
-from tests.golden import contexts
-from tests.golden.text import host_text
+from tests.support.golden import contexts
+from tests.support.golden.text import host_text
 
 FILE = Path(__file__).parent / "defrag/cp2.txt"
 CLUSTER = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, {"etcd": {"defrag": {"schedule": "30 3 * * 0"}}})

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.golden.contexts import SHOWN, TOPOLOGIES, steps
-from tests.golden.deduplicate import deduplicate
-from tests.golden.text import host_text
+from tests.support.golden.contexts import SHOWN, TOPOLOGIES, steps
+from tests.support.golden.deduplicate import deduplicate
+from tests.support.golden.text import host_text
 
 FILES = Path(__file__).parent / "files"
 HOSTS = {f"{topology}/{name}": (topology, name) for topology, names in SHOWN.items() for name in names}

@@ -27,8 +27,8 @@ from kbootstrap.lab.lab import _State
 from kbootstrap.model.cluster import PasswordSource, Ssh, Taint
 from kbootstrap.records.restore_record import RestoreRecord
 from kbootstrap.render.renderer import render_text
-from tests.golden.json_outputs import OUTPUTS
-from tests.unit.workflows import preflight_facts
+from tests.support import preflight_facts
+from tests.support.golden.json_outputs import OUTPUTS
 
 FILES = Path(__file__).parent / "json"
 STORED_MODELS = (BundleManifest, Listing, RestoreRecord, _State)

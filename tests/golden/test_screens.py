@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.cli.terminal.output import Output
-from tests.golden import screens
-from tests.golden.screens import SCREENS
-from tests.unit.cli.terminal import Terminal
+from tests.support.golden import screens
+from tests.support.golden.screens import SCREENS
+from tests.support.terminal import Terminal
 
 FILES = Path(__file__).parent / "screens"
 WIDTH = 80

@@ -1,10 +1,7 @@
 """Check rendered files with the real tools: systemd, nginx, keepalived, nft and shellcheck."""
 
-import os
 import re
-import shutil
 import socket
-import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path, PurePosixPath
 
@@ -26,29 +23,12 @@ from kbootstrap.operations.runner.stages import applicable_checks
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import File
-from tests.golden.bare import bare
-from tests.golden.contexts import NOW, SHOWN, TOPOLOGIES, pki, steps
+from tests.support.golden.bare import bare
+from tests.support.golden.contexts import NOW, SHOWN, TOPOLOGIES, pki, steps
+from tests.support.golden.tools import needs, place, run
 
 HOSTS = [(topology, name) for topology, names in SHOWN.items() for name in names]
 SHEBANG = re.compile(rb"^#!/bin/(ba)?sh\n")
-
-
-def needs(binary: str) -> pytest.MarkDecorator:
-    """Skip the test where a binary is not installed."""
-    path = f"{os.environ['PATH']}:/usr/sbin:/sbin"
-    missing = shutil.which(binary, path=path) is None
-    return pytest.mark.skipif(missing, reason=f"{binary} is not installed")
-
-
-def run(*command: str) -> str:
-    """Run a command that must succeed, and return its output. It gets its own session: keepalived signals its group."""
-    environment = {**os.environ, "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}
-    done = subprocess.run(
-        command, capture_output=True, text=True, timeout=60, check=False, env=environment, start_new_session=True
-    )
-    output = done.stdout + done.stderr
-    assert done.returncode == 0, output
-    return output
 
 
 def files(topology: str, name: str) -> list[File]:
@@ -84,14 +64,6 @@ def test_systemd_accepts_the_units(topology: str, name: str, tmp_path: Path) -> 
         place(tmp_path, UNIT_DIRECTORY / f"{target}.target", b"[Unit]\nDescription=there\n")
     output = run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", *(unit.path.name for unit in units))
     assert output == ""
-
-
-def place(root: Path, path: PurePosixPath, content: bytes, mode: int = 0o644) -> None:
-    """Write a file below `root`."""
-    file = root / path.relative_to("/")
-    file.parent.mkdir(parents=True, exist_ok=True)
-    file.write_bytes(content)
-    file.chmod(mode)
 
 
 @needs("systemd-analyze")

@@ -12,9 +12,9 @@ from kbootstrap.model.sections.backup import Backup
 from kbootstrap.planning.binaries import binaries_of
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
-from tests.golden import contexts
-from tests.golden.test_backup import SECTION
-from tests.golden.test_tools import needs, place, run
+from tests.support.golden import contexts
+from tests.support.golden.contexts import SECTION
+from tests.support.golden.tools import needs, place, run
 
 
 def files(host: str = "w1", *, shared: bool = False, **changes: object) -> dict[PurePosixPath, File]:

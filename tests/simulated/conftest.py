@@ -3,7 +3,7 @@ import gc
 import pytest
 
 from kbootstrap.cli.main import COLLECT_AFTER
-from tests.simulated.clusters import running
+from tests.support.simulated.clusters import running
 
 
 @pytest.fixture

@@ -5,10 +5,9 @@ import re
 import pytest
 import yaml
 
-from tests.simulated.clusters import KEY_FILE, secrets
-from tests.simulated.kubeadm import kubeadm, with_external_etcd
-from tests.simulated.test_keys import SMALL, advice, unfinished
-from tests.simulated.test_operations import assert_settled
+from tests.support.simulated.clusters import KEY_FILE, secrets
+from tests.support.simulated.kubeadm import kubeadm, with_external_etcd
+from tests.support.simulated.outcomes import SMALL, advice, assert_settled, unfinished
 
 pytestmark = pytest.mark.long
 

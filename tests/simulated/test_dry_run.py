@@ -10,7 +10,7 @@ from kbootstrap.facts.installed.runs import OWNER_FILE
 from kbootstrap.formats import to_value
 from kbootstrap.operations.backup.operations import PruneBackups
 from kbootstrap.operations.runner.proposal import Proposal
-from tests.simulated.clusters import KEY_FILE, NEW, running
+from tests.support.simulated.clusters import KEY_FILE, NEW, running
 
 UPGRADE = f"upgrade --to {NEW} --no-probes"
 PLAYBOOK = "playbook run playbook.yml"

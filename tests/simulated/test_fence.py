@@ -3,10 +3,10 @@
 import pytest
 
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
-from tests.simulated.clusters import NEW, POWER, address, running
-from tests.simulated.kubeadm import kubeadm
-from tests.simulated.test_nodes import GO, kill_points
-from tests.simulated.world import network
+from tests.support.simulated.clusters import NEW, POWER, address, running
+from tests.support.simulated.kubeadm import kubeadm
+from tests.support.simulated.outcomes import GO, kill_points
+from tests.support.simulated.world import network
 
 FENCE = "node fence w1 --yes"
 NO_STATUS = POWER.replace(", status: 'bmc status {host}'", "")

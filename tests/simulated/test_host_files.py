@@ -1,6 +1,6 @@
 """`host.files` over the life of a cluster."""
 
-from tests.simulated.clusters import running
+from tests.support.simulated.clusters import running
 
 
 def test_a_file_stays_while_its_source_is_missing_and_goes_with_a_reset():

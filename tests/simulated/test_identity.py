@@ -7,23 +7,11 @@ from functools import cache
 
 import pytest
 
-from tests.simulated import clusters
-from tests.simulated.clusters import HOSTS, KEY_FILE, address
+from tests.support.simulated import clusters
+from tests.support.simulated.clusters import HOSTS, address
+from tests.support.simulated.identities import RESTORE, STATE, age, as_released, refused
 
-STATE = "/var/lib/kbootstrap"
-RESTORE = f"restore -y --identity {KEY_FILE}"
-
-
-def as_released(simulation):
-    """Delete the records that earlier releases do not write."""
-    for host in simulation.world.hosts.values():
-        host.sh(f"rm -f {STATE}/identity.json {STATE}/inventory-history.json {STATE}/operation.json")
-    return simulation
-
-
-@pytest.fixture(params=[lambda simulation: simulation, as_released], ids=["current", "released"])
-def age(request):
-    return request.param
+__all__ = ["age"]
 
 
 @cache
@@ -45,16 +33,6 @@ def with_foreign(host, name):
 
 def identities(simulation):
     return {name: json.loads(simulation[name].sh(f"cat {STATE}/identity.json")) for name in HOSTS}
-
-
-def refused(simulation, command, code):
-    """Run a command that must be refused without a change, and return its error."""
-    before = simulation.copy()
-    outcome = simulation.run(f"{command} --json")
-    assert outcome.code == 5, outcome
-    error = outcome.json["error"]
-    assert (error["code"], simulation.changes_since(before)) == (code, [])
-    return error
 
 
 @pytest.mark.parametrize(

@@ -7,9 +7,9 @@ from functools import cache
 import pytest
 
 from kbootstrap.resources import directory
-from tests.simulated import clusters
-from tests.simulated.clusters import HOSTS, address
-from tests.simulated.test_identity import RESTORE, STATE, age, as_released, refused
+from tests.support.simulated import clusters
+from tests.support.simulated.clusters import HOSTS, address
+from tests.support.simulated.identities import RESTORE, STATE, age, as_released, refused
 
 pytestmark = pytest.mark.long
 

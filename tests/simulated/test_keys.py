@@ -1,11 +1,9 @@
 """Rotations, renewals and kubeconfigs that meet an interruption, a lost host or the wrong inventory."""
 
-import shlex
-
 import pytest
 
-from tests.simulated.clusters import HOSTS, inventory, running
-from tests.simulated.test_operations import assert_settled
+from tests.support.simulated.clusters import HOSTS, inventory, running
+from tests.support.simulated.outcomes import SMALL, advice, assert_settled, unfinished
 
 pytestmark = pytest.mark.long
 
@@ -13,7 +11,6 @@ CA = "cat /etc/kubernetes/pki/ca.crt"
 KUBELET = "cat /etc/kubernetes/kubelet.conf"
 APISERVER = "cat /etc/kubernetes/pki/apiserver.crt"
 DAY = 24 * 3600
-SMALL = ("cp1", "w1")
 
 
 @pytest.fixture
@@ -21,20 +18,8 @@ def sim():
     return running(SMALL)
 
 
-def unfinished(sim):
-    return [shlex.join(one["arguments"]) for one in sim.run("status --json").json["unfinished"]]
-
-
 def trusted_cas(sim):
     return sim["w1"].sh(CA).count("BEGIN")
-
-
-def advice(sim, command, code):
-    """The first command that a refusal advises. The refusal must change nothing."""
-    before, refusal = sim.copy(), sim.run(f"{command} --json")
-    assert (refusal.code, sim.changes_since(before)) == (code, []), refusal
-    error = refusal.json.get("error", refusal.json)
-    return shlex.join((error["commands"] or error["problems"][0]["commands"])[0])
 
 
 @pytest.mark.parametrize("phase", ["backup", "apiservers"])

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from kbootstrap.facts.installed.kms import KmsFailures
-from tests.simulated.clusters import add_application, add_secret, bare, inventory, running, secrets
-from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
-from tests.simulated.world.apiserver import Apiserver
-from tests.simulated.world.facts import NOT_LISTENING
+from tests.support.simulated.clusters import add_application, add_secret, bare, inventory, running, secrets
+from tests.support.simulated.outcomes import CONTROL_PLANES, RESTORE
+from tests.support.simulated.world.apiserver import Apiserver
+from tests.support.simulated.world.facts import NOT_LISTENING
 
 pytestmark = pytest.mark.long
 

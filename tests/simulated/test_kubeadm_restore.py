@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.simulated.clusters import KEY_FILE
-from tests.simulated.kubeadm import kubeadm
-from tests.simulated.test_keys import unfinished
-from tests.simulated.world.controllers import MANIFESTS
+from tests.support.simulated.clusters import KEY_FILE
+from tests.support.simulated.kubeadm import kubeadm
+from tests.support.simulated.outcomes import unfinished
+from tests.support.simulated.world.controllers import MANIFESTS
 
 pytestmark = pytest.mark.long
 

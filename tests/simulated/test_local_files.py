@@ -1,7 +1,7 @@
 """Broken local files stop no repair, and what was made from them stays in the cluster."""
 
 from kbootstrap.components.control_plane.kube_apiserver import AUDIT_POLICY
-from tests.simulated.clusters import KEY_FILE, running
+from tests.support.simulated.clusters import KEY_FILE, running
 
 POLICY = "{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}\n"
 FILES = {"app.yml": "{apiVersion: v1, kind: Secret, metadata: {name: app, namespace: shop}}\n", "audit.yml": POLICY}

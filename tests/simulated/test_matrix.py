@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.operations.runner import identity, runner
 from kbootstrap.records import admission
-from tests.simulated.matrix.cells import (
+from tests.support.simulated.matrix.cells import (
     FOREIGN,
     OPERATIONS,
     USUAL,
@@ -20,7 +20,7 @@ from tests.simulated.matrix.cells import (
     drawn_cells,
     stops,
 )
-from tests.simulated.matrix.meeting import Broken, Meeting
+from tests.support.simulated.matrix.meeting import Broken, Meeting
 
 pytestmark = pytest.mark.long
 

@@ -5,11 +5,11 @@ import shlex
 import pytest
 
 from kbootstrap.planning import planner
-from tests.simulated.clusters import HOSTS, NEW, bare, running, secrets
+from tests.support.simulated.clusters import HOSTS, NEW, bare, running, secrets
+from tests.support.simulated.outcomes import GO, kill_points
 
 pytestmark = pytest.mark.long
 
-GO = "--yes --no-verify"
 IDENTITY = "/var/lib/kbootstrap/identity.json"
 
 
@@ -21,13 +21,6 @@ def refused(cluster, command, code=5):
         assert outcome.code == code, outcome
     assert cluster.changes_since(before) == []
     return [shlex.join(one) for one in outcome.json["error"]["commands"]]
-
-
-def kill_points(cluster, command):
-    """Return what a kill after each phase leaves, by phase."""
-    found = {}
-    cluster.ok(command, after_phase=lambda point: found.setdefault(point.partition("@")[0], cluster.as_if_killed()))
-    return found
 
 
 def test_the_steps_are_shown_before_the_prompt():

@@ -2,20 +2,10 @@
 
 import pytest
 
-from tests.simulated.clusters import HOSTS, KEY_FILE, NEW, OLD, address, inventory, secrets
-from tests.simulated.kubeadm import kubeadm
-from tests.simulated.world.apiserver import is_ready
-
-CONTROL_PLANES = ["cp1", "cp2", "cp3"]
-RESTORE = f"restore -y --identity {KEY_FILE}"
-
-
-def assert_settled(sim, hosts=HOSTS, kept=("saved", "recent")):
-    assert {name: is_ready(node) for name, node in sim.nodes().items()} == dict.fromkeys(hosts, True)
-    assert sim.members() == [host for host in hosts if host in CONTROL_PLANES]
-    assert secrets(sim) == {*kept}
-    sim.ok("status")
-    sim.ok("plan")
+from tests.support.simulated.clusters import HOSTS, NEW, OLD, address, inventory, secrets
+from tests.support.simulated.kubeadm import kubeadm
+from tests.support.simulated.outcomes import CONTROL_PLANES, RESTORE, assert_settled
+from tests.support.simulated.world.apiserver import is_ready
 
 
 def test_a_second_up_changes_nothing(sim):

@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.simulated.clusters import KEY_FILE, NEW, add_application, address, bare
-from tests.simulated.kubeadm import kubeadm
-from tests.simulated.test_operations import assert_settled
-from tests.simulated.world.host import binary
-from tests.simulated.world.network import HAPROXY
+from tests.support.simulated.clusters import KEY_FILE, NEW, add_application, address, bare
+from tests.support.simulated.kubeadm import kubeadm
+from tests.support.simulated.outcomes import assert_settled
+from tests.support.simulated.world.host import binary
+from tests.support.simulated.world.network import HAPROXY
 
 pytestmark = pytest.mark.long
 

@@ -5,12 +5,11 @@ from functools import cache
 
 import pytest
 
-from kbootstrap.guards import drain
 from kbootstrap.operations.runner import preconditions
-from tests.simulated.clusters import NEW, inventory, running
-from tests.simulated.matrix import cells
-from tests.simulated.matrix.operator import unattended
-from tests.simulated.world import etcd
+from tests.support.simulated.clusters import NEW, inventory, running
+from tests.support.simulated.matrix import cells
+from tests.support.simulated.matrix.operator import unattended
+from tests.support.simulated.world import etcd
 
 SOUND = {"same_cluster", "known_members", "no_corruption"}
 QUORUM = {"quorum_without_unknown", "quorum_without_away"}
@@ -40,10 +39,9 @@ OPERATIONS = {
 }
 
 
-def run_recording(name, *options, **how):
-    """Run an operation, and return the simulation and the names of the checks that it has got."""
-    command, start = OPERATIONS[name]
-    sim, checked = start().copy(), set()
+def run_recording(name, sim, *options, **how):
+    """Run an operation, and return the names of the checks that it has got."""
+    checked = set()
 
     def recording(check):
         return lambda prospect: (checked.add(check.__name__), check(prospect))
@@ -51,38 +49,41 @@ def run_recording(name, *options, **how):
     with pytest.MonkeyPatch.context() as patch:
         rows = [replace(row, check=recording(row.check)) for row in preconditions.PRECONDITIONS]
         patch.setattr(preconditions, "PRECONDITIONS", rows)
-        outcome = sim.run(" ".join((unattended(command), *options)), **{key: value(sim) for key, value in how.items()})
+        outcome = sim.run(" ".join((unattended(OPERATIONS[name][0]), *options)), **how)
     assert outcome.code in (0, 2), outcome
-    return sim, checked
+    return checked
+
+
+def before(name):
+    return OPERATIONS[name][1]().copy()
+
+
+def cordoned(sim):
+    return {name for name, node in sim.nodes().items() if node["spec"].get("unschedulable")} if sim.api else set()
 
 
 @cache
 def observe(name):
     """Return what an operation has done to the hosts, and the checks that it has got."""
-    before, deeds = OPERATIONS[name][1]().copy(), set()
-    members = set(before.members())
-    daemons = {host.name: process for host, process in before.world.processes("etcd") if host.name in members}
+    sim, deeds = before(name), set()
+    members, cordons = set(sim.members()), cordoned(sim)
+    daemons = {host.name: process for host, process in sim.world.processes("etcd") if host.name in members}
 
-    def watch(sim):
-        def after_phase(_point):
-            now = sim.as_if_killed()
-            running_now = {host.name: process for host, process in now.world.processes("etcd")}
-            for host, process in daemons.items():
-                current = running_now.get(host)
-                if current is None or current.started != process.started:
-                    deeds.add("stops a member")
-                if current and current.flags.get("quota-backend-bytes") != process.flags.get("quota-backend-bytes"):
-                    deeds.add("reconfigures a member")
-            if (voters := set(now.members())) and members - voters:
-                deeds.add("removes a member")
+    def after_phase(_point):
+        now = sim.as_if_killed()
+        running_now = {host.name: process for host, process in now.world.processes("etcd")}
+        for host, process in daemons.items():
+            current = running_now.get(host)
+            if current is None or current.started != process.started:
+                deeds.add("stops a member")
+            if current and current.flags.get("quota-backend-bytes") != process.flags.get("quota-backend-bytes"):
+                deeds.add("reconfigures a member")
+        if (voters := set(now.members())) and members - voters:
+            deeds.add("removes a member")
+        if cordoned(now) - cordons:
+            deeds.add("drains a node")
 
-        return after_phase
-
-    with pytest.MonkeyPatch.context() as patch:
-        real = drain.read_workload
-        patch.setattr(drain, "read_workload", lambda *arguments: (deeds.add("drains a node"), real(*arguments))[1])
-        _, checked = run_recording(name, after_phase=watch)
-    return deeds, checked
+    return deeds, run_recording(name, sim, after_phase=after_phase, inside=True)
 
 
 def missing_checks(name, checked):
@@ -103,7 +104,7 @@ def test_that_fails_without_a_row(row, monkeypatch):
     monkeypatch.setattr(
         preconditions, "PRECONDITIONS", [other for other in preconditions.PRECONDITIONS if other != row]
     )
-    assert missing_checks(name, run_recording(name, "--dry-run")[1]) == {row.check.__name__}
+    assert missing_checks(name, run_recording(name, before(name), "--dry-run")) == {row.check.__name__}
 
 
 @pytest.fixture

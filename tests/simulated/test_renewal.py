@@ -5,7 +5,7 @@ import pytest
 from kbootstrap.components.cluster.renewal import SCRIPT
 from kbootstrap.facts.installed.renewal import TIMER_RECORD
 from kbootstrap.facts.kubernetes.renewal import NAMESPACE
-from tests.simulated.clusters import bare, running
+from tests.support.simulated.clusters import bare, running
 
 SMALL = ("cp1", "w1", "w2")
 

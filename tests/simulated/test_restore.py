@@ -9,9 +9,9 @@ import pytest
 from kbootstrap.backups.serving import placement
 from kbootstrap.records.record import RECORD
 from kbootstrap.records.restore_record import DONE, IN_PROGRESS
-from tests.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets
-from tests.simulated.connection import SimulatedConnection
-from tests.simulated.test_operations import CONTROL_PLANES, RESTORE
+from tests.support.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets
+from tests.support.simulated.connection import SimulatedConnection
+from tests.support.simulated.outcomes import CONTROL_PLANES, RESTORE
 
 HOSTS = tuple(CONTROL_PLANES)
 UNDO = "restore --undo -y"

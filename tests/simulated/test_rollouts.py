@@ -8,8 +8,8 @@ import pytest
 
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.guards import pods
-from tests.simulated import boundaries
-from tests.simulated.clusters import HOSTS, NEW, OLD, address, running
+from tests.support.simulated import boundaries
+from tests.support.simulated.clusters import HOSTS, NEW, OLD, address, running
 
 UPGRADE = f"upgrade --to {NEW} --no-probes"
 SMALL = ("cp1", "w1", "w2", "w3")

@@ -14,7 +14,7 @@ from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.operations.up import Converge
 from kbootstrap.records.record import RECORD
 from kbootstrap.steps.step import Change
-from tests.simulated.clusters import running
+from tests.support.simulated.clusters import running
 
 HOSTS = ("cp1", "w1", "w2")
 REBOOT = "reboot --limit w1 --limit w2 --delete-emptydir-data"

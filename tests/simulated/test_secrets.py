@@ -21,11 +21,11 @@ from kbootstrap.model.load import load_inventory
 from kbootstrap.model.reference.schema import inventory_schema, is_override, resolve_ref, value_schemas
 from kbootstrap.operations.support import hosts
 from kbootstrap.planning.helm import Helm
-from tests.simulated.boundaries import workspace
-from tests.simulated.clusters import KEY_FILE, inventory, running
-from tests.simulated.shell.programs import PROGRAMS, options
-from tests.simulated.world.apiserver import Apiserver, merged
-from tests.simulated.world.host import INSTALLED
+from tests.support.simulated.boundaries import workspace
+from tests.support.simulated.clusters import KEY_FILE, inventory, running
+from tests.support.simulated.shell.programs import PROGRAMS, options
+from tests.support.simulated.world.apiserver import Apiserver, merged
+from tests.support.simulated.world.host import INSTALLED
 
 HOSTS = ("cp1", "w1")
 MANIFEST = """

@@ -4,10 +4,10 @@ import subprocess
 
 import pytest
 
-from tests.simulated.clusters import NEW, OLD, bare, secrets
-from tests.simulated.shell.interpreter import Shell
-from tests.simulated.shell.syntax import Unsupported
-from tests.simulated.world.apiserver import is_ready
+from tests.support.simulated.clusters import NEW, OLD, bare, secrets
+from tests.support.simulated.shell.interpreter import Shell
+from tests.support.simulated.shell.syntax import Unsupported
+from tests.support.simulated.world.apiserver import is_ready
 
 SCRIPTS = r"""
 set -e; false && true; ! true; echo 1; (false; echo 2) || echo 3; (false; echo 4); echo 5

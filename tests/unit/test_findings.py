@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.errors import Advice
-from tests.unit.test_manual import usage_error
+from tests.support.manual import usage_error
 
 ROOT = Path(__file__).parents[2]
 VARIABLE = "1"

@@ -2,29 +2,24 @@
 
 import re
 import runpy
-import shlex
 from collections.abc import Iterator
-from functools import cache
 from pathlib import Path
 
 import pytest
 import yaml
-from typer.core import TyperGroup
 
 from kbootstrap.cli import main
-from kbootstrap.cli.arguments.registration import without_aliases
 from kbootstrap.events import ignore
 from kbootstrap.model.load import load_document
 from kbootstrap.model.reference.ports import ports_table
 from kbootstrap.model.reference.schema import inventory_schema
 from kbootstrap.model.versions import API_VERSION
 from kbootstrap.model.yaml.document import parse_document
-from tests.unit.model.test_schema import schema_violations
+from tests.support.manual import ROOT, usage_error
+from tests.support.settings.schema import schema_violations
 
-ROOT = Path(__file__).parents[2]
 PAGES = [*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")]
 BLOCK = re.compile(r"^( *)```(\w*)\n(.*?)^ *```", flags=re.S | re.M)
-ENDS_A_COMMAND = {"|", "||", "&&", ";", ">", "…"}
 
 
 def page_id(page: Path) -> str:
@@ -56,31 +51,6 @@ def commands(page: Path) -> Iterator[str]:
     for block in blocks(page, "", "sh", "console"):
         yield from re.findall(r"^(?:\$ )?(kbootstrap .*)$", block, flags=re.M)
     yield from re.findall(r"`(kbootstrap [a-z][^`]*)`", BLOCK.sub("", page.read_text()))
-
-
-whole_command_line = cache(main.whole_command_line)
-
-
-def usage_error(line: str) -> str | None:
-    """The usage error that a command would cause, if any. The command is not run."""
-    words = shlex.split(line, comments=True)[1:]
-    words = words[: next((number for number, word in enumerate(words) if word in ENDS_A_COMMAND), len(words))]
-    command = whole_command_line()
-    while isinstance(command, TyperGroup) and words and not words[0].startswith("-"):
-        command = command.commands.get(words.pop(0))
-    if command is None:
-        return "there is no such command"
-    shown = {name for one in command.params if not getattr(one, "hidden", False) for name in without_aliases(one).opts}
-    if hidden := {name for one in command.params for name in one.opts if name[0] == "-"}.intersection(words) - shown:
-        return f"{hidden.pop()} is a former spelling"
-    try:
-        if words and not isinstance(command, TyperGroup):  # the text may name a command without its arguments
-            command.make_context("kbootstrap", words)
-    except Exception as error:
-        if hasattr(error, "format_message"):  # click's usage errors, whether or not Typer vendors click
-            return error.format_message()
-        raise
-    return None
 
 
 @pytest.mark.parametrize("page", PAGES, ids=page_id)

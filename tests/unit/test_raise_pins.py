@@ -15,11 +15,11 @@ import yaml
 from kbootstrap.artifacts.catalogue import load_catalogue, load_digests
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version
-from tests.unit.artifacts import test_availability
-from tests.unit.artifacts.publisher import Publisher
+from tests.support.artifacts.availability import certificate, proxy, upstream
+from tests.support.artifacts.publisher import Publisher
 
 pytestmark = pytest.mark.long
-certificate, upstream, proxy = test_availability.certificate, test_availability.upstream, test_availability.proxy
+__all__ = ["certificate", "proxy", "upstream"]
 
 ROOT = Path(__file__).parents[2]
 FILES = ("scripts/raise-pins", "inventories/*.yml", "kbootstrap/artifacts/*.yml", "kbootstrap/model/*/topologies.py")

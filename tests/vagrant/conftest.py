@@ -2,15 +2,14 @@
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
 
-from tests.vagrant import box, project, sandbox
-from tests.vagrant.project import Note, Project
-from tests.vagrant.sandbox import Sandbox
+from tests.support.vagrant import box, project, sandbox
+from tests.support.vagrant.project import Note, Project
+from tests.support.vagrant.sandbox import Sandbox
 
 NOTES = pytest.StashKey[list[str]]()
 _FORWARDING = Path("/proc/sys/net/ipv4/ip_forward")
@@ -56,17 +55,6 @@ def vagrant(libvirt: Sandbox, work: Path, note: Note) -> Project:
     """A project without machines."""
     made = box.ensure(Path.home() / box.CACHE)
     return project.make(_directory(work, "project"), libvirt, made, note)
-
-
-@contextmanager
-def machines(project: Project, topology: str) -> Iterator[None]:
-    """The machines of a topology. At the end Vagrant has left none, and no network."""
-    try:
-        project.vagrant("up", topology=topology).expect()
-        yield
-    finally:
-        project.vagrant("destroy", "--force", topology=topology).expect()
-        assert project.sandbox.virsh("list", "--all") == project.sandbox.virsh("net-list", "--all") == ""
 
 
 def _directory(work: Path, name: str) -> Path:

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.vagrant.conftest import machines
-from tests.vagrant.project import Project
+from tests.support.vagrant.machines import machines
+from tests.support.vagrant.project import Project
 
 DIAGNOSTICS = """\
 ps -e --cumulative --sort=-time -o bsdtime,etime,comm | head

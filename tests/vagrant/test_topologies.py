@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.vagrant.conftest import machines
-from tests.vagrant.project import Project
+from tests.support.vagrant.machines import machines
+from tests.support.vagrant.project import Project
 
 
 @pytest.mark.parametrize("topology", ["ha", "load-balancers"])

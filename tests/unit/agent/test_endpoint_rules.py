@@ -6,9 +6,8 @@ from hypothesis import strategies as st
 
 from kbootstrap.agent.endpoint.health import READY, Health, choose
 from kbootstrap.agent.endpoint.rules import History, Round, State, decide
-from kbootstrap.agent.results import Outcome, Result
+from tests.support.agent_servers import RESULTS
 
-RESULTS = {".ERTSUL?"[index]: Result(outcome, outcome.name.lower()) for index, outcome in enumerate(Outcome)}
 ROUNDS = st.lists(st.text("...ERTSUL?", min_size=3, max_size=3), max_size=60).map(" ".join)
 
 

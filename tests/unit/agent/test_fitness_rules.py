@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.agent.fitness.config import ALIVE, OTHERS, USEFUL, Config
 from kbootstrap.agent.fitness.rules import Verdict, decide, next_attempt, rules_of
-from tests.unit.agent.test_endpoint_rules import RESULTS
+from tests.support.agent_servers import RESULTS
 
 CONFIG = Config("", "", ["p:1", "p:2"], "p:3", ["a:1", "b:1"], ["a:2"])
 RULES = rules_of(CONFIG)

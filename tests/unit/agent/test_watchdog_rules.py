@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kbootstrap.agent.watchdog.rules import Process, Sample, Suspicion, assess, may_kill_apiserver, may_kill_etcd
-from tests.unit.agent.test_endpoint_rules import RESULTS
+from tests.support.agent_servers import RESULTS
 
 IDLE, STOPPED, WORKER = Process(1, "S", 0), Process(2, "T", 0), Process(2, "S", 0)
 SILENT, BUSY = Sample([IDLE], times_out=True), Sample([IDLE], times_out=True, is_busy=True)

@@ -6,7 +6,7 @@ import pytest
 from kbootstrap.artifacts.artifact import Origin
 from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
-from tests.unit.artifacts.publisher import Publisher, publishing
+from tests.support.artifacts.publisher import Publisher, publishing
 
 
 @pytest.fixture

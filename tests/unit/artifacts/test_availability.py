@@ -1,13 +1,9 @@
 """`kbootstrap artifacts check`, against fake servers on loopback, to which a proxy forwards every real hostname."""
 
 import json
-import os
 import re
-import ssl
 import subprocess
 import sys
-from collections.abc import Iterator
-from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from threading import Event
@@ -21,48 +17,16 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.images.assemble import write_image
 from kbootstrap.artifacts.recipes import Image
 from kbootstrap.artifacts.source import SourceSettings
-from kbootstrap.pki.issue import create_ca, issue_certificate
-from kbootstrap.pki.spec import CertificateSpec
-from tests.image_registry import MANIFEST, ImageRegistry
-from tests.unit.artifacts.gateway import Gateway, gateway
-from tests.unit.artifacts.publisher import KUBERNETES, Publisher, failing, hanging, publishing, rate_limited
+from tests.support.artifacts.availability import FILE, KUBELET, certificate, proxy, upstream
+from tests.support.artifacts.gateway import Gateway, gateway
+from tests.support.artifacts.publisher import Publisher, failing, hanging, rate_limited
+from tests.support.image_registry import MANIFEST, ImageRegistry
 
-HOSTS = ("dl.k8s.io", "github.com", "api.github.com", "ghcr.io", "registry-1.docker.io", "auth.docker.io")
-KUBELET, FILE = ArtifactRef("kubelet", "1.36.4"), f"{KUBERNETES}/kubelet"
+__all__ = ["certificate", "proxy", "upstream"]
+
 PROVISIONER = ArtifactRef("local-path-provisioner", "0.0.37", ArtifactKind.IMAGE)
 MANIFESTS = "registry-1.docker.io/v2/rancher/local-path-provisioner/manifests"
 TOKEN = "auth.docker.io/token?scope=repository%3Arancher%2Flocal-path-provisioner%3Apull&service=registry.docker.io"
-
-
-@pytest.fixture
-def certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A trusted certificate for the real names, with its key."""
-    now = datetime.now(UTC)
-    ca = create_ca("Example CA", "example", now, 30)
-    (tmp_path / "ca.pem").write_bytes(ca.certificate)
-    (tmp_path / "tls.pem").write_bytes(
-        b"".join(issue_certificate(ca, CertificateSpec("all", names=HOSTS, server=True), now, 1))
-    )
-    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
-    return tmp_path / "tls.pem"
-
-
-@pytest.fixture
-def upstream(certificate: Path) -> Iterator[Publisher]:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.load_cert_chain(certificate)
-    with publishing(context) as opened:
-        opened.publish(FILE, b"kubelet")
-        yield opened
-
-
-@pytest.fixture(autouse=True)
-def proxy(upstream: Publisher, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
-    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
-        monkeypatch.delenv(name)
-    with gateway(upstream.address) as opened:
-        monkeypatch.setenv("HTTPS_PROXY", opened.address)
-        yield opened
 
 
 def check(ref: ArtifactRef, **settings: Any) -> Availability:

@@ -28,7 +28,7 @@ from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Progress
 from kbootstrap.pki.issue import create_ca
-from tests.unit.artifacts.fake_go import FakeGo
+from tests.support.artifacts.fake_go import FakeGo
 
 pytestmark = pytest.mark.slow
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.errors import ArtifactError
-from tests.unit.cost import at_most_calls
+from tests.support.cost import at_most_calls
 
 REF = ArtifactRef("kubelet", "1.36.4")
 

@@ -8,7 +8,7 @@ from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
-from tests.e2e.versions import SUBSTITUTES
+from tests.support.e2e.versions import SUBSTITUTES
 
 DOCS = Path(__file__).parents[3] / "docs"
 RELEASE = load_catalogue().release(Version.parse("1.36.4"))

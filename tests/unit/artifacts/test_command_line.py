@@ -12,7 +12,7 @@ from kbootstrap.artifacts.images.pull import PullSource
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.cli.commands.artifacts import register
 from kbootstrap.errors import ArtifactError, InvalidInput
-from tests.unit.artifacts.publisher import KUBERNETES, Publisher
+from tests.support.artifacts.publisher import KUBERNETES, Publisher
 
 
 @pytest.fixture(autouse=True)

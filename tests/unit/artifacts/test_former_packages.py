@@ -17,7 +17,7 @@ from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.components.etcd.backup import install_binaries
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import ignore
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 pytestmark = pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is not installed")
 

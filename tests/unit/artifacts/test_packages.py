@@ -12,7 +12,7 @@ from kbootstrap.artifacts.deb.packages import PackageSet, fetch_packages
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note
-from tests.unit.cost import at_most_calls
+from tests.support.cost import at_most_calls
 
 APT = """\
 #!{python} -IS

@@ -26,7 +26,7 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Event, Note, Progress
-from tests.unit.artifacts.publisher import (
+from tests.support.artifacts.publisher import (
     ETCD,
     KUBERNETES,
     RUNC,

@@ -19,8 +19,8 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Event
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.unit.artifacts.gateway import Gateway, gateway
-from tests.unit.artifacts.publisher import KUBERNETES, Publisher, publishing, redirecting
+from tests.support.artifacts.gateway import Gateway, gateway
+from tests.support.artifacts.publisher import KUBERNETES, Publisher, publishing, redirecting
 
 KUBELET = ArtifactRef("kubelet", "1.36.4")
 STORE = "release-assets.githubusercontent.com"

@@ -15,7 +15,7 @@ from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.status.backups import Overview, summarize
 from kbootstrap.model.sections.settings import Settings
-from tests.unit.health.status.test_status import CLUSTER, NOW, status
+from tests.support.status.basic import CLUSTER, NOW, status
 
 CREATED = NOW - timedelta(hours=3)
 GOOD = BackupCopy("demo-20261121T010000Z-cp1", "cp1", CREATED, 40, 7, 4096, 100, complete=True)

@@ -7,7 +7,7 @@ import pytest
 from benchmarks.continuous import IDLE, ON, Window, rows, with_latency, with_storage
 from benchmarks.page import PAGE, with_tables
 from kbootstrap.errors import CheckFailed
-from tests.unit.drills.stage import track
+from tests.support.drills.stage import track
 
 BEGAN = 1_800_000_000
 WINDOW = Window(BEGAN, 1.0, 2.0, 10.0)

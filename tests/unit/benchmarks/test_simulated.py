@@ -8,7 +8,7 @@ from benchmarks.simulated.api import Api
 from benchmarks.simulated.hosts import SimulatedConnection, run
 from benchmarks.simulated.machine import Machine
 from kbootstrap.facts.fact import read_facts
-from tests.golden.contexts import TOPOLOGIES, steps
+from tests.support.golden.contexts import TOPOLOGIES, steps
 
 CLUSTER = TOPOLOGIES["vip"]
 

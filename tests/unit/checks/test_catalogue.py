@@ -12,9 +12,9 @@ from kbootstrap.checks.check import Check
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
-from tests.golden.contexts import TOPOLOGIES
-from tests.golden.test_tools import needs
-from tests.local_host import api_says, shell
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.golden.tools import needs
+from tests.support.local_host import api_says, shell
 
 HEALTH = """\
 http://127.0.0.1:23793 is healthy: successfully committed proposal: took = 10.491995ms

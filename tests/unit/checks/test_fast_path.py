@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.checks.fast_path import deployment_complete, nodes_ready
-from tests.local_host import api_says, shell
+from tests.support.local_host import api_says, shell
 
 NODES = (
     '{"kind":"Table","columnDefinitions":[{"name":"Name"}],"rows":['

@@ -11,7 +11,7 @@ from kbootstrap.engine import conditions
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.reachability import PeerPorts
 from kbootstrap.facts.network.vrrp import VrrpStatus
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 BACKUP = VrrpStatus({"kube_endpoint": "BACKUP"}, ())
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 
 @pytest.fixture(autouse=True)

@@ -15,7 +15,7 @@ from kbootstrap.cli.terminal import console as durations
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import PhaseFinished, PhaseStarted, Progress
-from tests.unit.cli.terminal import Terminal
+from tests.support.terminal import Terminal
 
 
 @pytest.fixture(autouse=True)

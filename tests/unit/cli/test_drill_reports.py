@@ -14,9 +14,9 @@ from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Sudo
 from kbootstrap.operations.schedules import find_installation, host_of
 from kbootstrap.operations.timers import RemoteSystemd
-from tests.fakes import FakeConnection
-from tests.unit.drills.reports.examples import suite
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.drills.examples import suite
+from tests.support.fakes import FakeConnection
+from tests.support.preflight_facts import cluster
 
 RUN = "20261121-100000-abcd"
 ALLOWED = ("--yes-break-production", "demo")

@@ -14,7 +14,7 @@ import pytest
 from kbootstrap.cli.commands.suggestions import HINTS
 from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.cli.terminal.output import Output
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().splitlines()
 """Each command of release 0.1.0 with its arguments and options: `=` takes a value."""

@@ -8,8 +8,8 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.cli.main import run
-from tests.unit.backups.restore.backups import BACKUP, BackupFactory, tar_of
-from tests.unit.model.inventories import BASE
+from tests.support.backup_files import BACKUP, BackupFactory, tar_of
+from tests.support.inventories import BASE
 
 NEWER = "demo-20261122T060000Z-cp2"
 FULL = f"""{BASE}\

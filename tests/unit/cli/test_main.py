@@ -10,7 +10,7 @@ from kbootstrap.cli.commands.catalogue import COMMANDS
 from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.model.cluster import Role
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 HEAVY = {"cryptography", "jinja2", "paramiko", "pydantic", "yaml"}
 

@@ -5,7 +5,7 @@ import io
 import pytest
 
 from kbootstrap.cli.terminal.output import Output
-from tests.unit.cli.terminal import Terminal
+from tests.support.terminal import Terminal
 
 
 @pytest.fixture(autouse=True)

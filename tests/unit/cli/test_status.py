@@ -14,8 +14,8 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.drills import DrillMarker
 from kbootstrap.health.status.status import Status, build_status
 from kbootstrap.records.history import PastRun
-from tests.unit.drills.reports.examples import BEGAN, refused, result
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.drills.examples import BEGAN, refused, result
+from tests.support.preflight_facts import cluster
 
 MARK = DrillMarker("r7", "vip-power-off", "ada@ops", "2026-11-21T10:00:00+00:00")
 

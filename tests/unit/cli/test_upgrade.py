@@ -20,8 +20,8 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptions, UpgradeSummary
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import UpgradePath, rollout_stages
-from tests.unit.model.inventories import BASE
-from tests.unit.workflows.rollouts import ctx, everywhere, rollout, tasks_of
+from tests.support.inventories import BASE
+from tests.support.rollouts import ctx, everywhere, rollout, tasks_of
 
 OLD, NEW = Version(1, 36, 4), Version(1, 37, 1)
 

@@ -13,7 +13,7 @@ from kbootstrap.components.control_plane import authorization, kube_apiserver, k
 from kbootstrap.components.endpoint import fitness, health, keepalived
 from kbootstrap.components.monitoring import watchdog
 from kbootstrap.model.sections.settings import Settings
-from tests.golden.contexts import TOPOLOGIES, ctx, slowed
+from tests.support.golden.contexts import TOPOLOGIES, ctx, slowed
 
 VIP = TOPOLOGIES["vip"]
 

@@ -4,7 +4,7 @@ import re
 
 from kbootstrap.model.reference.openings import host_openings
 from kbootstrap.verify import layout
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 ENDPOINT = {"address": "api.example", "port": 18443, "apiserver_port": 6443}
 CLUSTER = contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"endpoint": ENDPOINT, "addons": {"monitoring": {}}})

@@ -1,4 +1,4 @@
-"""The apiserver's unit and its authorization webhook. tests/unit/contracts/test_kubeconfigs.py runs both."""
+"""The apiserver's unit and its authorization webhook. tests/contracts/test_kubeconfigs.py runs both."""
 
 from dataclasses import replace
 
@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.units import NO_UNIT
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, cluster, ctx
+from tests.support.golden.contexts import TOPOLOGIES, cluster, ctx
 
 HOSTS = TOPOLOGIES["single"].hosts
 

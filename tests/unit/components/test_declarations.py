@@ -22,8 +22,8 @@ from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.verify import layout
-from tests.golden import contexts
-from tests.golden.contexts import SHOWN, TOPOLOGIES, pki, steps
+from tests.support.golden import contexts
+from tests.support.golden.contexts import SHOWN, TOPOLOGIES, pki, steps
 
 each_host = pytest.mark.parametrize(("topology", "name"), [(key, name) for key in SHOWN for name in SHOWN[key]])
 

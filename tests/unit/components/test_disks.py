@@ -19,8 +19,8 @@ from kbootstrap.health.preflight.disks import check_disks
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.host import Disks, HostPreparation
 from kbootstrap.steps.command import Command
-from tests.local_host import standalone
-from tests.unit.workflows import preflight_facts
+from tests.support import preflight_facts
+from tests.support.local_host import standalone
 
 SSD = "/mnt/ssd"
 USABLE = Placement(file_system="ext4", mounts_at_boot=True)

@@ -12,7 +12,7 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.model.sections.settings import ApiServer, Etcd
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from kbootstrap.components.control_plane.kube_controller_manager import FLAGS, k
 from kbootstrap.components.failover import GRACE_FLAG, LEASE_KEY, NodeTiming, node_timing
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.sections.settings import Settings
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 VIP = TOPOLOGIES["vip"]
 

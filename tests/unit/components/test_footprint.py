@@ -15,7 +15,7 @@ from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 
 def gone(of: Cluster, name: str) -> dict[str, RetiredUnit]:

@@ -5,7 +5,7 @@ import subprocess
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.components.host.needrestart import CONFIG
 from kbootstrap.steps.file import File
-from tests.golden.contexts import TOPOLOGIES, steps
+from tests.support.golden.contexts import TOPOLOGIES, steps
 
 PRINT_RESTARTED = """
 use strict;

@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 PROXIED = ctx(TOPOLOGIES["external-endpoint"], "w1")
 DIRECT = replace(PROXIED, http_proxy=None)

@@ -13,8 +13,8 @@ from kbootstrap.components.host.system import reboot
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.steps.reboot import Reboot
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 VIP = TOPOLOGIES["vip"]
 

@@ -25,8 +25,8 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.overrides import Override
 from kbootstrap.model.sections.settings import Containerd, Settings
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.contracts.cached import program
+from tests.support.contracts.cached import program
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 CRI = "io.containerd.cri.v1.runtime"
 DROP_IN = PurePosixPath("/etc/containerd/conf.d/99-nvidia.toml")

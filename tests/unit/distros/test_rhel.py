@@ -22,8 +22,8 @@ from kbootstrap.health.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCI
 from kbootstrap.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.workflows.preflight_facts import facts
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.preflight_facts import facts
 
 CLUSTER = TOPOLOGIES["vip"]
 ROCKY: dict[str, Any] = {"os": "rocky", "os_version": "9.6", "os_like": ("rhel",), "missing_tools": ("apt-get",)}

@@ -10,9 +10,9 @@ from kbootstrap.drills.faults.partition import REMOVE_PARTITION
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.drills.stage import VIP, Stage
-from tests.unit.guards.stage import BOUNDARY, expect_facts
+from tests.support.drills.stage import VIP, Stage
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BOUNDARY, expect_facts
 
 NGINX, LVS, LOCAL, EXTERNAL = (TOPOLOGIES[name] for name in ("load-balancers", "lvs-dr", "local", "external-endpoint"))
 

@@ -10,8 +10,9 @@ import pytest
 from kbootstrap.drills.faults import disk
 from kbootstrap.drills.run import steady
 from kbootstrap.facts.system.disks import DiskSpace
-from tests.unit.drills.stage import Stage
-from tests.unit.health.status.test_status import FREE_SPACE, fact_of, status
+from tests.support.drills.stage import Stage
+from tests.support.preflight_facts import FREE_SPACE
+from tests.support.status.basic import fact_of, status
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from kbootstrap.drills.results.history import histories
 from kbootstrap.drills.results.result import DrillResult, EventKind, Verdict
 from kbootstrap.drills.results.serialization import as_value
 from kbootstrap.drills.results.store import load_run
-from tests.unit.probes.markup import parsed
+from tests.support.probes.markup import parsed
 
 DIRECTORY = Path(__file__).parent / "recorded"
 

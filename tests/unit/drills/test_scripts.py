@@ -12,7 +12,7 @@ from kbootstrap.components.control_plane.etcd import DATA
 from kbootstrap.drills.faults import disk, members, network, partition, power, total_loss, units
 from kbootstrap.drills.run.arm import UNDO_SCRIPT, arm_script, drill_marker
 from kbootstrap.drills.run.monitor import script
-from tests.unit.drills.stage import OWNER, VIP
+from tests.support.drills.stage import OWNER, VIP
 
 REJOIN = members.rejoin_script(VIP, VIP.host("cp3"))
 SCRIPTS = {

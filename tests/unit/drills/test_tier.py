@@ -20,9 +20,9 @@ from kbootstrap.health.status.status import Status
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Power
 from kbootstrap.model.sections.settings import Timeouts
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.drills.stage import VIP, Stage, status
-from tests.unit.guards.stage import BOUNDARY, expect_facts
+from tests.support.drills.stage import VIP, Stage, status
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BOUNDARY, expect_facts
 
 NGINX, DR, NAT = (TOPOLOGIES[name] for name in ("load-balancers", "lvs-dr", "lvs-nat"))
 UNSYNCED = NAT

@@ -16,7 +16,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.errors import NotPossible
 from kbootstrap.drills.run import injection
 from kbootstrap.errors import CommandFailed
-from tests.unit.drills.stage import Stage
+from tests.support.drills.stage import Stage
 
 NOW = 1_800_000_000
 MEMBERS = ("cp1", "cp2", "cp3")

@@ -7,7 +7,7 @@ import pytest
 
 from kbootstrap.drills.faults.power import WORKER
 from kbootstrap.drills.model.errors import NotPossible
-from tests.unit.drills.stage import Stage
+from tests.support.drills.stage import Stage
 
 
 def targets(namespace: str, exit_code: int) -> tuple[str, ...]:

@@ -15,8 +15,8 @@ from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.steps import reboot as steps
 from kbootstrap.steps.reboot import NO_REBOOT, Reboot, RebootIfNeeded
 from kbootstrap.steps.step import Change, ServingStep
-from tests.fakes import FakeConnection
-from tests.local_host import LocalConnection, shell
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import LocalConnection, shell
 
 BEFORE, AFTER = "7d1f5b3c-old", "c02a91ee-new"
 LOST = Unreachable("the connection was lost", host="cp1")

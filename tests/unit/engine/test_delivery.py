@@ -12,8 +12,8 @@ import pytest
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.engine.delivery import serve_artifacts
-from tests.fakes import FakeConnection
-from tests.local_host import shell
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import shell
 
 CONTENT = b"#!/bin/sh\necho tool\n"
 SHA256 = hashlib.sha256(CONTENT).hexdigest()

@@ -15,8 +15,8 @@ from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, Unreachable
 from kbootstrap.events import Event, PhaseFinished
 from kbootstrap.steps.step import Change
-from tests.fakes import FakeConnection
-from tests.local_host import LocalConnection
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import LocalConnection
 
 ROLLING = Phase(phase="one", rolling=True)
 

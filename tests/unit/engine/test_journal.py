@@ -5,7 +5,7 @@ from typing import Any
 
 from kbootstrap.engine.journal import JournalEntry, append_to_journals
 from kbootstrap.transport.connection import Result
-from tests.fakes import FakeConnection
+from tests.support.fakes import FakeConnection
 
 FINE = JournalEntry("r2", "2026-11-21T04:46:41+00:00", "it's me@vm", "up", "ok")
 

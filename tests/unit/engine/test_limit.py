@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 
 @pytest.mark.parametrize(

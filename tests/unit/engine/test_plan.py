@@ -21,7 +21,7 @@ from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change
 from kbootstrap.steps.unit import Unit
-from tests.unit.engine.waits import waits_of
+from tests.support.waits import waits_of
 
 CONFIG = PurePosixPath("/etc/thing.conf")
 FILE = File(CONFIG, b"wanted\n")

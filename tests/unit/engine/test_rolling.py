@@ -15,7 +15,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Change
-from tests.unit.engine.waits import waits_of
+from tests.support.waits import waits_of
 
 CHANGE = Change("some change", "true", "fingerprint")
 

@@ -12,8 +12,8 @@ from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted
 from kbootstrap.steps.step import Change
-from tests.local_host import LocalConnection
-from tests.unit.counting import Counted
+from tests.support.counting import Counted
+from tests.support.local_host import LocalConnection
 
 
 class World:

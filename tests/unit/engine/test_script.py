@@ -4,7 +4,7 @@ from kbootstrap.checks.check import Check
 from kbootstrap.engine.script import parse_progress, task_script
 from kbootstrap.facts.fact import scaled
 from kbootstrap.steps.step import Change
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 
 def change(script: str) -> Change:

@@ -9,8 +9,8 @@ from kbootstrap import __version__
 from kbootstrap.engine.lock import hold_lock, new_owner
 from kbootstrap.engine.version_record import PATH, RECORD_VERSION, require_not_newer
 from kbootstrap.errors import PreflightFailed
-from tests.fakes import FakeConnection
-from tests.local_host import shell
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import shell
 
 
 @pytest.mark.parametrize("recorded", ["", "\n", "0.1.0\n", f"{__version__}\n", f"{__version__}\r\n"])

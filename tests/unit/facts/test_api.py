@@ -10,7 +10,7 @@ import pytest
 from kbootstrap.facts.kubernetes.api import parse_responses, request_script
 from kbootstrap.facts.kubernetes.releases import StatusReleases
 from kbootstrap.pki.paths import CA_CERTIFICATE
-from tests.unit.probes.server import Reaction, Request, answer, serving
+from tests.support.probes.server import Reaction, Request, answer, serving
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import kbootstrap
 from kbootstrap.facts.curl import CURL
-from tests.unit.probes.server import Reaction, answer, serving
+from tests.support.probes.server import Reaction, answer, serving
 
 ROOT = Path(kbootstrap.__file__).parent
 SOURCES = [*ROOT.rglob("*.py"), *(ROOT / "components").rglob("*.sh")]

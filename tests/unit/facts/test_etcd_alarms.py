@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, KeySpaceHash, diverged_hosts
-from tests.unit.workflows.etcd import GOOD
+from tests.support.etcd_members import GOOD
 
 
 def test_alarms_are_parsed_and_other_errors_skipped() -> None:

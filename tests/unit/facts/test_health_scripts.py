@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.facts.network import pod_network
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
 from kbootstrap.facts.system.restarts import RecentRestarts
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 JOURNAL = """\
 date() { echo 1000.5; }

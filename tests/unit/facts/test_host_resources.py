@@ -15,7 +15,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.services import RunningServices, Service
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.facts.system.units import UnitState, inputs_digest
-from tests.local_host import read_here, shell
+from tests.support.local_host import read_here, shell
 
 SS = b"""\
 udp UNCONN 0      0           0.0.0.0:8472  0.0.0.0:*

@@ -11,7 +11,7 @@ from kbootstrap.facts.installed.flags import UnitFlags
 from kbootstrap.facts.network.vrrp import VirtualAddress
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 BALANCER = contexts.ctx(contexts.TOPOLOGIES["applications"], "lb1")
 

@@ -5,7 +5,7 @@ from pathlib import PurePosixPath
 import pytest
 
 from kbootstrap.facts.installed.issuers import IssuerFailure
-from tests.local_host import read_here
+from tests.support.local_host import read_here
 
 FACT = IssuerFailure("https://a", None, "absent.service", PurePosixPath("/absent"))
 

@@ -17,7 +17,7 @@ from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
 from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, Lease, NodeState, Replicas
 from kbootstrap.facts.network.reachability import MtuProbe, MtuResult, PeerPort, PeerPorts
 from kbootstrap.facts.system.latency import SAMPLES, SyncLatency
-from tests.local_host import read_here
+from tests.support.local_host import read_here
 
 OPEN = PeerPort(IPv4Address("198.18.7.12"), 2380)
 CLOSED = PeerPort(IPv4Address("198.18.7.13"), 6443)

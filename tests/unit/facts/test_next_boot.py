@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.facts.system.services import EnabledUnits
 from kbootstrap.facts.system.swap import SwapAtBoot
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 UNITS = {"zramswap.service": "multi-user", "k3s.service": "multi-user", "file.swap": "swap"}
 SWAP = "/swapfile none swap sw 0 0"

@@ -7,7 +7,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.kubernetes.pod_cidr import NodePodCidr
-from tests.local_host import api_says, shell
+from tests.support.local_host import api_says, shell
 
 CONFIG = json.dumps({"Network": "10.244.0.0/16", "Backend": {}}, indent=2)
 

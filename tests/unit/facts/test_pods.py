@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets, selects
 from kbootstrap.facts.kubernetes.pods import PodState, PodStates
 from kbootstrap.guards.pods import Baseline
-from tests.unit.guards.workload import pod as line
-from tests.unit.guards.workload import pod_lists
+from tests.support.guards.workload import pod as line
+from tests.support.guards.workload import pod_lists
 
 LINES = (
     line("alone", kind="", phase="Pending", ready=False, labels={}),

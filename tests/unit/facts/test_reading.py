@@ -13,8 +13,8 @@ from kbootstrap.facts.fact import CommandFact, read_facts, scaled
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, CommandNotStarted, Result
-from tests.fakes import FakeConnection
-from tests.local_host import LocalConnection
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import LocalConnection
 
 EVERYTHING = re.compile(".*", re.DOTALL)
 KEY = "-----BEGIN PRIVATE KEY-----\nMIGH\n-----END PRIVATE KEY-----"

@@ -13,7 +13,7 @@ from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, Deprecat
 from kbootstrap.facts.system import boot
 from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.model.versions import Version
-from tests.local_host import read_here
+from tests.support.local_host import read_here
 
 METRICS = b"""\
 apiserver_requested_deprecated_apis{group="",removed_release="",resource="componentstatuses",subresource="",\

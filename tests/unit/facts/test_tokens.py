@@ -3,7 +3,7 @@ import json
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.installed.tokens import PodTokens, pods_signed_by
-from tests.local_host import read_here, shell
+from tests.support.local_host import read_here, shell
 
 
 def test_pods_are_found_by_the_key_that_signed_their_token(tmp_path):

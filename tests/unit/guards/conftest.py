@@ -3,8 +3,8 @@ import secrets
 import pytest
 
 from kbootstrap.guards import blockers, pods
-from tests.unit.guards.stage import BOUNDARY
-from tests.unit.guards.workload import FakeApi
+from tests.support.guards.stage import BOUNDARY
+from tests.support.guards.workload import FakeApi
 
 
 @pytest.fixture(autouse=True)

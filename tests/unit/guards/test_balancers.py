@@ -12,9 +12,9 @@ from kbootstrap.guards import balancers
 from kbootstrap.guards.balancers import START_ON_RELEASE, apiserver_stopped, out_of_balancers
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Timeouts
-from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import shell
-from tests.unit.guards.stage import BROKEN, Stage
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BROKEN, Stage
+from tests.support.local_host import shell
 
 VIP, LOCAL = TOPOLOGIES["vip"], TOPOLOGIES["local"]
 READY = "curl .*https://198.18.0.1[123]:6443/readyz"

@@ -12,8 +12,8 @@ from kbootstrap.guards.blockers import (
     read_workload,
     transient_blockers,
 )
-from tests.fakes import FakeConnection
-from tests.unit.guards.workload import METRICS, OTHERS, Object, admission, api, budget, expect_workload, pod, webhook
+from tests.support.fakes import FakeConnection
+from tests.support.guards.workload import METRICS, OTHERS, Object, admission, api, budget, expect_workload, pod, webhook
 
 
 def workload(

@@ -13,9 +13,9 @@ from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.guards.blockers import AllowedLosses
 from kbootstrap.guards.drain import drained
 from kbootstrap.model.sections.settings import Timeouts, Upgrades
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import BROKEN, RUN, Stage
-from tests.unit.guards.workload import Object, admission, budget, expect_workload, pod, webhook
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BROKEN, RUN, Stage
+from tests.support.guards.workload import Object, admission, budget, expect_workload, pod, webhook
 
 VIP = TOPOLOGIES["vip"]
 STATE = ".*kubectl .* get node w1 .*"

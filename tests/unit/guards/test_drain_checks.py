@@ -12,9 +12,9 @@ from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.planning.order import with_batch_settings
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.step import Change
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import Stage
-from tests.unit.guards.workload import METRICS, Object, admission, api, budget, expect_workload, pod, webhook
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import Stage
+from tests.support.guards.workload import METRICS, Object, admission, api, budget, expect_workload, pod, webhook
 
 VIP = TOPOLOGIES["vip"]
 NODES = Drains([{"w1"}, {"w2"}])

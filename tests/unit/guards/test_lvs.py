@@ -5,8 +5,8 @@ import pytest
 from kbootstrap.errors import CommandFailed
 from kbootstrap.guards import lvs
 from kbootstrap.guards.lvs import out_of_lvs
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import BROKEN, Stage
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BROKEN, Stage
 
 DR = TOPOLOGIES["lvs-dr"]
 LINE = (

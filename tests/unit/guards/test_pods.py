@@ -8,9 +8,9 @@ import pytest
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.guards.pods import no_new_failures
 from kbootstrap.model.sections.settings import Timeouts
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import BROKEN, Stage
-from tests.unit.guards.workload import expect_workload, pod
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BROKEN, Stage
+from tests.support.guards.workload import expect_workload, pod
 
 WEB = {"owner": "web", "labels": {"pod-template-hash": "5d8f"}}
 HEALTHY, OTHER = pod("web-1", **WEB), pod("db-1", owner="db", ready=False, waiting="ImagePullBackOff")

@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.guards.registration import reregistered
-from tests.golden import contexts
-from tests.unit.guards.stage import Stage, expect_facts
+from tests.support.golden import contexts
+from tests.support.guards.stage import Stage, expect_facts
 
 HOSTS = contexts.TOPOLOGIES["vip"].hosts
 MOVING = {"pods": "10.200.0.0/16", "former_pods": ["10.244.0.0/16"]}

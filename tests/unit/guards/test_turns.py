@@ -17,9 +17,9 @@ from kbootstrap.model.sections.hooks import Hooks
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Result
-from tests.fakes import FakeConnection
-from tests.local_host import LocalConnection, shell
-from tests.unit.workflows.rollouts import ctx
+from tests.support.fakes import FakeConnection
+from tests.support.local_host import LocalConnection, shell
+from tests.support.rollouts import ctx
 
 RESTART = (Change("restart", "restart", "restart", disrupts=True),)
 

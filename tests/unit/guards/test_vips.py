@@ -7,8 +7,8 @@ import pytest
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.guards import vips
 from kbootstrap.guards.vips import ACTIVE, CAN_TAKE_VIP, LIST_ADDRESSES, vips_moved
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import BROKEN, Stage
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import BROKEN, Stage
 
 TIER = TOPOLOGIES["applications"]
 STOP, START = (f"systemctl {verb} kube-endpoint-keepalived.service" for verb in ("stop", "start"))

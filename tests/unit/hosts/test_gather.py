@@ -9,10 +9,8 @@ import pytest
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.hosts import gather
-from tests.fakes import FakeConnection
-from tests.golden.contexts import TOPOLOGIES
-
-CLUSTER = TOPOLOGIES["vip"]
+from tests.support.fakes import FakeConnection
+from tests.support.inventories import CLUSTER
 
 
 class Hanging(FakeConnection):

@@ -15,7 +15,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.unit.hosts.test_gather import CLUSTER
+from tests.support.inventories import CLUSTER
 
 NOW = datetime.now(UTC)
 OWN, OTHER = create_pki("a", NOW, 1), create_pki("a", NOW, 1)

@@ -20,9 +20,9 @@ from kbootstrap.hosts.leaders import (
     leads_etcd,
 )
 from kbootstrap.steps.step import Change
-from tests.fakes import FakeConnection
-from tests.local_host import shell
-from tests.unit.guards.stage import BOUNDARY, expect_facts
+from tests.support.fakes import FakeConnection
+from tests.support.guards.stage import BOUNDARY, expect_facts
+from tests.support.local_host import shell
 
 ETCD = Phase(phase="etcd", rolling=True, last="etcd-leader")
 RESTART = Change("restart etcd.service", "true", "fingerprint", disrupts=True)

@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.layouts.kubeadm import KUBEADM, MANIFESTS
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 POD = "kind: Pod\nmetadata:\n  name: {}\nspec:\n  volumes:\n  - hostPath: {{}}\n    name: etcd\n"
 

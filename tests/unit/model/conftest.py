@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.model.inventories import InventoryLoader
+from tests.support.inventories import InventoryLoader
 
 
 @pytest.fixture

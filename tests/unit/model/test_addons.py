@@ -17,7 +17,6 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.endpoint.edge import CONFIG, edge
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.addons import PART_OF, Addons, VersionRange, enabled_addons, known_addons
@@ -25,24 +24,10 @@ from kbootstrap.model.versions import Version
 from kbootstrap.planning.artifacts import read_inventory_files
 from kbootstrap.resources import directory
 from kbootstrap.steps.file import File
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.model.inventories import BASE, InventoryLoader
-from tests.unit.model.test_load_balancers import applications
-
-ADDONS = TOPOLOGIES["addons"]
-
-
-def with_all_addons(topology: str) -> Cluster:
-    """A cluster with every add-on."""
-    of = TOPOLOGIES[topology]
-    return replace(of, settings=of.settings.model_copy(update={"addons": ADDONS.settings.addons}))
-
-
-def objects(name: str, of: Cluster = ADDONS, host: str = "cp1") -> tuple[Object, ...]:
-    """Return the objects of an add-on."""
-    *_, step = inventory_objects(ctx(of, host))
-    assert isinstance(step, InventoryObjects)
-    return step.entries[name]
+from tests.support.golden.contexts import ctx
+from tests.support.inventories import BASE, InventoryLoader
+from tests.support.settings.addons import ADDONS, objects, with_all_addons
+from tests.support.settings.applications import applications
 
 
 @pytest.mark.parametrize("name", known_addons())

@@ -2,9 +2,8 @@
 
 import pytest
 
-from tests.unit.model.inventories import BASE
-from tests.unit.model.test_addons import objects
-from tests.unit.model.test_dual_stack import DUAL
+from tests.support.inventories import BASE, DUAL
+from tests.support.settings.addons import objects
 
 PEER = "peers: {tor: {address: 198.18.0.1, asn: 64501, local_asn: 64500}}"
 

@@ -11,8 +11,8 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.masking.data import mask_data
 from kbootstrap.model.proxy_config import ProxyConfig
 from kbootstrap.planning.artifacts import addon_secrets, read_inventory_files
-from tests.golden.contexts import ctx
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.golden.contexts import ctx
+from tests.support.inventories import BASE, InventoryLoader
 
 CONFIG = """\
 route: {receiver: chat, routes: [{matchers: [alertname=Watchdog], receiver: nobody}]}

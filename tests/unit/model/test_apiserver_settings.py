@@ -22,9 +22,9 @@ from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import MASKED, Step
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import ctx
-from tests.local_host import due, make
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.golden.contexts import ctx
+from tests.support.inventories import BASE, InventoryLoader
+from tests.support.local_host import due, make
 
 CORP = "corp: {url: 'https://login.example', client_id: k"
 ISSUER = f"authentication: {{issuers: {{{CORP}}}}}}}\n"

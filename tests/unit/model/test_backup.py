@@ -8,9 +8,8 @@ import pytest
 
 from kbootstrap.model.validation.settings_checks import check_backups
 from kbootstrap.planning.artifacts import read_inventory_files
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, KEY, InventoryLoader
 
-KEY = "age1" + "q" * 58
 TARGET = (
     "{type: s3, path: bucket/a, options: {endpoint: https://s3.example}, secrets: {secret_access_key: {file: key}}}"
 )

@@ -10,7 +10,7 @@ import yaml
 
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.validation.chart_files import chart_problems, inline_values_text, read_archive, values_text
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 CHART_YAML = "apiVersion: v2\nname: shop\nversion: 1.2.3\n"
 

@@ -7,7 +7,7 @@ from kbootstrap.components.failover import steers
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.model.reference.ports import overlay_ports
 from kbootstrap.planning.artifacts import release_of
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 CILIUM = f"{BASE}network: {{cni: cilium}}\n"
 MOVING = f"{BASE}network: {{cni: cilium, former_cni: flannel}}\n"

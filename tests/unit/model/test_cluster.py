@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.counting import Counted
+from tests.support.counting import Counted
+from tests.support.golden.contexts import TOPOLOGIES
 
 
 def test_host_lookups_are_cached() -> None:

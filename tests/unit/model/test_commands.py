@@ -11,7 +11,7 @@ import typer
 from kbootstrap.cli.commands.inventory import register
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.reference.topologies import TOPOLOGIES
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 Run = Callable[..., str]
 

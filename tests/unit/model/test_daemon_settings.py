@@ -12,16 +12,8 @@ from kbootstrap.components.objects import yaml_file
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections import daemon_configs
 from kbootstrap.model.validation import flag_checks
-from kbootstrap.planning.catalogue import COMPONENTS
-from kbootstrap.steps.file import File
-from tests.golden.contexts import ctx
-from tests.unit.model.inventories import BASE, InventoryLoader
-
-
-def rendered_file(cluster: Cluster, component: str, name: str) -> str:
-    """Return the content of a component's file on cp1."""
-    steps = COMPONENTS[component].steps(ctx(cluster, "cp1"))
-    return next(step.content.decode() for step in steps if isinstance(step, File) and step.path.name == name)
+from tests.support.inventories import BASE, InventoryLoader
+from tests.support.settings.daemons import rendered_file
 
 
 def unit_flags(cluster: Cluster, daemon: str) -> list[str]:

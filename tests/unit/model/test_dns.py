@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.model.reference.ports import LOOPBACK, declared_ports
 from kbootstrap.verify import layout
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 
 def test_names_and_lists_as_typed(loader):

@@ -1,14 +1,9 @@
 """IPv6 entries of addresses and CIDRs."""
 
-import re
-
 import pytest
 
 from kbootstrap.model.proxy_config import no_proxy_entries
-from tests.unit.model.inventories import BASE
-
-NETWORK = "network: {pods: [10.244.0.0/16, fd00:10:244::/48], services: [10.96.0.0/16, fd00:10:96::/108]}\n"
-DUAL = re.sub(r"198\.18\.0\.(\d+)", r"[\g<0>, 2001:2::\1]", BASE) + NETWORK
+from tests.support.inventories import BASE, DUAL, NETWORK
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.model.yaml.edit import set_version
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 NEW = Version(1, 37, 1)
 BLOCK = """\

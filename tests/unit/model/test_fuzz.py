@@ -10,22 +10,7 @@ from hypothesis import strategies as st
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.load import load_inventory
 from kbootstrap.model.reference.schema import inventory_schema
-from tests.unit.model.inventories import BASE, KNOWN
-
-FULL = (
-    BASE
-    + """\
-ssh: {user: admin, port: 22, jump: [a@b:22], host_keys: strict, sudo_password: {env: X}}
-groups:
-  all: {labels: {a: b}, taints: ["a=b:NoSchedule"], vars: {x: 1}}
-  workers: {hosts: ["w*"], roles: [worker], ssh: {port: 23}}
-network: {hosts: [198.18.0.0/24], pods: 10.244.0.0/16, services: 10.96.0.0/16, node_ports: 30000-32767}
-etcd: {heartbeat_ms: 100, election_ms: 500}
-kubelet: {config: {maxPods: 110, list: [1, {a: b}]}, extra_args: {v: 2}}
-containerd: {registries: {r.example: {mirrors: ["https://m.example"], username: u, password_file: p}}}
-certificates: {days: 365}
-"""
-)
+from tests.support.inventories import BASE, FULL, KNOWN
 
 _KEYS = sorted({key for part in inventory_schema()["$defs"].values() for key in part.get("properties", {})})
 _WORDS = st.sampled_from([*_KEYS, "cp1", "w*", "198.18.0.11", "10.0.0.0/8", "1.36.4", "prompt", "all", "-1", "", "~"])

@@ -5,7 +5,7 @@ import pytest
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.model.sections.addons import PART_OF, known_addons
-from tests.unit.model.test_addons import with_all_addons
+from tests.support.settings.addons import with_all_addons
 
 
 @pytest.mark.parametrize(("topology", "replicas"), [("addons", 2), ("single", 1)])

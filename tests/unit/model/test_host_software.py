@@ -3,8 +3,7 @@
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from tests.unit.model.inventories import BASE
-from tests.unit.model.test_dual_stack import DUAL
+from tests.support.inventories import BASE, DUAL
 
 
 def refusal(loader, text):

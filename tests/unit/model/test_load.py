@@ -12,7 +12,7 @@ from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Rol
 from kbootstrap.model.local_files import MAX_BYTES, read_file
 from kbootstrap.model.validation import host_checks
 from kbootstrap.planning.artifacts import read_daemon_files
-from tests.unit.model.inventories import BASE, HEAD, HOSTS, InventoryLoader
+from tests.support.inventories import BASE, HEAD, HOSTS, InventoryLoader
 
 
 def test_typical_inventory(loader: InventoryLoader) -> None:

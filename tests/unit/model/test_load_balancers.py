@@ -1,7 +1,6 @@
 """Validation of load balancers and applications."""
 
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from datetime import datetime, timedelta
 
 import pytest
 
@@ -10,39 +9,14 @@ from kbootstrap.model.validation.server_certificates import covers
 from kbootstrap.model.values.fields import InvalidValue, client_network
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.create import create_pki
-from kbootstrap.pki.issue import create_ca, issue_certificate
-from kbootstrap.pki.spec import CertificateSpec
-from tests.unit.model.inventories import HOSTS, InventoryLoader
-
-HEAD = """\
-apiVersion: kbootstrap/v1
-cluster: {name: demo, kubernetes: 1.36.4, endpoint: {mode: external, vip: 198.18.0.100}}
-"""
-BALANCERS = """\
-  lb1: {address: 198.18.0.91, roles: [load-balancer]}
-  lb2: {address: 198.18.0.92, roles: [load-balancer]}
-"""
-TIER = HEAD + HOSTS + BALANCERS
-NOW = datetime.now(UTC)
-SHOP = "{server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}"
+from kbootstrap.pki.issue import create_ca
+from tests.support.inventories import HOSTS, InventoryLoader
+from tests.support.settings.applications import BALANCERS, HEAD, NOW, SHOP, TIER, applications, write_certificate
 
 
 @pytest.fixture(scope="module")
 def ca() -> CA:
     return create_pki("demo", NOW, 3650).kubernetes
-
-
-def write_certificate(directory: Path, ca: CA, name: str, *names: str, days: int = 90, now: datetime = NOW) -> None:
-    """Write a certificate and its private key."""
-    certificate, key = issue_certificate(ca, CertificateSpec(name, names=names, server=True), now, days)
-    (directory / f"{name}.crt").write_bytes(certificate + ca.certificate)
-    (directory / f"{name}.key").write_bytes(key)
-    (directory / f"{name}.key").chmod(0o600)
-
-
-def applications(**written: str) -> str:
-    """An inventory with these applications."""
-    return TIER + "applications:\n" + "".join(f"  {name}: {text}\n" for name, text in written.items())
 
 
 def messages(loader: InventoryLoader, text: str, *, local: bool = False) -> list[str]:

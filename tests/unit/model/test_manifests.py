@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.objects.manifests import ManifestReader, ObjectKey, rendered_objects
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 CONFIG = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n"
 IN_DEFAULT = CONFIG.replace("a}", "a, namespace: default}")

@@ -9,7 +9,7 @@ import pytest
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.artifacts import release_of
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 NEWEST = load_catalogue().newest()
 NEXT = Version(1, NEWEST.minor + 1, 0)

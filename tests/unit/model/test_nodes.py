@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.yaml.nodes import MAX_DEPTH, MAX_PROBLEMS, Malformed, MapNode, Mark, Plain, parse, plain_value
-from tests.unit.cost import at_most_calls
+from tests.support.cost import at_most_calls
 
 
 def value(text: str) -> object:

@@ -2,25 +2,17 @@
 
 from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Network
-from typing import Any
 
 import pytest
 
-from kbootstrap.model.cluster import Cluster, Role
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.openings import INPUT, PODS, host_openings, parse_openings
 from kbootstrap.model.sections.settings import Settings
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.workflows.preflight_facts import VIP, cluster, host
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.settings.firewalls import managed
 
 OUTSIDER, POD, CLIENT = "198.18.0.14", "10.244.3.7", "198.18.5.9"
 ADDRESSES = {"outsider": OUTSIDER, "pod": POD, "client": CLIENT}
-
-
-def managed(*, balancers: bool = False, **more: Any) -> Cluster:
-    endpoint = {"vip": str(VIP), **({"mode": "external"} if balancers else {})}
-    section = {"firewall": "manage", "firewall_clients": ["198.18.5.0/24"]}
-    made = cluster(Settings.model_validate({"endpoint": endpoint, "host": section, **more}))
-    return replace(made, hosts=(*made.hosts, host("lb1", 91, Role.LOAD_BALANCER))) if balancers else made
 
 
 def admitted(of: Cluster, name: str, protocol: str, ports: str = "", chain: str = INPUT) -> str:

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.cost import at_most_calls
-from tests.unit.model.inventories import BASE, HEAD, HOSTS, InventoryLoader
+from tests.support.cost import at_most_calls
+from tests.support.inventories import BASE, HEAD, HOSTS, InventoryLoader
 
 
 def members(count: int) -> str:

@@ -3,7 +3,7 @@
 import pytest
 
 from kbootstrap.model.proxy_config import http_proxy
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 PROXY = "proxy: {http: 'http://proxy.example:3128', no_proxy: .corp.example}\n"
 

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.load import load_inventory
 from kbootstrap.model.reference.schema import keys_at, schema_at
-from tests.unit.model.inventories import BASE
+from tests.support.inventories import BASE
 
 
 def load(directory: Path, text: str) -> object:

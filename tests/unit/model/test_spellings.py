@@ -14,10 +14,9 @@ from kbootstrap.components.node.registries import registries
 from kbootstrap.model.host_patterns import expand
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.steps.file import File
-from tests.golden.contexts import ctx
-from tests.unit.model.inventories import BASE, HEAD, InventoryLoader
-from tests.unit.model.test_backup import KEY
-from tests.unit.model.test_daemon_settings import rendered_file
+from tests.support.golden.contexts import ctx
+from tests.support.inventories import BASE, HEAD, KEY, InventoryLoader
+from tests.support.settings.daemons import rendered_file
 
 FIVE_WORKERS = f"{HEAD}hosts:\n  cp: {{address: 198.18.0.9, roles: [control-plane]}}\n" + "".join(
     f"  w{number}: {{address: 198.18.0.{number}, roles: [worker]}}\n" for number in range(1, 6)

@@ -4,7 +4,7 @@ import pytest
 
 from kbootstrap.model.values.fields import InvalidValue
 from kbootstrap.model.values.quantities import parse_quantity
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.inventories import BASE, InventoryLoader
 
 ENFORCED = f"{BASE}network: {{enforces_policies: true}}\n"
 

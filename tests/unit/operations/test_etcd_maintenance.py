@@ -11,8 +11,8 @@ from kbootstrap.components.etcd import backup, defrag
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.operations.etcd_maintenance import Maintenance, make_plan, recorded
-from tests.local_host import shell
-from tests.unit.workflows.rollouts import ctx
+from tests.support.local_host import shell
+from tests.support.rollouts import ctx
 
 
 def order(wanted: Maintenance, *alarms: str) -> list[str]:

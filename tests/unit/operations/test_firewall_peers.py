@@ -11,9 +11,9 @@ from kbootstrap.operations import up as firewall_peers
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
-from tests.fakes import FakeConnection
-from tests.unit.model.test_openings import managed
-from tests.unit.steps.test_firewall import facts
+from tests.support.fakes import FakeConnection
+from tests.support.firewall_facts import facts
+from tests.support.settings.firewalls import managed
 
 CLUSTER = managed()
 UP = builtin_playbook("up")

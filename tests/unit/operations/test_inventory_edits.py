@@ -13,9 +13,9 @@ from kbootstrap.model.yaml.document import read_text
 from kbootstrap.model.yaml.edit import replace_text, set_version, text_with_version
 from kbootstrap.model.yaml.edit_hosts import without_hosts
 from kbootstrap.planning.playbooks import builtin_playbook
-from tests.e2e.versions import NEWER
-from tests.golden import contexts
-from tests.golden.text import host_text
+from tests.support.e2e.versions import NEWER
+from tests.support.golden import contexts
+from tests.support.golden.text import host_text
 
 TEXT = """\
 cluster: {name: demo, kubernetes: "1.36.4"}  # not 1.35

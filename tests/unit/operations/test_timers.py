@@ -17,8 +17,8 @@ from kbootstrap.operations.timers import (
     render_units,
     units_dir,
 )
-from tests.fakes import FakeConnection
-from tests.unit.workflows.systemd import complaints, recorded_calls
+from tests.support.fakes import FakeConnection
+from tests.support.systemd import complaints, recorded_calls
 
 JOB = TimerJob(
     unit="kbootstrap-drill-demo",

@@ -15,7 +15,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.keys import public_key_of
 from kbootstrap.pki.spec import CertificateSpec
-from tests.unit.cost import at_most_calls
+from tests.support.cost import at_most_calls
 
 NOW = datetime.now(UTC).replace(microsecond=0)
 PKI = create_pki("demo", NOW, 3650)

@@ -2,7 +2,7 @@
 
 import ssl
 from contextlib import suppress
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 
 import pytest
 from hypothesis import given
@@ -13,37 +13,14 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, new_secret, secretbox
-from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.keys import type_of
-from kbootstrap.pki.recover import KEY_FILES, PkiScan, recover_pki
-from kbootstrap.pki.replacement import begin_rotation, next_stage, stranded_before
+from kbootstrap.pki.recover import KEY_FILES
+from kbootstrap.pki.replacement import begin_rotation, stranded_before
 from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import PAIRS, Key, Stage
 from kbootstrap.pki.spec import CertificateSpec
-
-NOW = datetime.now(UTC)
-HOSTS = ("cp1", "cp2", "cp3")
-
-
-def files(pki):
-    return {file.path: file.content for file in pki_files(pki)}
-
-
-def recover(*hosts):
-    return recover_pki(PkiScan(dict(zip(HOSTS, hosts, strict=False))), "demo", NOW, 3650)
-
-
-def stages(pki, name="all", now=NOW, supplied=None):
-    """The keys before a rotation, and after each of its stages."""
-    found, record = [pki], begin_rotation(pki, name, supplied or {}, "demo", now, 3650)
-    for _ in Stage:
-        found.append(recover({**files(found[-1]), paths.ROTATION: record.content}))
-        record = next_stage(record.model_copy(update={"trusted": now}))
-    return found
-
-
-STAGES = BEFORE, TRUST, SWITCH, DROP, DONE = stages(create_pki("demo", NOW, 3650))
+from tests.support.rotations import BEFORE, DONE, DROP, NOW, STAGES, SWITCH, TRUST, files, recover, stages
 
 
 @pytest.mark.parametrize(("public", "private"), PAIRS.values())

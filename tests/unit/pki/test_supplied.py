@@ -22,8 +22,8 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.pki.supplied import supplied_ca, unused_cas, with_supplied_cas
-from tests.company_pki import CA_EXTENSIONS, Company
-from tests.unit.model.inventories import BASE, InventoryLoader
+from tests.support.company_pki import CA_EXTENSIONS, Company
+from tests.support.inventories import BASE, InventoryLoader
 
 SERVER = CertificateSpec("kube-apiserver", names=("kubernetes",), server=True)
 OWN = "ca: {certificate: k8s.crt, key: k8s.key}"

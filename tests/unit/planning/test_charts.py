@@ -16,7 +16,7 @@ from kbootstrap.model.sections.registries import Registry
 from kbootstrap.planning.charts import ChartPlanner, needs_helm, parse_objects
 from kbootstrap.planning.helm import Helm
 from kbootstrap.steps.step import Step
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 ABOUT = "apiVersion: v2\nname: shop\nversion: 1.2.3\n"
 MADE = "---\n# Source: shop/a.yaml\napiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: a\n"

@@ -14,9 +14,9 @@ from kbootstrap.pki.issue import create_ca
 from kbootstrap.planning import artifacts, local_files, planner
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.file import File
-from tests.golden import contexts
-from tests.unit.model.test_backup import KEY
-from tests.unit.model.test_load_balancers import NOW, SHOP, applications, write_certificate
+from tests.support.golden import contexts
+from tests.support.inventories import KEY
+from tests.support.settings.applications import NOW, SHOP, applications, write_certificate
 
 INVENTORY = f"""{applications(shop=SHOP)}\
 manifests: {{shop: shop.yml}}

@@ -15,7 +15,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import ignore
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.planning.manifests import load_user_objects
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 ONE = "{apiVersion: v1, kind: ConfigMap, metadata: {name: one}}"
 

@@ -13,8 +13,8 @@ from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.planning.mixed_versions import require_version_in_use, with_versions
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import rollout_stages
-from tests.golden import contexts
-from tests.unit.workflows.rollouts import ctx, everywhere, rollout
+from tests.support.golden import contexts
+from tests.support.rollouts import ctx, everywhere, rollout
 
 OLD, NEW = Version(1, 36, 4), Version(1, 37, 1)
 CLUSTER = ctx(3, 2)

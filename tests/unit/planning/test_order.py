@@ -13,9 +13,9 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.order import HostOrder
 from kbootstrap.planning.order import RECORDED_ORDER, in_recorded_order
 from kbootstrap.steps.block import Block
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
-from tests.unit.counting import Counted
+from tests.support.counting import Counted
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 VIP = TOPOLOGIES["vip"]
 NAMES = tuple(host.name for host in VIP.hosts)

@@ -15,7 +15,7 @@ from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.planning.order import with_batch_settings
 from kbootstrap.planning.playbooks import builtin_playbook, load_playbook
 from kbootstrap.resources import directory
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 NAMES = sorted(path.stem for path in directory("playbooks").glob("*.yml"))
 ROLLOUTS = ("upgrade", "downgrade", "reboot")

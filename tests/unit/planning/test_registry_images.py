@@ -9,7 +9,7 @@ from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.errors import ArtifactError
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.planning.registry_images import user_images
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 DIGEST = f"sha256:{'a' * 64}"
 PODS = [{"kind": "Pod", "spec": {"containers": [{"image": name} for name in ("redis:8", "sent:1", f"app@{DIGEST}")]}}]

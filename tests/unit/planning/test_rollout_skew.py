@@ -12,7 +12,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.planning.order import with_batch_settings
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import rollout_stages, upgrade_path
-from tests.unit.workflows.rollouts import ctx, everywhere, parts_of, rollout
+from tests.support.rollouts import ctx, everywhere, parts_of, rollout
 
 ORIGIN = Version(1, 36, 4)
 PLAYBOOKS = {name: builtin_playbook(name) for name in ("upgrade", "downgrade")}

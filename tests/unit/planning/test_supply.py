@@ -23,8 +23,8 @@ from kbootstrap.planning.binaries import binaries_of, files_of
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.transport.capture import OUTPUT_LIMIT
-from tests.fakes import FakeConnection
-from tests.golden import contexts
+from tests.support.fakes import FakeConnection
+from tests.support.golden import contexts
 
 CLUSTER = contexts.TOPOLOGIES["vip"]
 RELEASE = release_of(CLUSTER)

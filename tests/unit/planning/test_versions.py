@@ -19,7 +19,7 @@ from kbootstrap.planning.versions import (
     require_etcd_upgrade_path,
     upgrade_path,
 )
-from tests.unit.workflows.rollouts import ctx, everywhere
+from tests.support.rollouts import ctx, everywhere
 
 KNOWN = [Version(1, 35, 6), Version(1, 36, 4), Version(1, 37, 1)]
 

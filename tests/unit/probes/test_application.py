@@ -24,20 +24,14 @@ from kbootstrap.probes.application import (
 )
 from kbootstrap.probes.replicas import ready_replicas
 from kbootstrap.probes.spec import Target
-from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
+from tests.support.probes.nodes import CONTROL_PLANE, node
+from tests.support.probes.server import OK, Reaction, Request, Server, answer, serving
 
 APPLICATION = Application("registry.k8s.io/agnhost:1")
 
 
 def by_kind(made: Application) -> dict[str, dict]:  # type: ignore[type-arg]
     return {item["kind"]: item for item in manifests(made)}
-
-
-CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
-
-
-def node(name, *taints, effect="NoSchedule"):
-    return {"metadata": {"name": name}, "spec": {"taints": [{"key": key, "effect": effect} for key in taints]}}
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from kbootstrap.probes.http import exchange
 from kbootstrap.probes.http.connection import HttpConnection, connect_tcp, open_connection
 from kbootstrap.probes.http.exchange import ConnectionPool, Destination, Outcome, send_once
 from kbootstrap.probes.spec import Target
-from tests.unit.probes.server import OK, SHUTTING_DOWN, React, Reaction, Request, Server, answer, serving
+from tests.support.probes.server import OK, SHUTTING_DOWN, React, Reaction, Request, Server, answer, serving
 
 TIMEOUT = 10.0
 """A timeout that is long enough for a busy machine."""

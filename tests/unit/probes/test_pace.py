@@ -17,8 +17,8 @@ from kbootstrap.probes.pace import (
 )
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples, Track
-from tests.unit.cost import Clock
-from tests.unit.drills.stage import track
+from tests.support.cost import Clock
+from tests.support.drills.stage import track
 
 
 def answered(*seconds: float) -> Recording:

@@ -22,7 +22,7 @@ from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.summary import summarize
 from kbootstrap.probes.samples import Samples
 from kbootstrap.probes.spec import Probe, ReplicaCount, Spec
-from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
+from tests.support.probes.server import OK, Reaction, Request, Server, answer, serving
 
 pytestmark = pytest.mark.slow
 

@@ -18,8 +18,8 @@ from kbootstrap.probes.reports.report import Report, as_json, terminal
 from kbootstrap.probes.reports.summary import SAME_OUTAGE_SECONDS, Summary, percentile, summarize
 from kbootstrap.probes.samples import REPLICAS, Failure, Samples, Track, event_line, read_samples, sample_line
 from kbootstrap.probes.spec import object_name
-from tests.unit.cost import at_most_calls
-from tests.unit.probes.markup import parsed
+from tests.support.cost import at_most_calls
+from tests.support.probes.markup import parsed
 
 BEGAN = 1000.0
 STARTED = datetime(2026, 11, 21, 6, 0, tzinfo=UTC)

@@ -14,8 +14,8 @@ from kbootstrap.probes.reports.summary import resolution, spacing
 from kbootstrap.probes.samples import Samples, read_samples, sample_lines
 from kbootstrap.probes.spec import Probe, Spec
 from kbootstrap.probes.throttle import BACKOFF_SECONDS, IDLE_RATE, MIN_RATE, Throttle, next_slot
-from tests.unit.drills.stage import track
-from tests.unit.probes.server import Reaction, Server, answer, serving
+from tests.support.drills.stage import track
+from tests.support.probes.server import Reaction, Server, answer, serving
 
 
 def test_a_backoff_lasts_from_the_last_slow_response() -> None:

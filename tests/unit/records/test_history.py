@@ -17,8 +17,8 @@ from kbootstrap.formats import to_value
 from kbootstrap.hosts import gather
 from kbootstrap.records import history
 from kbootstrap.records.history import lock_owners, merge_runs, release_locks
-from tests.fakes import FakeConnection
-from tests.unit.workflows import preflight_facts
+from tests.support import preflight_facts
+from tests.support.fakes import FakeConnection
 
 BEGAN = JournalEntry("r1", "2026-11-21T03:46:41+00:00", "root@vm", "up", "started", 650)
 ENDED = replace(BEGAN, at="2026-11-21T03:47:20+00:00", outcome="ok", seconds=39.0)

@@ -12,8 +12,8 @@ from kbootstrap.records.record import RECORD, write_record
 from kbootstrap.records.request import Kind
 from kbootstrap.records.restore_record import IN_PROGRESS
 from kbootstrap.records.unfinished import operation_facts, unfinished_operations
-from tests.local_host import shell
-from tests.unit.health.status.test_status import CLUSTER
+from tests.support.local_host import shell
+from tests.support.status.basic import CLUSTER
 
 
 def host(*runs, files=None):

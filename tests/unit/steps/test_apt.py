@@ -8,12 +8,9 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.distros.debian import install_script
-from tests.unit.steps.dpkg_world import PackageWorld
+from tests.support.dpkg_world import PRELUDE, PackageWorld
 
 pytestmark = pytest.mark.slow
-
-PRELUDE = 'tell() { echo "message: $*"; }\nsleep() { command sleep 0.05; }\n'
-"""The engine's script prelude, with shortened sleeps."""
 
 
 @pytest.fixture

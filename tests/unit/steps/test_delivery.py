@@ -1,28 +1,13 @@
 """Artifacts on a host: verified, recorded, and redelivered if modified."""
 
 import hashlib
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.server import ArtifactServer
-from kbootstrap.engine.script import fetch_from_dir, fetch_over_http
-from kbootstrap.steps.delivery import ArtifactFile
-from tests.local_host import due, make, shell
-
-CONTENT = b"#!/bin/sh\necho tool\n"
-SHA256 = hashlib.sha256(CONTENT).hexdigest()
-
-
-def delivery(path: Path) -> ArtifactFile:
-    return ArtifactFile(
-        Artifact(ArtifactRef("tool", "1.0.0"), SHA256, len(CONTENT), Path("/cache")), PurePosixPath(path)
-    )
-
-
-def pushed(directory: Path, content: bytes = CONTENT) -> str:
-    directory.mkdir(exist_ok=True)
-    (directory / SHA256).write_bytes(content)
-    return fetch_from_dir(str(directory)) + "\n"
+from kbootstrap.engine.script import fetch_over_http
+from tests.support.deliveries import CONTENT, SHA256, delivery, pushed
+from tests.support.local_host import due, make, shell
 
 
 def test_a_delivered_file_is_intact_executable_and_converged(tmp_path: Path) -> None:

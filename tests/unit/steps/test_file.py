@@ -10,7 +10,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.step import MASKED, REPLACED, Step
-from tests.local_host import GROUP, USER, due, make
+from tests.support.local_host import GROUP, USER, due, make
 
 SECRET = "correct horse battery staple"
 

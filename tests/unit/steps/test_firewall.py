@@ -1,16 +1,16 @@
 """The changes that open and close ports in ufw and firewalld. The suite `firewalls` runs them."""
 
-from collections.abc import Collection, Mapping
 from ipaddress import IPv4Network, IPv6Network
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.firewalld import POLICIES
 from kbootstrap.facts.network.ufw import UfwLoaded
-from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
-from kbootstrap.model.reference.openings import INPUT, PODS, Opening
-from kbootstrap.steps.firewall import FACTS, RECORD, ClosePorts, OpenPorts
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.model.reference.openings import INPUT, Opening
+from kbootstrap.steps.firewall import RECORD, ClosePorts, OpenPorts
 from kbootstrap.steps.ufw import IPV4, IPV6
+from tests.support.firewall_facts import facts, file, with_policies
 
 ETCD = Opening(INPUT, "tcp", "2379", IPv4Network("198.18.0.11/32"))
 VRRP = Opening(INPUT, "112", "", IPv4Network("198.18.0.12/31"))
@@ -26,28 +26,8 @@ loaded
 """
 
 
-def file(text: str) -> PathStat:
-    return PathStat("file", 0o644, "root", "root", text.encode())
-
-
-def facts(recorded: Collection[Opening] = (), more: Mapping[Fact[Any], object] | None = None) -> Facts:
-    values: dict[Fact[Any], object] = {fact: ABSENT if isinstance(fact, PathState) else None for fact in FACTS}
-    if recorded:
-        values[RECORD] = file("".join(f"{opening}\n" for opening in sorted(recorded)))
-    return Facts({**values, **(more or {})})
-
-
 def with_ufw(loaded: str) -> dict[Fact[Any], object]:
     return {PathState(IPV4.file): file("*filter\nCOMMIT\n"), UfwLoaded(): UfwLoaded().value(loaded.encode())}
-
-
-def with_policies(*rules: str, ports: str = "") -> dict[Fact[Any], object]:
-    listing = "".join(
-        f"{name} (active)\n  priority: 30000\n  target: CONTINUE\n  ingress-zones: ANY\n  egress-zones: {egress}\n"
-        f"  ports: {ports}\n  masquerade: no\n  rich rules: \n" + "".join(f"\t{rule}\n" for rule in own) + "\n"
-        for name, egress, own in ((INPUT, "HOST", rules), (PODS, "ANY", ()))
-    )
-    return {POLICIES: POLICIES.value(listing.encode())}
 
 
 def script(step: OpenPorts | ClosePorts, seen: Facts) -> str:

@@ -9,8 +9,8 @@ from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.server import ArtifactServer
 from kbootstrap.steps.file import File
 from kbootstrap.steps.host_files import AcquiredFile, ReleasedFiles
-from tests.local_host import GROUP, USER, due, make, shell
-from tests.unit.steps.test_delivery import delivery, pushed
+from tests.support.deliveries import delivery, pushed
+from tests.support.local_host import GROUP, USER, due, make, shell
 
 
 def acquired(root: Path, name: str, content: bytes = b"ours") -> AcquiredFile:

@@ -7,7 +7,7 @@ from kbootstrap.facts.system.paths import PathState
 from kbootstrap.operations.reset.steps import delete_directories
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.file import Directory
-from tests.local_host import GROUP, USER, due, make, read_here
+from tests.support.local_host import GROUP, USER, due, make, read_here
 
 
 def link_to(target: Path) -> PurePosixPath:

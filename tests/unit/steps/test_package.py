@@ -5,7 +5,7 @@ from pathlib import Path
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.package import INSTALLED, Packages
-from tests.unit.steps.dpkg_world import PackageWorld
+from tests.support.dpkg_world import PackageWorld
 
 
 def calls_of_systemd(world: PackageWorld, ending: str) -> list[str]:

@@ -9,7 +9,7 @@ from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.facts.system.sysctls import SysctlSetting, SysctlSettings, SysctlValue, proc_path
 from kbootstrap.steps.step import Change
 from kbootstrap.steps.sysctl import Sysctls
-from tests.local_host import read_here, shell
+from tests.support.local_host import read_here, shell
 
 PATH = PurePosixPath("/etc/sysctl.d/x.conf")
 STEP = Sysctls(PATH, {"net.ipv4.ip_forward": "1", "fs.files": "100"}, at_least=frozenset({"fs.files"}))

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.units import NO_UNIT, STAMPS, UnitState, UnitStatus
 from kbootstrap.steps.unit import RetiredUnit, Unit
-from tests.local_host import due, shell
+from tests.support.local_host import due, shell
 
 CONFIG = PurePosixPath("/etc/etcd/etcd.conf")
 UNIT = Unit("etcd.service", (CONFIG,))

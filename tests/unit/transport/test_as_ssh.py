@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.model.cluster import Host
 from kbootstrap.transport.ssh import connect, connect_all
-from tests.unit.transport.conftest import Server, make_key, refusal, works
+from tests.support.ssh.server import Server, make_key, refusal, works
 
 pytestmark = pytest.mark.long
 

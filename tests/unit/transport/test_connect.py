@@ -18,7 +18,7 @@ from kbootstrap.model.cluster import HostKeys
 from kbootstrap.transport.channel import OrderedTransport
 from kbootstrap.transport.known_hosts import HostKeyRefused
 from kbootstrap.transport.ssh import connect, connect_all
-from tests.unit.transport.conftest import QUICK, Server, free_port, make_key, refusal, works
+from tests.support.ssh.server import QUICK, Server, free_port, make_key, refusal, works
 
 
 def fingerprint(key: Path) -> str:

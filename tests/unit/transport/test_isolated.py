@@ -10,8 +10,8 @@ import pytest
 from kbootstrap.errors import Unreachable
 from kbootstrap.transport.isolated import isolated_tunnels
 from kbootstrap.transport.timeouts import Timeouts
-from tests.unit.transport.conftest import Server
-from tests.unit.transport.test_forward import echo_server, exchange
+from tests.support.ssh.echo import echo_server, exchange
+from tests.support.ssh.server import Server
 
 
 def test_each_remote_gets_a_port_and_all_close_together(make_server: Callable[..., Server]) -> None:

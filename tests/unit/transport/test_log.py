@@ -16,7 +16,7 @@ from kbootstrap.facts.system.paths import PathState
 from kbootstrap.steps.step import Change, write_file
 from kbootstrap.transport import log
 from kbootstrap.transport.connection import Connection
-from tests.local_host import GROUP, USER
+from tests.support.local_host import GROUP, USER
 
 
 def test_commands_are_logged_without_payloads(connection: Connection, tmp_path: Path) -> None:

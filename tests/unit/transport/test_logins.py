@@ -16,7 +16,7 @@ from kbootstrap.transport import process
 from kbootstrap.transport.channel import OrderedChannel
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.ssh import connect
-from tests.unit.transport.conftest import Server
+from tests.support.ssh.server import Server
 
 NOISE = "echo hello; printf 'no line break'; echo 'a warning' >&2; printf 'nor here' >&2"
 ODD = "!! a 'quoted' \\ line\\n $HOME * \"x\"\n  and  a second one!\n"

@@ -19,7 +19,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.session import SshConnection
 from kbootstrap.transport.ssh import connect, connect_all
 from kbootstrap.transport.timeouts import Timeouts
-from tests.unit.transport.conftest import Server
+from tests.support.ssh.server import Server
 
 EVERY_BYTE = bytes(range(256)) * 40
 

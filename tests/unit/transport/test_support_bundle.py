@@ -9,8 +9,8 @@ import pytest
 
 from kbootstrap.cli.main import run
 from kbootstrap.operations.support import bundle, hosts
-from tests.local_host import USER
-from tests.unit.transport.conftest import Server, free_port
+from tests.support.local_host import USER
+from tests.support.ssh.server import Server, free_port
 
 JOURNAL = "journalctl() { echo newest http://me:canary4@proxy canary1 canary2; yes older; }; "
 

@@ -19,9 +19,9 @@ from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.verify.catalogue import cluster_suites
 from kbootstrap.verify.reports.report import CLUSTER, Outcome
-from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import LocalConnection
-from tests.unit.verify.world import failed_tests, outcomes_of
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.local_host import LocalConnection
+from tests.support.verify.world import failed_tests, outcomes_of
 
 SUITE = "cluster/test_applications.py"
 CURL = """\

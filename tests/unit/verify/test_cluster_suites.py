@@ -16,7 +16,7 @@ from kbootstrap.model.sections.addons import Addons
 from kbootstrap.verify.catalogue import cluster_suites
 from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus
 from kbootstrap.verify.support import waiting
-from tests.unit.verify.world import (
+from tests.support.verify.world import (
     Answer,
     RecordedHost,
     RecordedKube,

@@ -1,7 +1,7 @@
 """What hydrophone is asked to run, and how its results are read."""
 
 from kbootstrap.verify.conformance import Selection, hydrophone_arguments, read_results
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 REPORT = """\
 <testsuites><testsuite name="Kubernetes e2e suite">

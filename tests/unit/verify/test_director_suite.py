@@ -6,8 +6,8 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify import layout
 from kbootstrap.verify.catalogue import host_suites
 from kbootstrap.verify.reports.report import Outcome, OutcomeStatus
-from tests.golden.contexts import TOPOLOGIES, slowed
-from tests.unit.verify.world import Answer, RecordedHost, failed_tests, outcomes_of
+from tests.support.golden.contexts import TOPOLOGIES, slowed
+from tests.support.verify.world import Answer, RecordedHost, failed_tests, outcomes_of
 
 SUITE = "hosts/test_director.py"
 DIRECTOR = "lb1"

@@ -8,7 +8,7 @@ import pytest
 
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.support.dns import lookup_script, query_result, query_script, resolved_names
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 KNOWN = b"\x08registry\x07example\x00\x00\x01\x00\x01"
 """A query for the addresses of registry.example, in wire format."""

@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.verify.reports.report import CLUSTER
 from kbootstrap.verify.support.kube import Object
-from tests.unit.verify.world import failed_tests, outcomes_of, use_kube, with_addons
+from tests.support.verify.world import failed_tests, outcomes_of, use_kube, with_addons
 
 
 @dataclass

@@ -13,8 +13,8 @@ from kbootstrap.verify.catalogue import host_suites
 from kbootstrap.verify.reports.report import OutcomeStatus
 from kbootstrap.verify.runner.backend import LastCommand, RecordingRemote
 from kbootstrap.verify.support.queries import module_commands
-from tests.local_host import shell
-from tests.unit.verify.world import (
+from tests.support.local_host import shell
+from tests.support.verify.world import (
     Answer,
     RecordedHost,
     failed_tests,

@@ -1,4 +1,4 @@
-"""The API client against a server that misbehaves. tests/unit/contracts/test_verify.py uses a real apiserver."""
+"""The API client against a server that misbehaves. tests/contracts/test_verify.py uses a real apiserver."""
 
 import json
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ import pytest
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.verify.support.api import ApiAccess
 from kbootstrap.verify.support.kube import EXEC_PROTOCOL, Kube, create_client
-from tests.unit.probes.server import Reaction, answer, serving
+from tests.support.probes.server import Reaction, answer, serving
 
 KEY, ACCEPT = "dGhlIHNhbXBsZSBub25jZQ==", "s3pPLMBiTxaQ9kYGzzhZRbK+xOo="
 """The example handshake of RFC 6455."""

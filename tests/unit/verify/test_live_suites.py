@@ -2,8 +2,8 @@
 
 import json
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 from typing import Any
@@ -11,95 +11,15 @@ from typing import Any
 import pytest
 
 from kbootstrap.errors import CheckFailed, Unreachable
-from kbootstrap.kube.client import ApiError, Client
 from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import live_suites
 from kbootstrap.verify.reports.report import LIVE, Outcome, OutcomeStatus
 from kbootstrap.verify.support import manifests, sandbox, waiting
 from kbootstrap.verify.support.kube import Object
-from tests.golden import contexts
-from tests.unit.verify.world import failed_tests, functions, outcomes_of, use_kube, with_addons
-
-NODES = ("cp1", "w1")
-
-
-@dataclass
-class FakeCluster:
-    """A fake API whose objects are ready immediately; its fields inject faults."""
-
-    namespaces: dict[str, Object] = field(default_factory=dict)
-    created: list[Object] = field(default_factory=list)
-    unready: tuple[str, ...] = ()
-    other_nodes: tuple[str, ...] = ()
-    """The nodes that are not in the inventory."""
-    full: tuple[str, ...] = ()
-    """The nodes where pods get no new volumes."""
-    warnings: tuple[str, ...] = ()
-    log: str = "Started HTTP server on port 8080"
-    ended: str = "exit code 0"
-    refuses: str = ""
-    unissued: str = ""
-    """Why there is no certificate."""
-    stuck: bool = False
-    assigned: str = "198.18.0.200"
-    """The address of a Service of type LoadBalancer."""
-
-    def create(self, path: str, body: Object) -> Object:
-        if body["kind"] == self.refuses:
-            raise ApiError(f"POST {path}", 403, json.dumps({"message": f"{body['kind']} is forbidden"}).encode())
-        if self.refuses == "hostPort" and "hostPort" in json.dumps(body):
-            raise ApiError(f"POST {path}", 400, json.dumps({"message": "host ports are disallowed"}).encode())
-        self.created.append(body)
-        if body["kind"] == "Namespace":
-            made = {"creationTimestamp": datetime.now(UTC).isoformat(), **body["metadata"]}
-            self.namespaces[made["name"]] = {"metadata": made, "status": {"phase": "Active"}}
-        spec = {"clusterIP": "10.96.7.7", "ports": [{"nodePort": 30777}]} if body["kind"] == "Service" else {}
-        return {**body, "spec": {**body.get("spec", {}), **spec}}
-
-    def delete(self, path: str) -> None:
-        if not self.stuck:
-            self.namespaces.pop(path.rpartition("/")[2])
-
-    def get(self, path: str, **query: str) -> Object:
-        name = path.rpartition("/")[2]
-        if "/certificates/" in path:
-            response = {"type": "Ready", "status": "False" if self.unissued else "True", "message": self.unissued}
-            return {"status": {"conditions": [response]}}
-        if "/services/" in path:
-            return {"status": {"loadBalancer": {"ingress": [{"ip": self.assigned}]}}}
-        if name not in self.namespaces:
-            raise ApiError(f"GET {path}", 404, b"{}")
-        return self.namespaces[name]
-
-    find = Client.find
-
-    def items(self, path: str, **query: str) -> list[Object]:
-        if path.endswith("/pods"):
-            unready = self.full if query.get("labelSelector") == "app=local-path" else self.unready
-            return [self._pod(node, unready) for node in NODES]
-        if path.endswith("/events"):
-            return [{"message": warning} for warning in self.warnings]
-        return list(self.namespaces.values())
-
-    def rows(self, path: str) -> list[list[str]]:
-        return [[node, "Ready"] for node in (*NODES, *self.other_nodes) if node not in self.unready]
-
-    def text(self, path: str) -> str:
-        return self.log
-
-    def run(self, namespace: str, pod: str, command: Sequence[str]) -> str:
-        return self.ended
-
-    def _pod(self, node: str, unready: Sequence[str]) -> Object:
-        ready = {"type": "Ready", "status": "False" if node in unready else "True"}
-        status = {"conditions": [ready], "phase": "Pending", "podIP": f"10.244.{NODES.index(node)}.9"}
-        containers = [{"ports": [{"name": "dns", "containerPort": 1053}]}]
-        return {
-            "metadata": {"name": f"web-{node}"},
-            "spec": {"nodeName": node, "containers": containers},
-            "status": status,
-        }
+from tests.support.golden import contexts
+from tests.support.verify.cluster import NODES, FakeCluster
+from tests.support.verify.world import failed_tests, functions, outcomes_of, use_kube, with_addons
 
 
 @dataclass
@@ -312,7 +232,9 @@ def test_the_state_of_a_pod(pod: Object, response: str) -> None:
 def test_in_a_large_cluster_an_unresponsive_pod_is_found_by_its_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     workers = contexts.hosts("w", 21, 50, frozenset({Role.WORKER}))
     cluster = replace(with_addons(), hosts=(with_addons().host("cp1"), *workers))
-    monkeypatch.setitem(globals(), "NODES", tuple(host.name for host in cluster.hosts))
+    nodes = tuple(host.name for host in cluster.hosts)
+    monkeypatch.setattr("tests.support.verify.cluster.NODES", nodes)
+    monkeypatch.setitem(globals(), "NODES", nodes)
     use_kube(monkeypatch, FakeCluster())
     hosts: Any = {name: FakeHost(name, unresponsive="pod-to-pod w45$") for name in NODES}
     outcomes = outcomes_of(LIVE, ["live/test_network.py"], hosts, cluster=cluster)

@@ -10,7 +10,7 @@ from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.layout import ANYWHERE
 from kbootstrap.verify.support.parsers import Listener, differing, flags, listeners
 from kbootstrap.verify.support.probes import Probe, failed_targets, script
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 SS = """\
 LISTEN 0      128         0.0.0.0:22         0.0.0.0:*    users:(("sshd",pid=58,fd=3))

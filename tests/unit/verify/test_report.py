@@ -14,7 +14,7 @@ from kbootstrap.verify.reports.junit import junit
 from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason, Report
 from kbootstrap.verify.reports.summary import summary
 from kbootstrap.verify.verification import scope
-from tests.unit.verify.world import recorded_cluster
+from tests.support.verify.world import recorded_cluster
 
 FAILED = Outcome(
     "cp1",

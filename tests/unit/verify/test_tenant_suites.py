@@ -10,9 +10,9 @@ from kbootstrap.kube.client import ApiError
 from kbootstrap.verify.reports.report import CLUSTER, LIVE
 from kbootstrap.verify.support import sandbox, waiting
 from kbootstrap.verify.support.kube import Object
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.verify.test_live_suites import FakeCluster
-from tests.unit.verify.world import failed_tests, outcomes_of, use_kube
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.verify.cluster import FakeCluster
+from tests.support.verify.world import failed_tests, outcomes_of, use_kube
 
 WITH_TENANTS = TOPOLOGIES["addons"]
 

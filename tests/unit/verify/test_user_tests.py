@@ -13,7 +13,7 @@ from kbootstrap.model.load import load_inventory
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.verify.reports.report import CLUSTER, OutcomeStatus, Report
 from kbootstrap.verify.verification import scope, verify
-from tests.unit.verify.world import DIRECTORY, Answer, RecordedHost, recorded_host
+from tests.support.verify.world import DIRECTORY, Answer, RecordedHost, recorded_host
 
 pytestmark = pytest.mark.slow
 

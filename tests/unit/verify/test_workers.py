@@ -21,8 +21,8 @@ from kbootstrap.verify.runner import workers
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import SessionPool
 from kbootstrap.verify.verification import scope, verify
-from tests.fakes import FakeConnection
-from tests.unit.verify.world import Answer, recorded, recorded_cluster, recorded_host
+from tests.support.fakes import FakeConnection
+from tests.support.verify.world import Answer, recorded, recorded_cluster, recorded_host
 
 pytestmark = pytest.mark.slow
 

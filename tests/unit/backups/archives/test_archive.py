@@ -21,7 +21,7 @@ from kbootstrap.backups.archives.errors import (
     WrongVersion,
 )
 from kbootstrap.pki import paths
-from tests.unit.backups.restore.backups import BACKUP, CLUSTER, BackupFactory, manifest_entry
+from tests.support.backup_files import BACKUP, CLUSTER, BackupFactory, manifest_entry
 
 
 @pytest.fixture

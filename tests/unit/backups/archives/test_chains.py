@@ -18,8 +18,8 @@ from kbootstrap.backups.archives.opening import open_backup
 from kbootstrap.backups.archives.sources import HostDirectory
 from kbootstrap.facts.installed.changes import parse_segment
 from kbootstrap.transport.connection import Result
-from tests.unit.backups.archives.test_sources import cluster
-from tests.unit.backups.restore.backups import BACKUP, MADE, BackupFactory
+from tests.support.backup_files import BACKUP, MADE, BackupFactory
+from tests.support.preflight_facts import cluster
 
 CLUSTER_ID = "cdf818194e3a8c32"
 

@@ -13,7 +13,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.steps.sealed import seal
-from tests.unit.backups.restore.backups import BACKUP, CLUSTER, BackupFactory, tar_of
+from tests.support.backup_files import BACKUP, CLUSTER, BackupFactory, tar_of
 
 Members = dict[str, bytes]
 

@@ -11,9 +11,9 @@ from kbootstrap.backups.archives.finding import BackupSelection, find_backup
 from kbootstrap.backups.archives.sources import DirectoryPath, HostDirectory, choose_backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Event, Note, ignore
-from tests.fakes import FakeConnection
-from tests.unit.backups.restore.backups import BACKUP, BackupFactory
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.backup_files import BACKUP, BackupFactory
+from tests.support.fakes import FakeConnection
+from tests.support.preflight_facts import cluster
 
 
 @dataclass

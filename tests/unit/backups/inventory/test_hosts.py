@@ -19,10 +19,10 @@ from kbootstrap.operations.runner import inventory_copy
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
-from tests.local_host import LocalConnection
-from tests.unit.model.inventories import BASE, InventoryLoader
-from tests.unit.transport.conftest import Server, make_server, server
-from tests.unit.transport.test_real_sudo import PASSWORD, USER, make_sudoer
+from tests.support.inventories import BASE, InventoryLoader
+from tests.support.local_host import LocalConnection
+from tests.support.ssh.server import Server, make_server, server
+from tests.support.ssh.sudo import PASSWORD, USER, make_sudoer
 
 __all__ = ["make_server", "make_sudoer", "server"]
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="the copy belongs to root")

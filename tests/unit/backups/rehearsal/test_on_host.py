@@ -1,12 +1,7 @@
 """A scratch environment on a host, simulated by the local shell: its processes exit and nothing is left behind."""
 
-import shutil
-import subprocess
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -16,37 +11,9 @@ from kbootstrap.backups.serving.etcd import require_snapshot
 from kbootstrap.backups.serving.on_host import HIGHEST_PORT, LOWEST_PORT, host_scratch
 from kbootstrap.backups.serving.scratch import LocalScratch, Rejected, wait_until_ready, why_not_runnable
 from kbootstrap.errors import CommandFailed
-from kbootstrap.transport.connection import Result
-from tests.fakes import FakeConnection
+from tests.support.scratch_host import LocalHost
 
 pytestmark = pytest.mark.slow
-
-
-class LocalHost(FakeConnection):
-    """A host whose commands run in this machine's shell."""
-
-    def run(self, command: str, *, stdin: bytes | None = None, timeout: float = 60, on_line: Any = None) -> Result:
-        done = subprocess.run(["sh", "-c", command], input=stdin, capture_output=True, timeout=timeout, check=False)
-        return Result("here", command, done.returncode, done.stdout, done.stderr, 0.0)
-
-    def put(self, content: bytes, path: str, *, mode: int = 0o600) -> None:
-        Path(path).write_bytes(content)
-        Path(path).chmod(mode)
-
-    def put_file(self, source: str, path: str, *, mode: int = 0o644) -> None:
-        shutil.copy(source, path)
-        Path(path).chmod(mode)
-
-    @contextmanager
-    def hold(self, command: str, *, timeout: float = 60) -> Iterator[str]:
-        process = subprocess.Popen(["sh", "-c", command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
-        assert process.stdin is not None
-        assert process.stdout is not None
-        try:
-            yield process.stdout.readline().strip()
-        finally:
-            process.stdin.close()
-            process.wait(30)
 
 
 @pytest.fixture

@@ -22,9 +22,9 @@ from kbootstrap.events import Event, Note, ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.artifacts import release_of, with_artifact_settings
 from kbootstrap.planning.local_commands import local_binary
-from tests.e2e.laptop import publish_for_macos
-from tests.fakes import FakeConnection
-from tests.golden import contexts
+from tests.support.e2e.laptop import publish_for_macos
+from tests.support.fakes import FakeConnection
+from tests.support.golden import contexts
 
 CLUSTER = contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {})
 ETCDUTL, APISERVER, HELM = map(release_of(CLUSTER).ref, ("etcdutl", "kube-apiserver", "helm"))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from kbootstrap.operations.backup.rehearsal_schedule import RehearsalSchedule, schedule_rehearsals
 from kbootstrap.operations.timers import LocalSystemd
-from tests.unit.workflows.systemd import recorded_calls
+from tests.support.systemd import recorded_calls
 
 
 def timetable(calendar: str = "Sun 04:00") -> RehearsalSchedule:

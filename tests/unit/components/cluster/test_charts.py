@@ -25,7 +25,7 @@ from kbootstrap.facts.kubernetes.releases import (
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Step
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 KEY = ReleaseKey("shop", "web")
 CHART = Archive("shop", "1.2.3", b"archive", {"shop/Chart.yaml": b"", "shop/values.yaml": b"a: 1"})

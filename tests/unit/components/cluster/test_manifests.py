@@ -11,8 +11,8 @@ from kbootstrap.facts.kubernetes.api import list_path
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 YAML = b"""\
 # A comment alone makes an empty document.

@@ -13,8 +13,8 @@ from kbootstrap.components.node.kubelet import taints
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.steps.step import Change
-from tests.golden.contexts import TOPOLOGIES, host
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, host
+from tests.support.local_host import shell
 
 WORKER = "node-role.kubernetes.io/worker"
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"

@@ -11,7 +11,7 @@ from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import Link
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 
 def item(api_version, kind, name):

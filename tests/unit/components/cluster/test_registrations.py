@@ -21,8 +21,8 @@ from kbootstrap.components.cluster.registrations import (
     replacement_node,
 )
 from kbootstrap.facts.fact import Facts
-from tests.golden import contexts
-from tests.local_host import api_says, shell
+from tests.support.golden import contexts
+from tests.support.local_host import api_says, shell
 
 NEW = IPv4Network("10.200.1.0/24")
 NODE: dict[str, Any] = {

@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.components.cluster.service_cidrs import service_cidrs
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidr, ServiceCidrs, ServiceCidrState
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 BEFORE = ServiceCidr("kubernetes", "10.96.0.0/16")
 MOVED = ServiceCidr("services-10-97-0-0-16", "10.97.0.0/16", managed=True, moved_from="10.96.0.0/16")

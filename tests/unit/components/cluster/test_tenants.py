@@ -10,7 +10,7 @@ from kbootstrap.components.cluster.inventory_objects import KEEP_ANNOTATION
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.sections.addons import PART_OF
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 TENANTS = {
     "shop": {"namespaces": ["shop", "shop-test"], "quota": {"cpu": "8"}, "access": {"edit": ["a"], "view": ["b", "c"]}},

@@ -27,8 +27,8 @@ from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.kubeconfig import Kubeconfig
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit, UnitAbsent
-from tests.golden.contexts import TOPOLOGIES, ctx, identity, slowed
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx, identity, slowed
+from tests.support.local_host import shell
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]

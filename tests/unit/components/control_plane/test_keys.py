@@ -18,8 +18,8 @@ from kbootstrap.pki.rotation import add_readers
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Step
-from tests.golden import contexts
-from tests.unit.workflows.rollouts import ctx as cluster
+from tests.support.golden import contexts
+from tests.support.rollouts import ctx as cluster
 
 CONTEXT = contexts.ctx(cluster(3, 1), "cp1")
 OLD_CA, NEW_CA = (create_ca("kubernetes-ca", "demo", contexts.NOW, 3650) for _ in range(2))

@@ -10,8 +10,8 @@ from kbootstrap.components.endpoint.edge import CONFIG, LOGS, RUNTIME, edge
 from kbootstrap.components.service import NGINX
 from kbootstrap.model.sections.applications import Application
 from kbootstrap.steps.file import File
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.unit.contracts.test_agent_endpoint import STREAM
+from tests.support.contracts.proxies import STREAM
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not Path(STREAM).exists(), reason="needs nginx's stream module")]
 

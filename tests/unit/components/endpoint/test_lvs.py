@@ -14,7 +14,7 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, Step
 from kbootstrap.steps.unit import RetiredUnit, Unit, UnitAbsent
-from tests.golden.contexts import TOPOLOGIES, cluster, steps
+from tests.support.golden.contexts import TOPOLOGIES, cluster, steps
 
 CLUSTER = TOPOLOGIES["lvs-dr"]
 RUNNING = replace(NO_UNIT, loaded=True, active="active", sub="running")

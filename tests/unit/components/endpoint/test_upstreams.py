@@ -8,7 +8,7 @@ from kbootstrap.components.endpoint.health import SCRIPT
 from kbootstrap.components.endpoint.upstreams import RestoreApiservers, apiserver_upstreams
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 OUT = Upstream("198.18.0.11", "out", "planned, for 731 s more; ready", "2026-11-21T04:00:00Z")
 IN, UNREADY = Upstream("198.18.0.12", "in", "ready", "-"), Upstream("198.18.0.13", "unready", "timed out", "-")

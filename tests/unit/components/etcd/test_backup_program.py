@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
-from tests.unit.components.etcd.backup_world import World, make_world
+from tests.support.backup_world import World, make_world
 
 pytestmark = pytest.mark.long
 

@@ -5,8 +5,8 @@ import pytest
 from kbootstrap.components.etcd.bootstrap import joining_hosts
 from kbootstrap.errors import CheckFailed, PreflightFailed
 from kbootstrap.model.cluster import Cluster
-from tests.unit.workflows.etcd import World, listed, no_hosts, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import World, listed, no_hosts, world
+from tests.support.rollouts import ctx
 
 THREE, FOUR = ctx(3, 1), ctx(4, 0)
 

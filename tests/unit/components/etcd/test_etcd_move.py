@@ -16,9 +16,9 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.guards import etcd as guard
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.policy.membership import Leaving
-from tests.unit.guards.stage import Stage
-from tests.unit.workflows.etcd import GOOD, World, listed, no_hosts, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import GOOD, World, listed, no_hosts, world
+from tests.support.guards.stage import Stage
+from tests.support.rollouts import ctx
 
 SIX = ctx(6, 0)
 ALL = tuple(host.name for host in SIX.hosts)

@@ -9,9 +9,9 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
-from tests.unit.workflows.etcd import GOOD
+from tests.support.etcd_members import GOOD
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 FIVE = TOPOLOGIES["five-etcd"]
 

@@ -17,9 +17,9 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import EtcdMembers, ListedMember
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Member, MemberState
-from tests.fakes import FakeConnection
-from tests.unit.workflows.etcd import World, listed, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import World, listed, world
+from tests.support.fakes import FakeConnection
+from tests.support.rollouts import ctx
 
 THREE = ctx(3, 1)
 

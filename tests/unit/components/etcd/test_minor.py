@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.etcd.joining import minor_release
 from kbootstrap.steps.command import Command
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 ETCDCTL = """\
 #!/bin/sh

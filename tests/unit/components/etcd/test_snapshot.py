@@ -13,8 +13,8 @@ from kbootstrap.components.etcd.snapshot import MAX_SNAPSHOTS, _Snapshot, snapsh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Result
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 PARTS = {".db", ".json", ".keys.tgz", ".sha256"}
 

@@ -12,8 +12,8 @@ from kbootstrap.events import Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, NodeState
 from kbootstrap.model.cluster import Cluster, Role
-from tests.unit.workflows.etcd import World, listed, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import World, listed, world
+from tests.support.rollouts import ctx
 
 THREE = ctx(3, 1)
 

@@ -14,9 +14,9 @@ from kbootstrap.health.preflight.kernel import check_kernel
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.package import Packages
-from tests.golden.contexts import ctx
-from tests.local_host import shell
-from tests.unit.workflows.preflight_facts import cluster, facts
+from tests.support.golden.contexts import ctx
+from tests.support.local_host import shell
+from tests.support.preflight_facts import cluster, facts
 
 ONLINE, OFFLINE = cluster(), cluster(Settings.model_validate({"artifacts": {"source": "cache"}}))
 

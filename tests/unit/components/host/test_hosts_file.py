@@ -4,7 +4,7 @@ from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.host.hosts_file import TemplateBlock
 from kbootstrap.steps.block import Block
-from tests.local_host import due, make
+from tests.support.local_host import due, make
 
 ORIGINAL = "## template:jinja\n127.0.1.1 {{fqdn}} {{hostname}}\n"
 

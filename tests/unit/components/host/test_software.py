@@ -21,8 +21,8 @@ from kbootstrap.model.values.fields import InvalidValue
 from kbootstrap.operations.bundles import create
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory
-from tests.golden.contexts import SHOWN, TOPOLOGIES, ctx, steps
-from tests.unit.components.host.test_system import VIP, with_settings
+from tests.support.golden.contexts import SHOWN, TOPOLOGIES, ctx, steps
+from tests.support.host_settings import VIP, with_settings
 
 
 def test_every_file_of_kbootstrap_is_refused_in_host_files() -> None:

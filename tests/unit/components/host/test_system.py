@@ -4,15 +4,14 @@ from pathlib import Path
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.components.host.system import MODULES_FILE, SWAP_MARKER, host, modules
 from kbootstrap.model.cluster import Cluster, Role
-from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent
 from kbootstrap.steps.sysctl import Sysctls
-from tests.golden.contexts import TOPOLOGIES, cluster, ctx, hosts
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, cluster, ctx, hosts
+from tests.support.host_settings import VIP, with_settings
+from tests.support.local_host import shell
 
-VIP = TOPOLOGIES["vip"]
 LOCAL_IPVS = TOPOLOGIES["local"]
 EXTERNAL_ETCD = TOPOLOGIES["external-etcd"]
 
@@ -23,10 +22,6 @@ def sysctls(of: Cluster, name: str) -> dict[str, str]:
 
 def titles(of: Cluster, name: str) -> list[str]:
     return [step.title for step in host(ctx(of, name)) if isinstance(step, Command)]
-
-
-def with_settings(of: Cluster, settings: dict[str, object]) -> Cluster:
-    return dataclasses.replace(of, settings=Settings.model_validate(settings))
 
 
 def test_only_vip_hosts_bind_nonlocal_addresses() -> None:

@@ -9,7 +9,7 @@ from kbootstrap.components.shell.scripts import install_script
 from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.formats import to_value
 from kbootstrap.records.history import DRILL_PREFIX
-from tests.local_host import shell, standalone
+from tests.support.local_host import shell, standalone
 
 RUNS = (
     ("up", "ok"),

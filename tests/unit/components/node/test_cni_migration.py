@@ -11,7 +11,7 @@ from kbootstrap.components.node.cni_migration import USES_FLANNEL, USES_OTHER_CN
 from kbootstrap.facts.fact import Facts
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import RetiredUnit
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 HOSTS = contexts.TOPOLOGIES["vip"].hosts
 

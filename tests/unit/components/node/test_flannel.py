@@ -15,8 +15,8 @@ from kbootstrap.model.reference.openings import host_openings
 from kbootstrap.model.reference.ports import overlay_ports
 from kbootstrap.model.sections import network
 from kbootstrap.steps.file import File
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 VXLAN = {"Type": "vxlan", "VNI": 1, "Port": 8472}
 WIREGUARD = {"Type": "wireguard", "ListenPort": 51820, "ListenPortV6": 51821}

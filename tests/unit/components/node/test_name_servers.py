@@ -15,8 +15,8 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Result
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell
 
 OWN = "etc/resolv.conf"
 STUB = "nameserver 127.0.0.53\noptions edns0 trust-ad\nsearch example.com\n"

@@ -20,8 +20,8 @@ from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change, Step
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import shell, standalone
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import shell, standalone
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]

@@ -12,8 +12,8 @@ from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.other_networks import FORWARDING, allow_forwarding
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.unit import Unit
-from tests.golden.contexts import TOPOLOGIES, steps
-from tests.local_host import due, make
+from tests.support.golden.contexts import TOPOLOGIES, steps
+from tests.support.local_host import due, make
 
 [STEP] = [
     step

@@ -15,7 +15,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 OLD, NEW = IPv4Network("10.244.0.0/16"), IPv4Network("10.200.0.0/16")
 HOSTS = contexts.TOPOLOGIES["vip"].hosts

@@ -14,9 +14,9 @@ from kbootstrap.components.node.registries import CERTS, registries
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import GROUP, USER, read_here, shell
-from tests.unit.test_manual import ROOT
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import GROUP, USER, read_here, shell
+from tests.support.manual import ROOT
 
 MIRROR = "https://mirror.example"
 LOGIN = {"username": "robot", "password_file": "/password"}

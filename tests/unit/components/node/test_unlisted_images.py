@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.components.binaries import CONTAINERD
 from kbootstrap.components.node.images import DIRECTORY, ImportedImage, ImportedImages, images
 from kbootstrap.facts.fact import Facts
-from tests.golden.contexts import TOPOLOGIES, ctx
+from tests.support.golden.contexts import TOPOLOGIES, ctx
 
 STEPS = images(ctx(TOPOLOGIES["vip"], "w1"))
 LABELS = "io.cri-containerd.pinned=pinned,kbootstrap.io/sha256="

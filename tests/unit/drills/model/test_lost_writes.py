@@ -10,7 +10,7 @@ from kbootstrap.drills.model.lost_writes import loses_at_most
 from kbootstrap.drills.results.result import EventKind, Measurement, TimelineEvent
 from kbootstrap.probes.ledger import ReadBack
 from kbootstrap.probes.spec import Probe, object_name
-from tests.unit.drills.stage import observation, track
+from tests.support.drills.stage import observation, track
 
 MOMENTS = (TimelineEvent(100.0, EventKind.FAULT, ""), TimelineEvent(101.0, EventKind.RECOVER, ""))
 WRITES = track("etcd-write", [*range(100), 140, 141], seconds=0.0)

@@ -30,7 +30,7 @@ from kbootstrap.probes.ledger import ReadBack
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.samples import Retry, Samples, Track
 from kbootstrap.probes.spec import object_name
-from tests.unit.drills.stage import observation, track
+from tests.support.drills.stage import observation, track
 
 FAULT = 4.0
 GRID = [number / 50 for number in range(500)]

@@ -10,8 +10,8 @@ import pytest
 from kbootstrap.drills.power import heartbeats
 from kbootstrap.drills.power.heartbeats import SCRIPT, Heartbeats, start_heartbeats
 from kbootstrap.errors import CheckFailed, Unreachable
-from tests.fakes import FakeConnection
-from tests.unit.cost import Clock
+from tests.support.cost import Clock
+from tests.support.fakes import FakeConnection
 
 
 @pytest.fixture(autouse=True)

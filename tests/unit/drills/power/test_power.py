@@ -14,7 +14,7 @@ from kbootstrap.drills.power.power import SCOPE, WATCHDOG, Power, power_of, watc
 from kbootstrap.errors import CommandFailed
 from kbootstrap.hosts.power import KBOOTSTRAP, expand_command
 from kbootstrap.model.cluster import Host
-from tests.unit.drills.stage import VIP
+from tests.support.drills.stage import VIP
 
 LONG = 60.0
 HOST = Host("cp1", IPv4Address("198.18.0.11"), frozenset())

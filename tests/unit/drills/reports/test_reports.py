@@ -10,7 +10,6 @@ from xml.etree import ElementTree
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from rich.console import Console, RenderableType
 
 from kbootstrap.drills.reports.junit import junit
 from kbootstrap.drills.reports.metrics import metrics
@@ -19,17 +18,11 @@ from kbootstrap.drills.reports.terminal import terminal
 from kbootstrap.drills.reports.text import describe_writes, format_duration
 from kbootstrap.drills.results.result import DrillResult, EventKind, TimelineEvent, Verdict
 from kbootstrap.drills.results.serialization import as_value
-from tests.unit.drills.reports.examples import FAULT, cut_short, leader, lossy, refused, result, suite
-from tests.unit.probes.markup import parsed
+from tests.support.drills.examples import FAULT, cut_short, leader, lossy, refused, result, shown, suite
+from tests.support.probes.markup import parsed
 
 HOSTILE = "<script>alert('x')</script>"
 HERE = Path(__file__).parent
-
-
-def shown(renderable: RenderableType) -> str:
-    console = Console(width=140, record=True, file=open("/dev/null", "w"))  # noqa: SIM115, PTH123
-    console.print(renderable, highlight=False)
-    return console.export_text()
 
 
 def hostile() -> DrillResult:

@@ -24,8 +24,7 @@ from kbootstrap.drills.results.history import (
 )
 from kbootstrap.drills.results.result import DrillResult, Limit, Measurement, Verdict
 from kbootstrap.errors import InvalidInput
-from tests.unit.drills.reports.examples import WRITES, cut_short, refused, result, suite
-from tests.unit.drills.reports.test_reports import shown
+from tests.support.drills.examples import WRITES, cut_short, refused, result, shown, suite
 
 MTTF = st.floats(1.0, 1e12)
 MTTR = st.floats(INTERVAL, 1e9)

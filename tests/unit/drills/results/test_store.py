@@ -15,7 +15,7 @@ from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.formats import json_fields
 from kbootstrap.probes.recording import Observation
 from kbootstrap.probes.samples import Samples
-from tests.unit.drills.reports.examples import cut_short, leader, lossy, refused, result, suite
+from tests.support.drills.examples import cut_short, leader, lossy, refused, result, suite
 
 
 def without_samples(found: DrillResult) -> DrillResult:

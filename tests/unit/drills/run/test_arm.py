@@ -11,8 +11,8 @@ import pytest
 from kbootstrap.drills.run.arm import UNDO_SCRIPT, arm, arm_script, drill_marker, read_markers, run_undo
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.facts.installed.drills import DIRECTORY, DrillMarker, DrillMarkerFile
-from tests.fakes import FakeConnection
-from tests.unit.drills.stage import ARM, OWNER
+from tests.support.drills.stage import ARM, OWNER
+from tests.support.fakes import FakeConnection
 
 MARK = drill_marker(OWNER, "apiserver-kill")
 

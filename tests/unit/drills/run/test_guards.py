@@ -12,8 +12,8 @@ from kbootstrap.drills.run.guards import require_permission, require_quorum, req
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.drills import Drills, Power
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.drills.stage import VIP, drill
+from tests.support.drills.stage import VIP, drill
+from tests.support.golden.contexts import TOPOLOGIES
 
 TEST_CLUSTER = replace(VIP, settings=VIP.settings.model_copy(update={"drills": Drills(production=False)}))
 SINGLE = replace(VIP, hosts=tuple(host for host in VIP.hosts if host.name in ("cp1", "w1")))

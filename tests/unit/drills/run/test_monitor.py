@@ -10,7 +10,7 @@ from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.monitor import READY, EventParser, monitoring, script
 from kbootstrap.events import Event, ignore
-from tests.fakes import FakeConnection
+from tests.support.fakes import FakeConnection
 
 VIP = "198.18.50.100"
 TAKEN = "2: eth0    inet 198.18.50.100/32 scope global eth0\\       valid_lft forever preferred_lft forever"

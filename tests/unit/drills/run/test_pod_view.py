@@ -16,7 +16,7 @@ from kbootstrap.drills.run import pod_view
 from kbootstrap.drills.run.failover_settings import SCRIPT, read_settings
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
-from tests.unit.drills.stage import VIP, Stage, drill, track
+from tests.support.drills.stage import VIP, Stage, drill, track
 
 FAST = FailoverSettings(True, True, 18, 1, 12, {})
 UPSTREAM = FailoverSettings(False, False, 50, 5, 15, {})

@@ -5,8 +5,8 @@ import pytest
 from kbootstrap.drills.run.runner import READ_SECONDS, member_readers
 from kbootstrap.errors import CommandFailed
 from kbootstrap.probes.application import ProbeNamespace
-from tests.fakes import FakeConnection
-from tests.unit.drills.stage import VIP
+from tests.support.drills.stage import VIP
+from tests.support.fakes import FakeConnection
 
 STAGE = ProbeNamespace("kbootstrap-probe-0a1b2c", 30000)
 GET = f"/usr/local/bin/etcdctl --command-timeout={READ_SECONDS:.0f}s get {{}} --prefix --keys-only --consistency=s"

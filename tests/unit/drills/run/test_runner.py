@@ -31,9 +31,9 @@ from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from kbootstrap.transport.connection import Connection
-from tests.fakes import FakeConnection
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.drills.stage import ARM, HEAL, VIP, drill, status, track
+from tests.support.drills.stage import ARM, HEAL, VIP, drill, status, track
+from tests.support.fakes import FakeConnection
+from tests.support.golden.contexts import TOPOLOGIES
 
 CLUSTER = replace(VIP, settings=VIP.settings.model_copy(update={"drills": Drills(production=False)}))
 STRIKE = "systemctl kill --signal=KILL x.service"

@@ -11,7 +11,7 @@ from kbootstrap.errors import CommandFailed, HostsFailed
 from kbootstrap.probes.ledger import ReadBack as Reading
 from kbootstrap.probes.recording import ProberStats
 from kbootstrap.probes.spec import object_name
-from tests.unit.drills.stage import Stage, drill, observation, track
+from tests.support.drills.stage import Stage, drill, observation, track
 
 
 def test_an_outage_that_the_prober_may_have_made_is_not_measured() -> None:

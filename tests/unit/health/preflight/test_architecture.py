@@ -6,8 +6,8 @@ import pytest
 
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.health.preflight.machine import HAS_MEMORY_CGROUP, IS_64_BIT
-from tests.local_host import shell
-from tests.unit.health.preflight.test_preflight import errors_of
+from tests.support.local_host import shell
+from tests.support.preflight_facts import errors_of
 
 
 def test_an_arm64_host_passes() -> None:

@@ -9,7 +9,7 @@ import pytest
 
 from kbootstrap.facts.network.datagrams import UDP, VRRP, Datagrams
 from kbootstrap.health.preflight.datagrams import GROUP_SIZE, groups, required_traffic
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 A, B, C = (IPv4Address(f"127.0.0.{last}") for last in (11, 12, 13))
 

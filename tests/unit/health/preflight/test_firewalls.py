@@ -13,10 +13,10 @@ from kbootstrap.health.preflight.software import IS_MANAGED
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.steps.firewall import RECORD
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.model.test_openings import managed
-from tests.unit.steps.test_firewall import file, with_policies
-from tests.unit.workflows.preflight_facts import cluster, findings, host, host_facts, initial_facts, warnings
+from tests.support.firewall_facts import file, with_policies
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.preflight_facts import cluster, findings, host, host_facts, initial_facts, warnings
+from tests.support.settings.firewalls import managed
 
 CLUSTER = cluster()
 WITH_LVS = replace(

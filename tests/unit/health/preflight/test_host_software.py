@@ -18,8 +18,8 @@ from kbootstrap.health.preflight.software import (
     can_be_written,
 )
 from kbootstrap.model.sections.settings import Settings
-from tests.local_host import read_here
-from tests.unit.workflows.preflight_facts import cluster, host_facts
+from tests.support.local_host import read_here
+from tests.support.preflight_facts import cluster, host_facts
 
 NO_RBD: dict[Fact[Any], object] = {_is_available("rbd"): False}
 NO_PACKAGES: dict[Fact[Any], object] = {InstalledPackages(): {}}

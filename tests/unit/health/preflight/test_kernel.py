@@ -13,8 +13,8 @@ from kbootstrap.health.preflight import kernel
 from kbootstrap.health.preflight.software import IN_CONTAINER, IS_MANAGED
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
-from tests.local_host import read_here
-from tests.unit.workflows.preflight_facts import cluster, facts
+from tests.support.local_host import read_here
+from tests.support.preflight_facts import cluster, facts
 
 Changed = dict[Fact[Any], object]
 LXC: Changed = {kernel.READS_KERNEL_LOG: False, kernel.can_have("kernel.panic", "10"): False}

@@ -39,25 +39,21 @@ from kbootstrap.health.preflight.software import (
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Settings
-from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import read_here, shell
-from tests.unit.workflows.preflight_facts import (
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.local_host import read_here, shell
+from tests.support.preflight_facts import (
+    CLUSTER,
     FREE_SPACE,
     GB,
     VIP,
     cluster,
+    errors_of,
     facts,
     findings,
     host_facts,
     initial_facts,
     warnings,
 )
-
-CLUSTER = cluster()
-
-
-def errors_of(name: str, changed: dict[Fact[Any], object] | None = None, **identity: Any) -> list[Problem]:
-    return findings(CLUSTER, initial_facts(CLUSTER, **{name: host_facts(CLUSTER, name, changed, **identity)}))
 
 
 def warnings_of(name: str, changed: dict[Fact[Any], object] | None = None, **identity: Any) -> list[Problem]:

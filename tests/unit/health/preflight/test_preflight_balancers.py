@@ -25,7 +25,7 @@ from kbootstrap.health.preflight.software import IS_MANAGED, RUNNING, check_soft
 from kbootstrap.model.cluster import Role
 from kbootstrap.model.sections.load_balancer import LoadBalancer, Lvs
 from kbootstrap.model.sections.settings import Settings
-from tests.unit.workflows.preflight_facts import cluster, findings, host, host_facts, initial_facts
+from tests.support.preflight_facts import cluster, findings, host, host_facts, initial_facts
 
 SETTINGS = Settings.model_validate(
     {

@@ -6,7 +6,7 @@ from dataclasses import replace
 from kbootstrap.facts.network.reachability import PeerPorts
 from kbootstrap.health.preflight.peers import peer_facts
 from kbootstrap.model.cluster import MAX_PROBED_WORKERS, Role
-from tests.golden.contexts import TOPOLOGIES, cluster, hosts
+from tests.support.golden.contexts import TOPOLOGIES, cluster, hosts
 
 
 def tried(of, name):

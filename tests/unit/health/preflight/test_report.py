@@ -8,7 +8,7 @@ from kbootstrap.facts.installed.pki import ClusterRemnants, pki_facts
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.health.preflight.report import host_reports, unusable_keys
 from kbootstrap.planning.initial_facts import InitialFacts
-from tests.unit.workflows.preflight_facts import cluster, host_facts
+from tests.support.preflight_facts import cluster, host_facts
 
 CLUSTER = cluster()
 

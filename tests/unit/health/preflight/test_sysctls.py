@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.facts.system.sysctls import SysctlSettings
-from tests.local_host import shell
-from tests.unit.workflows.preflight_facts import cluster, host_facts, warnings
+from tests.support.local_host import shell
+from tests.support.preflight_facts import cluster, host_facts, warnings
 
 CLUSTER = cluster()
 OFF = "net.ipv4.ip_forward=0\n"

@@ -8,8 +8,8 @@ import pytest
 from kbootstrap.facts.system.unit_overrides import CommandOverrides
 from kbootstrap.health.preflight.software import IS_MANAGED, check_software
 from kbootstrap.model.sections.settings import Settings
-from tests.local_host import shell
-from tests.unit.workflows.preflight_facts import cluster, facts
+from tests.support.local_host import shell
+from tests.support.preflight_facts import cluster, facts
 
 NAME = "systemd/system/kubelet.service.d/10-own.conf"
 

@@ -16,9 +16,9 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Endpoint, Keepalived, Settings
 from kbootstrap.model.validation.network_checks import check_vips
 from kbootstrap.steps.file import File
-from tests.golden.contexts import ctx
-from tests.local_host import read_here
-from tests.unit.workflows.preflight_facts import VIP, cluster, facts
+from tests.support.golden.contexts import ctx
+from tests.support.local_host import read_here
+from tests.support.preflight_facts import VIP, cluster, facts
 
 SECOND_VIP = IPv4Address("198.19.0.100")
 

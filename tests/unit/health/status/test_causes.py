@@ -10,8 +10,8 @@ from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.renewal import TimerError
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.health.rules.diagnosis import diagnose, etcd_problems
-from tests.unit.health.status.test_status import CLUSTER, certificate, everywhere, problems, status
-from tests.unit.workflows.preflight_facts import FREE_SPACE
+from tests.support.preflight_facts import FREE_SPACE
+from tests.support.status.basic import CLUSTER, certificate, everywhere, problems, status
 
 
 def outage(kind, value, **how):

@@ -15,8 +15,8 @@ from kbootstrap.health.rules.weak_points import weak_points
 from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.layouts.kubeadm import DaemonProcess
 from kbootstrap.records.restore_record import BUMP_REVISION, DONE, IN_PROGRESS, RestoreRecord
-from tests.unit.health.status.test_foreign import CLUSTER, status
-from tests.unit.health.status.test_status import MEMBERS, NOW, RUNNING, member
+from tests.support.status.basic import MEMBERS, NOW, RUNNING, member
+from tests.support.status.foreign import CLUSTER, status
 
 LISTED = tuple(ListedMember(MEMBERS[one.name], one.name, (peer_url(one),), (), False) for one in CLUSTER.etcd_members)
 EMPTY = {EtcdStatus: member("cp1", leader=11, revision=200, raft_index=210), EtcdMembers: LISTED[:1]}

@@ -14,9 +14,9 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.status.status import all_facts, build_full_status
 from kbootstrap.model.sections.settings import Settings
-from tests.unit.health.status.test_runtime import CIDRS, NODES, good
-from tests.unit.health.status.test_status import NOW, view
-from tests.unit.workflows.preflight_facts import VIP, cluster
+from tests.support.preflight_facts import VIP, cluster
+from tests.support.status.basic import NOW, view
+from tests.support.status.runtime import CIDRS, NODES, good
 
 NETWORK = {"pods": ["10.244.0.0/16", "fd00:244::/48"], "services": ["10.96.0.0/16", "fd00:96::/108"]}
 CLUSTER = cluster(Settings.model_validate({"endpoint": {"vip": [str(VIP), "2001:db8::100"]}, "network": NETWORK}))

@@ -12,8 +12,8 @@ from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.rules.hangs import hung_units
 from kbootstrap.health.rules.weak_points import weak_points
 from kbootstrap.health.status.status import build_full_status
-from tests.unit.health.status.test_runtime import reported, seen
-from tests.unit.health.status.test_status import CLUSTER, NOW
+from tests.support.status.basic import CLUSTER, NOW
+from tests.support.status.runtime import reported, seen
 
 JOURNAL = b"""\
 1798646400.100000 w1 kube-watchdog[412]: kubelet.service: restarting, because it was frozen

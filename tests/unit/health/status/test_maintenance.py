@@ -8,7 +8,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.health.rules.diagnosis import degraded, etcd_problems
 from kbootstrap.records.record import Unfinished
 from kbootstrap.records.request import Kind
-from tests.unit.health.status.test_status import CLUSTER, everywhere, node, problems, status, view
+from tests.support.status.basic import CLUSTER, everywhere, node, problems, status, view
 
 DRAINED = MaintenanceRecord(1, (Maintenance("cp3", "me@here", "today"),))
 

@@ -11,38 +11,20 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
-from kbootstrap.facts.installed.versions import BinaryVersions
-from kbootstrap.facts.system.paths import PathStat
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.health.status.status import build_full_status
 from kbootstrap.hosts.gather import ReadFailure
-from kbootstrap.model.versions import Version
-from kbootstrap.planning.versions import VERSIONS
 from kbootstrap.records.admission import admit
-from kbootstrap.records.record import RECORD, OperationRecord, Unfinished
 from kbootstrap.records.request import Kind, request_of
-from tests.unit.health.status.test_runtime import crashing, fact, seen
-from tests.unit.health.status.test_status import CLUSTER, NOW, RUNNING, member, problems
+from tests.support.status.basic import CLUSTER, NOW, RUNNING, member, problems
+from tests.support.status.operations import MIXED, recorded
+from tests.support.status.runtime import crashing, fact, seen
 
 INACTIVE = replace(RUNNING, active="inactive", sub="dead")
 NO_ETCD = {UnitState(etcd.UNIT): INACTIVE, fact("cp2", EtcdStatus): None}
 BARE = {name: NO_ETCD | {UnitState(etcd.UNIT): NO_UNIT} for name in ("cp1", "cp2", "cp3")}
 ALL_BARE = BARE | {"w1": {UnitState("kubelet.service"): NO_UNIT}}
 DAMAGED = crashing("cp2", etcd.UNIT, "panic: x")
-MIXED = {
-    name: {VERSIONS: {"kube-apiserver": BinaryVersions(Version.parse(version), None)}}
-    for name, version in (("cp2", "1.36.4"), ("cp3", "1.37.1"))
-}
-
-
-def recorded(command):
-    words = tuple(command.split())
-    hosts = words[2:3] if words[0] == "node" else ()
-    details = {"who": "ada@ops", "since": "today", "progress": "at cp2", "error": "it failed"}
-    record = OperationRecord(
-        serial=1, operations=[Unfinished(kind=request_of(words).kind, arguments=words, hosts=hosts, **details)]
-    )
-    return {"cp1": {RECORD: PathStat("file", content=record.model_dump_json().encode())}}
 
 
 def status(command="", lost="", **changed):

@@ -12,8 +12,9 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.health import ready
 from kbootstrap.health.status import new_service
 from kbootstrap.hosts.gather import GatheredFacts
-from tests.unit.health.status.test_operations import MIXED, recorded
-from tests.unit.health.status.test_runtime import CLUSTER, NOW, fact, seen
+from tests.support.status.basic import CLUSTER, NOW
+from tests.support.status.operations import MIXED, recorded
+from tests.support.status.runtime import fact, seen
 
 BROKEN = {"w1": {fact("w1", Succeeds, "kube-proxy"): False}}
 

@@ -6,88 +6,34 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
-from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
-from kbootstrap.facts.installed.kms import KmsFailures
-from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
 from kbootstrap.facts.kubernetes.objects import MissingObjects
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
-from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
+from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.command import Succeeds
-from kbootstrap.facts.system.hangs import Hangs, HungUnits
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.rules.diagnosis import degraded, diagnose
-from kbootstrap.health.status.status import all_facts, build_full_status
+from kbootstrap.health.status.status import build_full_status
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation_record import RotationRecord, Stage
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.unit import Unit
-from tests.unit.health.status import test_status as base
-from tests.unit.health.status.test_status import CLUSTER, MEMBERS, NOW, RUNNING, member
+from tests.support.status import basic as base
+from tests.support.status.basic import CLUSTER, MEMBERS, NOW, RUNNING, member
+from tests.support.status.runtime import CIDRS, CRASHED, LOOP, NODES, crashing, fact, good, reported, seen
 
-CIDRS = {host.name: IPv4Network(f"10.244.{number}.0/24") for number, host in enumerate(CLUSTER.hosts)}
-NODES = {name: base.node(name, pod_cidr=cidr, has_flannel_lease=True) for name, cidr in CIDRS.items()}
-PEM = base.certificate("admin.conf", days=300)[0].pem
-LOOP = (9.0, 7.0, 5.0, 3.0, 1.0)
-CRASHED = replace(RUNNING, active="activating", sub="auto-restart")
 UP = "`kbootstrap up`"
-
-
-def good(host, fact):
-    match fact:
-        case RecentRestarts() | DriftedFiles() | VersionsInUse() | KmsFailures():
-            return {}
-        case HungUnits():
-            return Hangs()
-        case Succeeds():
-            return True
-        case SysctlValue():
-            return "1"
-        case Flannel():
-            return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
-        case DetachedPods() | MissingObjects():
-            return ()
-        case ClusterDns():
-            return (DnsResponse("host", "10.96.0.10", None, 0), DnsResponse("host", "10.244.0.2", "cp1", 0))
-        case EtcdHash():
-            return None
-        case VrrpStates():
-            return VrrpStatus({"api": "BACKUP"}, ())
-        case ApiState():
-            return base.view(*NODES.values())
-        case CertificateFiles():
-            return tuple(CertificateFile(path, PEM) for one in daemons(CLUSTER, host) for path in one.credentials)
-    return base.good(host, fact)
-
-
-def fact(name, kind, containing=""):
-    return next(f for f in all_facts(CLUSTER, CLUSTER.host(name)) if isinstance(f, kind) and containing in repr(f))
-
-
-def seen(changed):
-    return {
-        host.name: Facts({one: good(host, one) for one in all_facts(CLUSTER, host)} | changed.get(host.name, {}))
-        for host in CLUSTER.hosts
-    }
-
-
-def reported(**changed):
-    return [
-        (t.where, t.message, t.hint)
-        for t in diagnose(build_full_status(CLUSTER, seen(changed), {}, NOW), CLUSTER.settings)
-    ]
 
 
 def api(**changed):
@@ -159,11 +105,6 @@ def test_routes_are_not_checked_while_the_pod_cidr_moves():
     network = CLUSTER.settings.network.model_copy(update={"former_pods": (IPv4Network("10.200.0.0/16"),)})
     moving = replace(CLUSTER, settings=CLUSTER.settings.model_copy(update={"network": network}))
     assert not any(isinstance(one, Flannel | DetachedPods) for one in data_path_facts(moving, moving.host("w1")))
-
-
-def crashing(name, unit, error, state=CRASHED):
-    changed = {fact(name, RecentRestarts): {unit: Restarts(LOOP, error)}, UnitState(unit): state}
-    return changed | ({fact(name, EtcdStatus): None} if unit == "etcd.service" else {})
 
 
 @pytest.mark.parametrize(

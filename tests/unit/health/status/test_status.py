@@ -1,152 +1,50 @@
 """A cluster's status and its diagnosis: healthy, broken in each component, and unreadable."""
 
-from collections.abc import Mapping
 from dataclasses import replace
-from datetime import UTC, datetime, timedelta
+from datetime import timedelta
 from ipaddress import IPv4Interface, IPv6Interface
 from typing import Any
 
 import pytest
 
-from kbootstrap.errors import Problem
-from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
 from kbootstrap.facts.installed.drills import DrillMarker, DrillMarkerFile
-from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember, MemberStatus
+from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
-from kbootstrap.facts.installed.maintenance import MaintenanceFile, MaintenanceRecord
-from kbootstrap.facts.installed.renewal import LastRenewal, Renewal, TimerError
+from kbootstrap.facts.installed.renewal import LastRenewal, Renewal
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
-from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, ApiView, Lease, NodeState, Replicas
+from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, ApiView, Replicas
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision, StatusReleases
 from kbootstrap.facts.kubernetes.workloads import WorkloadReplicas
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
-from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.identity import Identity, Interface
-from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import NO_UNIT, UnitState, UnitStatus
-from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.status.status import Status, build_status, status_facts
-from kbootstrap.hosts.gather import ReadFailure
-from kbootstrap.model.cluster import Host
+from kbootstrap.health.status.status import build_status, status_facts
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.settings import Endpoint, Settings
 from kbootstrap.pki import paths
-from kbootstrap.pki.issue import create_ca, issue_certificate
+from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
-from tests.unit.workflows.preflight_facts import FREE_SPACE, VIP, cluster, identity
-
-CLUSTER = cluster()
-NOW = datetime(2026, 11, 21, 4, 0, tzinfo=UTC)
-CA = create_ca("kubernetes-ca", "demo", NOW, 3650)
-RUNNING = UnitStatus(True, "active", "running", "enabled", False, "", "")
-MEMBERS = {"cp1": 11, "cp2": 12, "cp3": 13}
-STARTED = (
-    '{"run": "r1", "at": "2026-11-21T03:46:41+00:00", "who": "root@vm", "command": "up", "outcome": "started",'
-    ' "changes": 650, "seconds": 0.0, "error": ""}\n'
+from tests.support.preflight_facts import FREE_SPACE, VIP, cluster, identity
+from tests.support.status.basic import (
+    CA,
+    CLUSTER,
+    MEMBERS,
+    NOW,
+    STARTED,
+    certificate,
+    everywhere,
+    fact_of,
+    facts,
+    member,
+    node,
+    problems,
+    status,
+    view,
 )
-ENDED = STARTED.replace("started", "ok").replace('"seconds": 0.0', '"seconds": 35.1')
-
-
-def member(host: str, **changed: Any) -> MemberStatus:
-    good = MemberStatus(
-        member=MEMBERS[host],
-        leader=MEMBERS["cp2"],
-        version="3.6.16",
-        revision=655,
-        raft_term=3,
-        raft_index=90_000,
-        raft_applied=90_000,
-        db_bytes=860_160,
-        db_used_bytes=860_160,
-        learner=False,
-        alarms=(),
-    )
-    return replace(good, **changed)
-
-
-def node(name: str, **changed: Any) -> NodeState:
-    return replace(NodeState(name, NOW - timedelta(days=3), "1.36.4", "True", "", True), **changed)
-
-
-def view(*nodes: NodeState) -> ApiView:
-    leases = (Lease("kube-controller-manager", "cp1_12ccacd4", NOW), Lease("kube-scheduler", "cp3_e3f1baad", NOW))
-    by_name = {host.name: node(host.name) for host in CLUSTER.hosts} | {node.name: node for node in nodes}
-    return ApiView(tuple(by_name.values()), leases)
-
-
-def facts(host: Host, changed: Mapping[Fact[Any], object] | None = None) -> Facts:
-    """A host of a healthy cluster; cp1 holds the VIP."""
-    found: dict[Fact[Any], object] = {fact: good(host, fact) for fact in status_facts(CLUSTER, host)}
-    return Facts(found | dict(changed or {}))
-
-
-def certificate(file: str, days: int) -> tuple[CertificateFile]:
-    """A one-year certificate that expires in the given number of days plus an hour."""
-    issued = NOW + timedelta(days=days - 365, hours=1)
-    return (CertificateFile(paths.KUBERNETES / file, issue_certificate(CA, CertificateSpec("admin"), issued, 365)[0]),)
-
-
-def good(host: Host, fact: Fact[Any]) -> object:
-    match fact:
-        case Identity():
-            addresses = [f"{host.address}/24", *([f"{VIP}/32"] if host.name == "cp1" else [])]
-            interface = Interface("eth0", 1500, tuple(IPv4Interface(address) for address in addresses))
-            return replace(identity(host), interfaces=(interface,))
-        case LastLines():
-            return STARTED + ENDED
-        case PathState():
-            return ABSENT
-        case LockOwnerFile() | TimerError():
-            return ""
-        case DrillMarkerFile() | LastRenewal():
-            return None
-        case RebootDue():
-            return BootState("")
-        case MaintenanceFile():
-            return MaintenanceRecord()
-        case DiskSpace():
-            return FREE_SPACE
-        case CertificateFiles():
-            return certificate("admin.conf", days=300)
-        case Health():
-            return HealthResult(200, 0.004)
-        case UnitState():
-            return RUNNING
-        case EtcdStatus():
-            return member(host.name)
-        case EtcdMembers():
-            return tuple(ListedMember(number, name, (), (), learner=False) for number, name in enumerate(MEMBERS))
-        case ApiState():
-            return view()
-        case ProxyUpstreams():
-            return tuple(Upstream(str(member.address), "in", "ready", "-") for member in CLUSTER.control_planes)
-    raise AssertionError(f"{fact} is new: say what it is on a good host")
-
-
-def status(
-    changed: Mapping[str, Mapping[Fact[Any], object]] | None = None, *, unreachable: tuple[str, ...] = ()
-) -> Status:
-    changes = changed or {}
-    seen = {host.name: facts(host, changes.get(host.name)) for host in CLUSTER.hosts if host.name not in unreachable}
-    return build_status(CLUSTER, seen, dict.fromkeys(unreachable, ReadFailure("no route to host", "look")), NOW)
-
-
-def problems(status: Status) -> list[Problem]:
-    return diagnose(status, CLUSTER.settings)
-
-
-def everywhere(kind: type[Fact[Any]], value: object) -> dict[str, dict[Fact[Any], object]]:
-    return {
-        host.name: {fact: value for fact in status_facts(CLUSTER, host) if isinstance(fact, kind)}
-        for host in CLUSTER.hosts
-    }
-
-
-def fact_of(name: str, kind: type[Fact[Any]]) -> Fact[Any]:
-    return next(fact for fact in status_facts(CLUSTER, CLUSTER.host(name)) if isinstance(fact, kind))
 
 
 def test_healthy_cluster_has_no_problems() -> None:

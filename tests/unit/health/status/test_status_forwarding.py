@@ -15,8 +15,8 @@ from kbootstrap.health.status.balancing import Forwarding, UnusedApiServer, unus
 from kbootstrap.health.status.status import Status, build_status, status_facts
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.model.cluster import Cluster, Host
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.health.status.test_status import NOW, good
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.status.basic import NOW, good
 
 CLUSTER = TOPOLOGIES["lvs-dr"]
 assert CLUSTER.lvs is not None

@@ -9,7 +9,7 @@ from kbootstrap.health.rules.volumes import claims_without_backup, diagnose_volu
 from kbootstrap.health.status.backups import Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.backup import Backup
-from tests.unit.health.status.test_status import CLUSTER, status
+from tests.support.status.basic import CLUSTER, status
 
 SETTINGS = CLUSTER.settings.model_copy(update={"backup": Backup.model_construct(volumes=True, continuous=True)})
 

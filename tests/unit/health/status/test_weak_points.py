@@ -13,9 +13,9 @@ from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.health.rules.weak_points import unprotected, weak_points
 from kbootstrap.health.status.status import build_full_status
 from kbootstrap.pki import paths
-from tests.unit.health.status.test_runtime import NODES, seen
-from tests.unit.health.status.test_status import CLUSTER, NOW, view
-from tests.unit.health.status.test_status import status as status_of
+from tests.support.status.basic import CLUSTER, NOW, view
+from tests.support.status.basic import status as status_of
+from tests.support.status.runtime import NODES, seen
 
 DEAD = replace(NODES["w1"], ready="Unknown")
 

@@ -10,7 +10,7 @@ from kbootstrap.layouts.setup import Setup, parse_flags
 from kbootstrap.model.validation.consistency import design_flaws
 from kbootstrap.model.yaml.document import parse_document
 from kbootstrap.operations.adoption.discover import member_host, to_yaml
-from tests.unit.operations.adoption.recorded import CP1, Recorded, load
+from tests.support.kubeadm_recording import CP1, Recorded, load
 
 
 def test_a_default_cluster():

@@ -3,38 +3,11 @@
 import pytest
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.operations.adoption.findings import Findings
-from kbootstrap.operations.adoption.obstacles import cluster_obstacles, host_obstacles, object_obstacles, setting_of
-from kbootstrap.operations.adoption.translation import Translation
-from tests.unit.operations.adoption.recorded import CP1, Recorded, load
+from kbootstrap.operations.adoption.obstacles import setting_of
+from tests.support.kubeadm_recording import Recorded, draft, load, obstacles, translated
 
 AS_KUBEADM = {"bind-address": "0.0.0.0", "service-account-extend-token-expiration": "true"}
 IPV6 = {"pods": "fd00:10::/56", "services": "fd00:20::/112"}
-
-
-def draft(recorded, discarded=(), written=None, etcd="3.6.18", is_encrypted=False, **more):
-    """Return the translation, and its inventory."""
-    value = recorded.inventory() | (written or {})
-    names = [CP1, "kubernetes", "api.example.com"]
-    found = Findings(recorded.setups, recorded.objects, etcd, names, is_encrypted, **more)
-    translation = Translation(load(value), found, discarded)
-    return translation, translation.inventory(value)
-
-
-def translated(*arguments, **more):
-    return load(draft(*arguments, **more)[1])
-
-
-def obstacles(recorded):
-    translation, _ = draft(recorded)
-    cluster = translation.cluster
-    of_hosts = (one for host in cluster.nodes for one in host_obstacles(cluster, host, recorded.setups[host.name]))
-    return [
-        *cluster_obstacles(cluster),
-        *object_obstacles(cluster, recorded.objects),
-        *of_hosts,
-        *translation.obstacles,
-    ]
 
 
 def test_a_default_cluster_keeps_its_behavior():

@@ -16,7 +16,7 @@ from kbootstrap.events import ignore
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.bundles.use import use_bundle
 from kbootstrap.planning.artifacts import fetch_artifacts, release_of, wanted_artifacts
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 
 @pytest.fixture(autouse=True)

@@ -14,8 +14,8 @@ from kbootstrap.operations.certificates.kubeconfig import KubeconfigOptions, fin
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by, parse_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
-from tests.fakes import FakeConnection
-from tests.unit.records.access.world import CA, CLUSTER
+from tests.support.access_world import CA, CLUSTER
+from tests.support.fakes import FakeConnection
 
 OPTIONS = KubeconfigOptions("ada", ("readers",), timedelta(hours=8))
 

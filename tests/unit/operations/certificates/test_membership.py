@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.operations.certificates.membership import Membership, membership
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.preflight_facts import cluster
 
 TENANTS = {
     "shop": {

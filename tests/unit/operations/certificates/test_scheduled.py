@@ -18,7 +18,7 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.renewal import ReloadedCredentials, RenewedCertificate, RestartForCredentials
 from kbootstrap.steps.unit import Unit
-from tests.local_host import due, make, shell
+from tests.support.local_host import due, make, shell
 
 NOW = datetime.now(UTC)
 CA = create_ca("ca", "demo", NOW - timedelta(days=900), 3650)

@@ -25,9 +25,9 @@ from kbootstrap.operations.nodes.assessment import NodeAssessment, NodeRequest, 
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.record import Unfinished
 from kbootstrap.records.request import Kind, Request
-from tests.fakes import FakeConnection
-from tests.unit.workflows.etcd import World, listed, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import World, listed, world
+from tests.support.fakes import FakeConnection
+from tests.support.rollouts import ctx
 
 CLUSTER = ctx(3, 2)
 KUBELET = ("/var/lib/kubelet/pki/kubelet.crt",)

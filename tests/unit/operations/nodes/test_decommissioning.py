@@ -19,8 +19,8 @@ from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.pki.rotation import add_readers
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
-from tests.unit.guards.stage import Stage
-from tests.unit.workflows.rollouts import ctx
+from tests.support.guards.stage import Stage
+from tests.support.rollouts import ctx
 
 CLUSTER = ctx(3, 1)
 KEYS = ensure_key()

@@ -11,8 +11,8 @@ from kbootstrap.model.policy.membership import Member, MemberState
 from kbootstrap.operations.nodes import drain
 from kbootstrap.operations.nodes.resume import resume_playbook
 from kbootstrap.operations.runner.run import Run
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.guards.stage import Stage
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.guards.stage import Stage
 
 
 def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:

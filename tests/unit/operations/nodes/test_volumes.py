@@ -6,8 +6,8 @@ import pytest
 
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.operations.nodes.volumes import lost_claims
-from tests.golden import contexts
-from tests.local_host import LocalConnection
+from tests.support.golden import contexts
+from tests.support.local_host import LocalConnection
 
 CLUSTER = contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"addons": {"local-path": {}, "logs": {}}})
 W1 = frozenset({"w1"})

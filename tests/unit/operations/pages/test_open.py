@@ -25,8 +25,8 @@ from kbootstrap.model.sections.addons import Addons, known_addons
 from kbootstrap.operations.pages import forwarding, login, service
 from kbootstrap.transport.connection import DialFailed
 from kbootstrap.transport.session import SshConnection
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.transport.conftest import Server, free_port, make_server
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.ssh.server import Server, free_port, make_server
 
 __all__ = ["make_server"]
 

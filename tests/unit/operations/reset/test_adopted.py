@@ -3,7 +3,7 @@
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.layouts.setup import ARCHIVE, MASK
 from kbootstrap.operations.reset.adopted import RESTORE_FORMER_FILES
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 
 def test_missing_files_come_back_and_others_stay(tmp_path):

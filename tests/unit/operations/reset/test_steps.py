@@ -17,9 +17,9 @@ from kbootstrap.operations.reset.steps import PHASES, ResetOptions, delete_direc
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
-from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import due, make, shell
-from tests.unit.workflows.preflight_facts import VIP, cluster
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.local_host import due, make, shell
+from tests.support.preflight_facts import VIP, cluster
 
 CLUSTER = cluster(Settings(endpoint=Endpoint(vip=VIP), host=HostPreparation(swap="disable")))
 EVERYTHING = ResetOptions(kept=PurePosixPath("/var/backups/kbootstrap/run"), packages=True)

@@ -20,9 +20,9 @@ from kbootstrap.pki.encryption import IDENTITY, SECRETS, Encryption, Provider
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.pki.replacement import retire_encryption
-from tests.unit.backups.restore.backups import MADE
-from tests.unit.pki.test_rotation_record import stages
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.backup_files import MADE
+from tests.support.preflight_facts import cluster
+from tests.support.rotations import stages
 
 OLD = create_pki("demo", MADE, 3650)
 OTHER = create_pki("demo", MADE, 3650)

@@ -27,11 +27,11 @@ from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.survivors import Survivor, choose_survivor, newer_backups
 from kbootstrap.operations.restore.validation import HAS_WAL, recovery_advice
 from kbootstrap.operations.restore.wal import LogEnd, _frame, read_log_end
-from tests.fakes import FakeConnection
-from tests.unit.guards.stage import BOUNDARY, expect_facts
-from tests.unit.health.status.test_status import CLUSTER, NOW, fact_of, member, problems, status
-from tests.unit.operations.restore.test_validation import manifest
-from tests.unit.workflows.etcd import listed
+from tests.support.backup_files import manifest
+from tests.support.etcd_members import listed
+from tests.support.fakes import FakeConnection
+from tests.support.guards.stage import BOUNDARY, expect_facts
+from tests.support.status.basic import CLUSTER, NOW, fact_of, member, problems, status
 
 LOST = ("cp2", "cp3")
 

@@ -7,8 +7,8 @@ import pytest
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.operations.restore.start import restart_system_workloads
-from tests.fakes import FakeConnection
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.fakes import FakeConnection
+from tests.support.preflight_facts import cluster
 
 
 @pytest.mark.parametrize(

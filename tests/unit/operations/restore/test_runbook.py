@@ -5,7 +5,7 @@ from pathlib import Path
 
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.operations.restore.runbook import runbook
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.preflight_facts import cluster
 
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.operations.restore import own
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 
 def test_unavailable_charts_are_neither_applied_nor_pruned(monkeypatch):

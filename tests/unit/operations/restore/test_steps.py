@@ -13,9 +13,9 @@ from kbootstrap.operations.restore import steps as module
 from kbootstrap.records.restore_record import RestoreRecord
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
-from tests.golden.contexts import TOPOLOGIES, ctx
-from tests.local_host import due, shell
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.golden.contexts import TOPOLOGIES, ctx
+from tests.support.local_host import due, shell
+from tests.support.preflight_facts import cluster
 
 RUN = "20261121-070000-abcd"
 RECORD = RestoreRecord(backup="demo-20261121T060000Z-cp1", run=RUN, began="2026-11-21T07:00:00+00:00")

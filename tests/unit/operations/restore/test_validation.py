@@ -2,13 +2,10 @@
 
 from dataclasses import replace
 from datetime import timedelta
-from typing import Any
 
 import pytest
 
-from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.backups.archives.errors import WrongVersion
-from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.serving.versions import require_versions
 from kbootstrap.errors import InvalidInput, PreflightFailed
 from kbootstrap.facts.fact import Facts
@@ -16,36 +13,11 @@ from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 from kbootstrap.hosts.remaining import cluster_without
-from kbootstrap.model.versions import Version
 from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.validation import SPACES, STATUS, estimate_loss, require_free_space
 from kbootstrap.records.restore_record import DONE, IN_PROGRESS, RestoreRecord, last_restore
-from tests.unit.backups.restore.backups import BACKUP, MADE
-from tests.unit.workflows.preflight_facts import cluster
-
-MIB = 2**20
-RELEASE = load_catalogue().release(Version(1, 36, 4))
-
-
-def manifest(**changed: Any) -> Manifest:
-    return Manifest.model_validate(
-        {
-            "kind": "kbootstrap-backup/v1",
-            "id": BACKUP,
-            "cluster": "demo",
-            "cluster_id": "cdf818194e3a8c32",
-            "host": "cp1",
-            "made": MADE,
-            "revision": 1000,
-            "keys": 7,
-            "hash": 1,
-            "db_bytes": 100 * MIB,
-            "etcd": RELEASE.etcd,
-            "kubernetes": "1.36.4",
-            "files": {},
-            **changed,
-        }
-    )
+from tests.support.backup_files import BACKUP, MADE, MIB, RELEASE, manifest
+from tests.support.preflight_facts import cluster
 
 
 @pytest.mark.parametrize("kubernetes", ["1.36.4", "1.36.0", "1.35.3", "1.36.9"])

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from kbootstrap.operations.rotation.dependents import old_token_secrets, stranded_pods
 from kbootstrap.pki.digests import key_ids
-from tests.unit.pki.test_rotation_record import BEFORE, DONE, NOW, TRUST, stages
+from tests.support.rotations import BEFORE, DONE, NOW, TRUST, stages
 
 
 def listing(*rows):

@@ -10,7 +10,7 @@ from kbootstrap.facts.kubernetes.api_requests import Resource, Resources
 from kbootstrap.operations.rotation import reencryption
 from kbootstrap.operations.rotation.reencryption import etcd_prefixes, header, locate, reencrypt, stored_headers
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, new_secret, secretbox
-from tests.local_host import shell
+from tests.support.local_host import shell
 
 OLD, NEW = secretbox(new_secret()), secretbox(new_secret())
 CONFIG = Encryption({"secrets": (NEW, OLD, IDENTITY)})

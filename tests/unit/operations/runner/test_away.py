@@ -11,7 +11,7 @@ from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, Mai
 from kbootstrap.hosts.gather import GatheredFacts
 from kbootstrap.records import maintenance
 from kbootstrap.records.maintenance import require_in_service
-from tests.unit.workflows.rollouts import ctx
+from tests.support.rollouts import ctx
 
 CLUSTER = ctx(3, 2)
 RECORD = MaintenanceRecord(3, tuple(Maintenance(name, "me", "today") for name in ("cp1", "w2", "removed")))

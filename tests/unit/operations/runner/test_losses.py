@@ -24,8 +24,8 @@ from kbootstrap.planning.artifacts import ClusterArtifacts
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import Change
-from tests.golden.contexts import TOPOLOGIES
-from tests.local_host import LocalConnection
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.local_host import LocalConnection
 
 LOSS = "delete Namespace [shop] with everything in it"
 

@@ -17,8 +17,8 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.effects import RemovesMember, Restarts, Stops
 from kbootstrap.steps.step import Change
-from tests.unit.workflows.etcd import GOOD, world
-from tests.unit.workflows.rollouts import ctx
+from tests.support.etcd_members import GOOD, world
+from tests.support.rollouts import ctx
 
 THREE = ctx(3, 1)
 AWAY = replace(THREE, away=frozenset({"cp3"}))

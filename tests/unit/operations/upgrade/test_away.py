@@ -15,8 +15,8 @@ from kbootstrap.model.policy.skew import with_version
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.upgrade.upgrade import Rollout, UpgradeOptions
 from kbootstrap.planning.versions import ETCD_VERSION, previous_version, require_etcd_upgrade_path
-from tests.unit.operations.upgrade.test_upgrade import NEW, OLD, World, in_place
-from tests.unit.workflows.rollouts import ctx, everywhere
+from tests.support.rollouts import ctx, everywhere
+from tests.support.upgrade_world import NEW, OLD, World, in_place
 
 STATES = ("unreachable", "drained", "resuming")
 

@@ -23,10 +23,10 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
 from kbootstrap.transport.connection import Result
-from tests.local_host import LocalConnection
-from tests.unit.health.status.test_status import status
-from tests.unit.steps.test_updates import Host
-from tests.unit.workflows.rollouts import ctx
+from tests.support.local_host import LocalConnection
+from tests.support.rollouts import ctx
+from tests.support.status.basic import status
+from tests.support.updated_host import Host
 
 CLUSTER = ctx(3, 2)
 FIX = Update("some", "all", "1", "2", security=True)

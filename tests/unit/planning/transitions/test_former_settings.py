@@ -12,8 +12,8 @@ from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.planning.transitions.former_settings import report_former_settings
-from tests.golden import contexts
-from tests.unit.planning.transitions.test_pod_cidrs import HOSTS, NEW, OLD, made, seen
+from tests.support.golden import contexts
+from tests.support.settings.pod_cidrs import HOSTS, NEW, OLD, made, seen
 
 
 def notes_for(cluster: Cluster, looks: dict[str, Facts]) -> str:

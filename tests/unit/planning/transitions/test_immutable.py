@@ -28,7 +28,7 @@ from kbootstrap.planning.transitions.pod_network import RECORDED
 from kbootstrap.planning.transitions.services import SERVICES, require_dns_moved
 from kbootstrap.steps.file import File
 from kbootstrap.steps.unit import Unit
-from tests.golden import contexts
+from tests.support.golden import contexts
 
 HOSTS = contexts.TOPOLOGIES["vip"].hosts
 VIP = {"vip": "198.18.0.100"}

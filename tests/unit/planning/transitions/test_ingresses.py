@@ -5,7 +5,7 @@ import pytest
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.objects import Ingresses
 from kbootstrap.planning.transitions.ingresses import warn_of_ingresses
-from tests.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES
 
 
 def ingress(*paths: str, of: str | None = "traefik", host: str = "a.test", **annotations: str) -> dict:

@@ -9,8 +9,8 @@ from kbootstrap.components.control_plane.kube_apiserver import FLAGS
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Facts
 from kbootstrap.planning.transitions.services import FLAG, warn_of_node_ports
-from tests.golden import contexts
-from tests.local_host import LocalConnection, api_says
+from tests.support.golden import contexts
+from tests.support.local_host import LocalConnection, api_says
 
 
 def service(name: str, **spec: object) -> dict[str, object]:

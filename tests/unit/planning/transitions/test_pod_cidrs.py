@@ -1,40 +1,13 @@
 """Changing the pod CIDR: which changes a running cluster accepts, and what must be reconfigured first."""
 
-from datetime import UTC, datetime
-from ipaddress import IPv4Network
-
 import pytest
 
-from kbootstrap.components.control_plane.kube_controller_manager import ALLOCATE_CIDRS_FLAG, FLAGS
-from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.errors import PreflightFailed
-from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.nodes import ApiView, NodeState
-from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.transitions.pod_network import pod_cidr_problems, require_updated_controllers
 from kbootstrap.steps.step import Change
-from tests.golden import contexts
-
-OLD, NEW = "10.244.0.0/16", "10.200.0.0/16"
-HOSTS = contexts.TOPOLOGIES["vip"].hosts
-
-
-def made(**network: object) -> Cluster:
-    return contexts.cluster(HOSTS, {"network": network})
-
-
-def seen(*parts: str, cluster_cidr: str = NEW, allocates: bool = False) -> dict[str, Facts]:
-    """Return the control-plane facts of a cluster whose nodes have these subnets."""
-    nodes = tuple(
-        NodeState(
-            f"n{number}", datetime(2026, 6, 1, tzinfo=UTC), "1.36.4", "True", "", True, pod_cidr=IPv4Network(part)
-        )
-        for number, part in enumerate(parts, 1)
-    )
-    flags = {"cluster-cidr": (cluster_cidr,), ALLOCATE_CIDRS_FLAG: (str(allocates).lower(),)}
-    return {name: Facts({FLAGS: flags, NODES: ApiView(nodes, ())}) for name in ("cp1", "cp2", "cp3")}
+from tests.support.settings.pod_cidrs import NEW, OLD, made, seen
 
 
 def test_a_cidr_is_kept_while_a_node_has_a_subnet_of_it() -> None:

@@ -14,8 +14,8 @@ from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes.cluster import applications as workflow
 from kbootstrap.probes.cluster.routes import Routes
 from kbootstrap.probes.spec import Probe, Target
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.probes.server import NOW, Reaction, Server, answer, serving
+from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.probes.server import NOW, Reaction, Server, answer, serving
 
 
 class Loopback(Routes):

@@ -12,8 +12,8 @@ from kbootstrap.probes.cluster.cleanup import delete_probe_objects, prefixes
 from kbootstrap.probes.cluster.etcd_writes import etcd_client
 from kbootstrap.probes.samples import Track
 from kbootstrap.probes.spec import object_name
-from tests.fakes import FakeConnection
-from tests.unit.drills.stage import VIP
+from tests.support.drills.stage import VIP
+from tests.support.fakes import FakeConnection
 
 STAGE = ProbeNamespace("kbootstrap-probe-1a2b3c", 30000)
 

@@ -22,9 +22,9 @@ from kbootstrap.probes.ledger import build_ledger
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import Spec
-from tests.fakes import FakeConnection
-from tests.unit.probes.server import OK, Reaction, Request, Server, serving
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.fakes import FakeConnection
+from tests.support.preflight_facts import cluster
+from tests.support.probes.server import OK, Reaction, Request, Server, serving
 
 STAGE = ProbeNamespace("kbootstrap-probe-0a1b2c", 30000)
 ETCDCTL = "/usr/local/bin/etcdctl --command-timeout=10s "

@@ -13,7 +13,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.planning import images
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.probes.cluster import image
-from tests.golden.contexts import TOPOLOGIES, identity
+from tests.support.golden.contexts import TOPOLOGIES, identity
 
 CLUSTER = TOPOLOGIES["vip"]
 

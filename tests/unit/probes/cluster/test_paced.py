@@ -12,8 +12,8 @@ from kbootstrap.probes.cluster.probing import ProbeSettings
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import ProberStats, Recording
 from kbootstrap.probes.samples import Samples
-from tests.golden.contexts import TOPOLOGIES
-from tests.unit.drills.stage import track
+from tests.support.drills.stage import track
+from tests.support.golden.contexts import TOPOLOGIES
 
 
 class Hosts:

@@ -24,7 +24,7 @@ from kbootstrap.probes.reports.page import html
 from kbootstrap.probes.reports.report import Report
 from kbootstrap.probes.samples import Samples, relayed_tracks
 from kbootstrap.probes.spec import Target
-from tests.unit.drills.stage import VIP, observation, track
+from tests.support.drills.stage import VIP, observation, track
 
 SERVERS = r"""
 import http.server, socket, ssl, sys, threading

@@ -24,10 +24,10 @@ from kbootstrap.probes.cluster.image import Image
 from kbootstrap.probes.cluster.probing import ProbeSettings, probe_cluster
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.reports.summary import summarize
-from tests.fakes import FakeConnection
-from tests.unit.probes.server import OK, Reaction, Request, Server, answer, serving
-from tests.unit.probes.test_application import CONTROL_PLANE, node
-from tests.unit.workflows.preflight_facts import cluster
+from tests.support.fakes import FakeConnection
+from tests.support.preflight_facts import cluster
+from tests.support.probes.nodes import CONTROL_PLANE, node
+from tests.support.probes.server import OK, Reaction, Request, Server, answer, serving
 
 POD = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 SETTINGS = ProbeSettings(rate=20)

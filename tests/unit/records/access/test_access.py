@@ -14,7 +14,7 @@ from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.records.access import store
 from kbootstrap.records.access.issued import IssuedKubeconfig, rbac_objects
-from tests.unit.records.access.world import CA, CLUSTER, EXAMPLE, World
+from tests.support.access_world import CA, CLUSTER, EXAMPLE, World
 
 
 @pytest.fixture

@@ -1,0 +1,1 @@
+"""Labs, journeys and their helpers."""

@@ -1,0 +1,1 @@
+"""Simulated hosts, on which whole commands run in one process."""

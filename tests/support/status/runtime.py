@@ -1,0 +1,82 @@
+"""The facts of the runtime checks of a healthy cluster."""
+
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+from kbootstrap.components.daemons import daemons
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
+from kbootstrap.facts.installed.etcd import EtcdHash, EtcdStatus
+from kbootstrap.facts.installed.kms import KmsFailures
+from kbootstrap.facts.installed.versions import VersionsInUse
+from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.network.pod_network import DetachedPods, Flannel, FlannelState
+from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.hangs import Hangs, HungUnits
+from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.system.sysctls import SysctlValue
+from kbootstrap.facts.system.units import UnitState
+from kbootstrap.health.rules.diagnosis import diagnose
+from kbootstrap.health.status.status import all_facts, build_full_status
+from tests.support.status import basic as base
+from tests.support.status.basic import CLUSTER, NOW, RUNNING
+
+CIDRS = {host.name: IPv4Network(f"10.244.{number}.0/24") for number, host in enumerate(CLUSTER.hosts)}
+NODES = {name: base.node(name, pod_cidr=cidr, has_flannel_lease=True) for name, cidr in CIDRS.items()}
+PEM = base.certificate("admin.conf", days=300)[0].pem
+LOOP = (9.0, 7.0, 5.0, 3.0, 1.0)
+CRASHED = replace(RUNNING, active="activating", sub="auto-restart")
+
+
+def good(host, fact):
+    match fact:
+        case RecentRestarts() | DriftedFiles() | VersionsInUse() | KmsFailures():
+            return {}
+        case HungUnits():
+            return Hangs()
+        case Succeeds():
+            return True
+        case SysctlValue():
+            return "1"
+        case Flannel():
+            return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
+        case DetachedPods() | MissingObjects():
+            return ()
+        case ClusterDns():
+            return (DnsResponse("host", "10.96.0.10", None, 0), DnsResponse("host", "10.244.0.2", "cp1", 0))
+        case EtcdHash():
+            return None
+        case VrrpStates():
+            return VrrpStatus({"api": "BACKUP"}, ())
+        case ApiState():
+            return base.view(*NODES.values())
+        case CertificateFiles():
+            return tuple(CertificateFile(path, PEM) for one in daemons(CLUSTER, host) for path in one.credentials)
+    return base.good(host, fact)
+
+
+def fact(name, kind, containing=""):
+    return next(f for f in all_facts(CLUSTER, CLUSTER.host(name)) if isinstance(f, kind) and containing in repr(f))
+
+
+def seen(changed):
+    return {
+        host.name: Facts({one: good(host, one) for one in all_facts(CLUSTER, host)} | changed.get(host.name, {}))
+        for host in CLUSTER.hosts
+    }
+
+
+def reported(**changed):
+    return [
+        (t.where, t.message, t.hint)
+        for t in diagnose(build_full_status(CLUSTER, seen(changed), {}, NOW), CLUSTER.settings)
+    ]
+
+
+def crashing(name, unit, error, state=CRASHED):
+    changed = {fact(name, RecentRestarts): {unit: Restarts(LOOP, error)}, UnitState(unit): state}
+    return changed | ({fact(name, EtcdStatus): None} if unit == "etcd.service" else {})
