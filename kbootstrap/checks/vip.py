@@ -57,9 +57,9 @@ def _api_port(cluster: Cluster) -> PeerPort | None:
     return None if endpoint.vip is None else PeerPort(endpoint.vip, endpoint.port)
 
 
-def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> ConditionFailure | None:
-    candidates = [host.name for host in cluster.vip_hosts if host.name in seen]
-    holders = {vip: [name for name in candidates if seen[name][has_address(vip)]] for vip in cluster.vips}
+def _evaluate(cluster: Cluster, facts: Mapping[str, Facts]) -> ConditionFailure | None:
+    candidates = [host.name for host in cluster.vip_hosts if host.name in facts]
+    holders = {vip: [name for name in candidates if facts[name][has_address(vip)]] for vip in cluster.vips}
     for vip, names in holders.items():
         if len(names) > 1:
             return ConditionFailure(
@@ -68,7 +68,7 @@ def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> ConditionFailure |
             )
     # Until a host joins the election, it is unknown whether it can hear the holder.
     for name in candidates:
-        if reason := _election_problem(seen[name]):
+        if reason := _election_problem(facts[name]):
             # Each state query adds two lines to the journal.
             hint = f"on {name}: journalctl -u {KEEPALIVED} | grep -v Printing | tail -n 50"
             return ConditionFailure(f"keepalived on {name} {reason}", hint)
@@ -79,7 +79,7 @@ def _evaluate(cluster: Cluster, seen: Mapping[str, Facts]) -> ConditionFailure |
                 "check whether another machine uses the VIP's VRRP router id; `kbootstrap preflight` tests this",
             )
     api = _api_port(cluster)
-    return None if api is None else _check_reachability(api, holders[api.address], seen)
+    return None if api is None else _check_reachability(api, holders[api.address], facts)
 
 
 def _election_problem(facts: Facts) -> str:
@@ -91,11 +91,11 @@ def _election_problem(facts: Facts) -> str:
     return f"is in state {states[0]}{scripts}" if states else ""
 
 
-def _check_reachability(api: PeerPort, holder: Sequence[str], seen: Mapping[str, Facts]) -> ConditionFailure | None:
+def _check_reachability(api: PeerPort, holder: Sequence[str], facts: Mapping[str, Facts]) -> ConditionFailure | None:
     """Report hosts that cannot reach the VIP. Skip those that have the address, such as LVS real servers."""
     probe = PeerPorts((api,))
-    others = (name for name, facts in seen.items() if probe in facts and not facts[has_address(api.address)])
-    failed = [name for name in others if seen[name][probe][api] != "open"]
+    others = (name for name, facts in facts.items() if probe in facts and not facts[has_address(api.address)])
+    failed = [name for name in others if facts[name][probe][api] != "open"]
     if not failed:
         return None
     held = f", which {holder[0]} holds" if holder else ""

@@ -193,11 +193,11 @@ class MoveData(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Whether pods may be running. For etcd its unit decides, so that a stopped member is moved first."""
         return kubelet.UNIT in self.daemons
 
-    def diff(self, seen: Facts, touched: Paths) -> Change:
+    def diff(self, facts: Facts, touched: Paths) -> Change:
         start = f"""\
 running=
 for unit in {" ".join(self.daemons)}; do

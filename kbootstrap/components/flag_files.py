@@ -34,9 +34,9 @@ class DirectoryEntries(CommandFact[tuple[str, ...]]):
 class UserFile(File):
     """A file of the user's. A plan does not show it if its old or new content looks like credentials."""
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        has_credentials = any(map(_CREDENTIALS.search, (self.content, seen[PathState(self.path)].content)))
-        return File.diff(replace(self, secret=self.secret or has_credentials), seen, touched)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        has_credentials = any(map(_CREDENTIALS.search, (self.content, facts[PathState(self.path)].content)))
+        return File.diff(replace(self, secret=self.secret or has_credentials), facts, touched)
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +58,8 @@ class FlagFiles:
     def needs(self) -> Sequence[Fact[Any]]:
         return (DirectoryEntries(self.directory),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        stale = [name for name in seen[DirectoryEntries(self.directory)] if self.directory / name not in self.paths]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        stale = [name for name in facts[DirectoryEntries(self.directory)] if self.directory / name not in self.paths]
         if not stale:
             return None
         paths, copies = [self.directory / name for name in stale], self.directory / REPLACED

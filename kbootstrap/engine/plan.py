@@ -143,29 +143,31 @@ def needed_facts(steps: HostSteps) -> list[Fact[Any]]:
     return [fact for phase in steps.values() for step in phase for fact in step.needs()]
 
 
-def follow_up_facts(steps: HostSteps, seen: Facts) -> list[Fact[Any]]:
+def follow_up_facts(steps: HostSteps, facts: Facts) -> list[Fact[Any]]:
     """Return the facts that the steps still need, given those already read."""
     inquiring = (step for phase in steps.values() for step in phase if isinstance(step, FollowUpStep))
-    return [fact for step in inquiring for fact in step.follow_up(seen)]
+    return [fact for step in inquiring for fact in step.follow_up(facts)]
 
 
 def make_plan(
     playbook: Playbook,
     steps: Mapping[str, HostSteps],
-    seen: Mapping[str, Facts],
+    facts: Mapping[str, Facts],
     groups: Mapping[str, str] = MappingProxyType({}),
 ) -> Plan:
     """Compute the pending changes on every host from its facts.
 
     `groups` maps hosts to groups. In batched phases, a batch contains hosts of only one group.
     """
-    by_host = {host: _diff_host(wanted, seen[host]) for host, wanted in steps.items()}
+    by_host = {host: _diff_host(wanted, facts[host]) for host, wanted in steps.items()}
     tasks = []
     for phase in playbook.phases:
         for host, phases in by_host.items():
             if (changes := phases.get(phase.phase)) is None:
                 continue
-            running = any(step.serves(seen[host]) for step in steps[host][phase.phase] if isinstance(step, ServingStep))
+            running = any(
+                step.serves(facts[host]) for step in steps[host][phase.phase] if isinstance(step, ServingStep)
+            )
             serving = running and not any(change.ends_outage for change in changes)
             tasks.append(Task(phase.phase, host, changes, serving, groups.get(host, "") if phase.batched else ""))
     return Plan(playbook, _skip_unneeded_phases(playbook, tuple(tasks)))
@@ -195,13 +197,13 @@ def move_hosts_last(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:
     return replace(plan, tasks=tuple(tasks))
 
 
-def _diff_host(steps: HostSteps, seen: Facts) -> dict[str, tuple[Change, ...]]:
+def _diff_host(steps: HostSteps, facts: Facts) -> dict[str, tuple[Change, ...]]:
     touched: set[PurePosixPath] = set()
     found: dict[str, tuple[Change, ...]] = {}
     for phase, wanted in steps.items():
         changes = []
         for step in wanted:
-            if (change := step.diff(seen, touched)) is not None:
+            if (change := step.diff(facts, touched)) is not None:
                 touched |= change.paths
                 changes.append(change)
         found[phase] = tuple(changes)

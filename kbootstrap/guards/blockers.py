@@ -79,8 +79,8 @@ def read_workload(api: Connection, nodes: Collection[str]) -> Workload:
     )
 
 
-def _known(api: Connection, seen: Facts, fact: Fact[T | None]) -> T:
-    if (value := seen[fact]) is None:
+def _known(api: Connection, facts: Facts, fact: Fact[T | None]) -> T:
+    if (value := facts[fact]) is None:
         raise CheckFailed(
             "cannot list pods from the API, so it is unknown whether they can be evicted",
             host=api.name,

@@ -43,9 +43,9 @@ class Identification:
     """Whether the mismatches include all installed control-plane and etcd hosts that were read."""
 
 
-def identify(cluster: Cluster, seen: Mapping[str, Facts], renamed_from: str = "") -> Identification:
+def identify(cluster: Cluster, facts: Mapping[str, Facts], renamed_from: str = "") -> Identification:
     """Compare the inventory with the hosts' MEMBERSHIP_FACTS. A bare host matches any inventory."""
-    hosts = {host.name: Membership.of(seen[host.name]) for host in cluster.hosts if host.name in seen}
+    hosts = {host.name: Membership.of(facts[host.name]) for host in cluster.hosts if host.name in facts}
     installed = {name: one for name, one in hosts.items() if one.cluster_names or one.host_names or one.keys}
     accepted, holders = {cluster.name, renamed_from}, holder_lines(cluster)
     candidates = {name: one for name, one in installed.items() if accepted & {*(one.cluster_names or accepted)}}

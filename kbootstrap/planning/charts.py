@@ -39,10 +39,10 @@ from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 
 
-def needs_helm(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
+def needs_helm(cluster: Cluster, facts: Mapping[str, Facts]) -> bool:
     """Whether the run needs Helm: the inventory or an add-on has a chart, or kbootstrap has installed a release."""
     of_addons = any(item.addon.chart for item in enabled_addons(cluster.settings.addons))
-    return bool(cluster.settings.charts) or of_addons or any(item.entry for item in known_releases(seen))
+    return bool(cluster.settings.charts) or of_addons or any(item.entry for item in known_releases(facts))
 
 
 @dataclass(frozen=True)

@@ -34,7 +34,7 @@ _ANY_VERSION = frozenset({Kind.UPGRADE, *REPAIRS} - {Kind.UP})
 def keep_versions(
     cluster: Cluster,
     connections: Mapping[str, Connection],
-    seen: Mapping[str, Facts],
+    facts: Mapping[str, Facts],
     emit: Sink,
     *,
     fresh: Collection[str] = (),
@@ -45,21 +45,21 @@ def keep_versions(
     Raises PreflightFailed if no host has the inventory's version. A run that `repairs` accepts a newer one, since
     the upgrade to it may need that repair.
     """
-    installed = installed_versions(seen)
+    installed = installed_versions(facts)
     in_use = {version for name in installed.keys() - {*fresh} for version in installed[name].values()}
-    unfinished = {one.kind for one in unfinished_operations(seen)}
+    unfinished = {one.kind for one in unfinished_operations(facts)}
     if not in_use or (in_use == {cluster.kubernetes} and Kind.UPGRADE not in unfinished):
-        require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), seen, cluster.away_members)
+        require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), facts, cluster.away_members)
         return cluster
-    reported = kubelet_versions(api_nodes(cluster, seen))
-    absent = {node.name: reported[node.name] for node in cluster.nodes if node.name in reported.keys() - seen.keys()}
+    reported = kubelet_versions(api_nodes(cluster, facts))
+    absent = {node.name: reported[node.name] for node in cluster.nodes if node.name in reported.keys() - facts.keys()}
     known = {*absent.values(), *(version for parts in installed.values() for version in parts.values())}
     known |= {reported[name] for name in fresh if name in reported}
     if unfinished.isdisjoint(_ANY_VERSION) and not (repairs and cluster.kubernetes > max(known)):
         require_version_in_use(cluster.kubernetes, known)
     kept = "all components keep their versions until `kbootstrap upgrade` has finished"
     emit(Note(f"{_difference(cluster.kubernetes, known)}: {kept}", level="warning"))
-    staying = {name: connections[name] for name in seen if name not in fresh}
+    staying = {name: connections[name] for name in facts if name not in fresh}
     return with_versions(cluster, on_all(staying, lambda _name, host: _linked_versions(cluster, host)), absent)
 
 

@@ -15,13 +15,13 @@ RECORDED_ORDER = HostOrder(HOSTS_FILE, INITIAL_CLUSTER)
 """The fact that gives the recorded order, read from every host."""
 
 
-def in_recorded_order(cluster: Cluster, seen: Mapping[str, Facts]) -> Cluster:
+def in_recorded_order(cluster: Cluster, facts: Mapping[str, Facts]) -> Cluster:
     """Return the cluster with its hosts in the order recorded by earlier runs. New hosts keep their position.
 
     Nearly every file contains a list of hosts, and the first host gets the VIP. A new order would change all these
     files for no benefit.
     """
-    known = max((seen[name][RECORDED_ORDER] for name in sorted(seen)), key=len, default=())
+    known = max((facts[name][RECORDED_ORDER] for name in sorted(facts)), key=len, default=())
     position = {name: number for number, name in enumerate(known)}
     existing = (host for host in cluster.hosts if host.name in position)
     ordered = iter(sorted(existing, key=lambda host: position[host.name]))

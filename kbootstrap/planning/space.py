@@ -40,9 +40,9 @@ def require_space(plan: Plan, artifacts: Iterable[Artifact], hosts: InstalledArt
         )
 
 
-def _needed_bytes(plan: Plan, host: str, artifacts: Mapping[str, Artifact], seen: Facts) -> Counter[PurePosixPath]:
+def _needed_bytes(plan: Plan, host: str, artifacts: Mapping[str, Artifact], facts: Facts) -> Counter[PurePosixPath]:
     """Return the least space that a host needs, by path: for all binaries, and for the largest temporary download."""
-    has_unknown_images = seen.get(ImportedImages(), {}) is None  # then it most likely has them
+    has_unknown_images = facts.get(ImportedImages(), {}) is None  # then it most likely has them
     needed: Counter[PurePosixPath] = Counter()
     for change in (change for task in plan.tasks_on(host) for change in task.changes):
         fetched = (artifacts[digest] for digest in change.artifact_digests if digest in artifacts)

@@ -26,9 +26,9 @@ ETCD_VERSION = VersionsInUse(str(OPT), ("etcd",))
 _COMMAND = re.compile(r"upgrade (\d+\.\d+\.\d+) -> (\d+\.\d+\.\d+)")
 
 
-def installed_versions(seen: Mapping[str, Facts]) -> skew.Installed:
+def installed_versions(facts: Mapping[str, Facts]) -> skew.Installed:
     """Return, by host and component, the Kubernetes version that the component's `current` link points to."""
-    return {host: {part: found.linked for part, found in facts[VERSIONS].items()} for host, facts in seen.items()}
+    return {host: {part: found.linked for part, found in facts[VERSIONS].items()} for host, facts in facts.items()}
 
 
 def kubelet_versions(nodes: Iterable[NodeState]) -> dict[str, Version]:
@@ -128,14 +128,14 @@ def previous_version(versions: skew.Installed, entries: Iterable[JournalEntry]) 
     )
 
 
-def require_etcd_upgrade_path(wanted: Version, seen: Mapping[str, Facts], away: Sequence[str] = ()) -> None:
+def require_etcd_upgrade_path(wanted: Version, facts: Mapping[str, Facts], away: Sequence[str] = ()) -> None:
     """Raise PreflightFailed if etcd would move up or down by more than one minor version. Patches may be skipped.
 
     Its minor version cannot change at all while members are `away`: they would hold back the cluster's version, and
     could not read its data after a downgrade. Source: etcd's documentation, "Upgrading" and "Downgrading".
     """
     versions = {
-        host: facts[ETCD_VERSION]["etcd"].linked for host, facts in seen.items() if "etcd" in facts[ETCD_VERSION]
+        host: facts[ETCD_VERSION]["etcd"].linked for host, facts in facts.items() if "etcd" in facts[ETCD_VERSION]
     }
     wrong = {
         host: version

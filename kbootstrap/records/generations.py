@@ -125,20 +125,20 @@ def parse_history(facts: Facts) -> History | None:
     return None
 
 
-def current_history(seen: Mapping[str, Facts]) -> History | None:
+def current_history(facts: Mapping[str, Facts]) -> History | None:
     """Return the newest copy; without one, what older files tell, with the serial 0. None for a new cluster."""
-    holders = [seen[name] for name in newest_first(seen)]
+    holders = [facts[name] for name in newest_first(facts)]
     return (parse_history(holders[0]) or _reconstruct(holders)) if holders else None
 
 
-def newest_first(seen: Mapping[str, Facts]) -> list[str]:
+def newest_first(facts: Mapping[str, Facts]) -> list[str]:
     """Sort the hosts whose HISTORY_FACTS were read by the age of their history, then of their copy of the inventory."""
 
     def rank(name: str) -> tuple[int, float]:
-        history, copy = parse_history(seen[name]), seen[name].get(StoredInventory(), None)
+        history, copy = parse_history(facts[name]), facts[name].get(StoredInventory(), None)
         return history.serial if history else -1, copy.saved.timestamp() if copy else 0
 
-    return sorted((name for name, facts in seen.items() if HISTORY in facts), key=rank, reverse=True)
+    return sorted((name for name, facts in facts.items() if HISTORY in facts), key=rank, reverse=True)
 
 
 def summarize_copy(facts: Facts) -> Summary | None:

@@ -53,19 +53,19 @@ def history_facts(host: Host) -> Sequence[Fact[Any]]:
     return HISTORY_FACTS if holds_record(host) else ()
 
 
-def inventory_problems(cluster: Cluster, seen: Mapping[str, Facts], request: Request | None = None) -> list[Problem]:
+def inventory_problems(cluster: Cluster, facts: Mapping[str, Facts], request: Request | None = None) -> list[Problem]:
     """Say how the inventory is older than the cluster. What does no harm in the request, or in `up`, is a warning."""
-    history, request = current_history(seen), request or Request(Kind.UP)
+    history, request = current_history(facts), request or Request(Kind.UP)
     if history is None:
         return []
-    unfinished = unfinished_operations(seen)
+    unfinished = unfinished_operations(facts)
     subjects = [one.hosts for one in unfinished if one.kind == Kind.NODE_REMOVE]
     subjects += [request.hosts] if request.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) else []
     summary = summarize(cluster)
-    found = compare(summary, history, seen, {name for names in subjects for name in names})
+    found = compare(summary, history, facts, {name for names in subjects for name in names})
     if not found:
         return []
-    recover = _recover_advice(cluster, seen, found)
+    recover = _recover_advice(cluster, facts, found)
     problems = [*_lacking(cluster, history, found.lacking, request, recover)]
     is_safe = request.kind not in _INSTALLING
     for origin, names in grouped(found.removed, lambda name: _origin(history, name)).items():
@@ -88,11 +88,11 @@ def inventory_problems(cluster: Cluster, seen: Mapping[str, Facts], request: Req
     return problems
 
 
-def compare(summary: Summary, history: History, seen: Mapping[str, Facts], ignored: Collection[str]) -> Comparison:
-    """Compare an inventory with the history. A node that the API does not have, if `seen` shows it, is not lacking."""
+def compare(summary: Summary, history: History, facts: Mapping[str, Facts], ignored: Collection[str]) -> Comparison:
+    """Compare an inventory with the history. A node that the API does not have, if `facts` shows it, is not lacking."""
     now, past = history.current, history.generations
     names = [name for name in differing(summary.hosts, now.hosts) if name not in ignored]
-    view = next(filter(None, (facts.get(ApiState(), None) for facts in seen.values())), None)
+    view = next(filter(None, (facts.get(ApiState(), None) for facts in facts.values())), None)
     nodes = {*now.unrestored, *(node.name for node in view.nodes)} if view else {*names}
     absent = {name: now.hosts[name] for name in names if name not in summary.hosts}
     lacking = {name: one for name, one in absent.items() if name in nodes or not _is_node(one)}
@@ -152,10 +152,10 @@ def _entry(name: str, member: Member) -> str:
     return f"{name}: {{address: {member.address}, roles: [{', '.join(member.roles) or '...'}]}}"
 
 
-def _recover_advice(cluster: Cluster, seen: Mapping[str, Facts], found: Comparison) -> str:
+def _recover_advice(cluster: Cluster, facts: Mapping[str, Facts], found: Comparison) -> str:
     """Return the beginning of a hint, with the command that fetches a better copy; empty if no host has one."""
-    for name in newest_first(seen):
-        copy = summarize_copy(seen[name])
+    for name in newest_first(facts):
+        copy = summarize_copy(facts[name])
         if copy and copy.hosts.keys() >= found.lacking.keys() and copy.hosts.keys().isdisjoint(found.removed):
             return Advice("{} replaces it with the hosts' copy; or ", recover_command(cluster.host(name)))
     return ""

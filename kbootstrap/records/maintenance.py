@@ -26,10 +26,10 @@ def read_record(cluster: Cluster, connections: Mapping[str, Connection]) -> Main
     return readable_record(seen)
 
 
-def readable_record(seen: Mapping[str, Facts]) -> MaintenanceRecord:
+def readable_record(facts: Mapping[str, Facts]) -> MaintenanceRecord:
     """Return the newest copy of the record in the hosts' facts. Raises PreflightFailed if all are damaged."""
-    record = newest_record(seen.values())
-    if not record.serial and (damaged := [name for name, facts in seen.items() if facts[MAINTENANCE] is None]):
+    record = newest_record(facts.values())
+    if not record.serial and (damaged := [name for name, facts in facts.items() if facts[MAINTENANCE] is None]):
         raise PreflightFailed(
             f"cannot tell which hosts are in maintenance: {RECORD_FILE} is damaged on {', '.join(damaged)}",
             hint="delete it there, then run `kbootstrap node drain` again for each host that is in maintenance",
@@ -66,9 +66,9 @@ def _write(cluster: Cluster, connections: Mapping[str, Connection], record: Main
     )
 
 
-def require_in_service(seen: Mapping[str, Facts], names: Collection[str]) -> None:
+def require_in_service(facts: Mapping[str, Facts], names: Collection[str]) -> None:
     """Raise PreflightFailed if one of these hosts is in maintenance, as after a drain that held the lock."""
-    if found := [entry for entry in newest_record(seen.values()).hosts if entry.host in names]:
+    if found := [entry for entry in newest_record(facts.values()).hosts if entry.host in names]:
         raise maintenance_error(found)
 
 

@@ -68,10 +68,10 @@ class RestoreRecord(BaseModel):
         return PurePosixPath(f"before-{self.run}")
 
 
-def read_record(seen: Facts, path: PurePosixPath) -> RestoreRecord | None:
+def read_record(facts: Facts, path: PurePosixPath) -> RestoreRecord | None:
     """Return a host's unfinished restore (IN_PROGRESS) or its last finished one (DONE), if any."""
     with suppress(ValidationError):
-        return RestoreRecord.model_validate_json(seen.get(PathState(path), ABSENT).content)
+        return RestoreRecord.model_validate_json(facts.get(PathState(path), ABSENT).content)
     return None
 
 

@@ -31,12 +31,12 @@ def operation_facts(host: Host) -> Sequence[Fact[Any]]:
     return (RECORD, _JOURNAL, _ROTATION, *RECORD_FACTS) if holds_record(host) else ()
 
 
-def unfinished_operations(seen: Mapping[str, Facts]) -> tuple[Unfinished, ...]:
+def unfinished_operations(facts: Mapping[str, Facts]) -> tuple[Unfinished, ...]:
     """Return the operations that have begun and not ended, in the reverse of the order in which to resume them."""
-    holders = [facts for facts in seen.values() if RECORD in facts]
+    holders = [facts for facts in facts.values() if RECORD in facts]
     record = current_record(holders)
     found = [*(record.operations if record else _from_journal(holders))]
-    for one in committed_operations(seen):
+    for one in committed_operations(facts):
         if not any(is_same_work(one, other) for other in found):
             found.insert(len(found) if one.kind in RESTORES else 0, one)
     return tuple(found)
@@ -47,9 +47,9 @@ def is_same_work(one: Unfinished, other: Unfinished) -> bool:
     return one.kind == other.kind or {one.kind, other.kind} <= RESTORES
 
 
-def committed_operations(seen: Mapping[str, Facts]) -> Iterator[Unfinished]:
+def committed_operations(facts: Mapping[str, Facts]) -> Iterator[Unfinished]:
     """Yield the rotation and the restore that the hosts' own state shows. These cannot be abandoned."""
-    holders = [facts for facts in seen.values() if RECORD in facts]
+    holders = [facts for facts in facts.values() if RECORD in facts]
     with suppress(PkiUnusable):  # each run that needs the keys reports it
         rotation = newest_record({paths.ROTATION: facts.get(_ROTATION, ABSENT).content} for facts in holders)
         if rotation.in_progress and rotation.started:

@@ -20,8 +20,8 @@ class Block(PathStep):
     marker: str
     content: str
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        stat = seen[PathState(self.path)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        stat = facts[PathState(self.path)]
         now, path = stat.followed, self.path.parent / stat.target if stat.destination else self.path
         wanted = self._merge(now.content.decode(errors="surrogateescape")).encode(errors="surrogateescape")
         if wanted == now.content and (now.kind == "file" or not wanted):

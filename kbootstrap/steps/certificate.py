@@ -59,8 +59,8 @@ class Certificate(CertificateStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.cert_path), PathState(self.key_path))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        certificate, key = seen[PathState(self.cert_path)], seen[PathState(self.key_path)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        certificate, key = facts[PathState(self.cert_path)], facts[PathState(self.key_path)]
         reasons = self._defects(certificate.content, key.content)
         if not reasons:
             return self._fix_permissions(certificate, key)

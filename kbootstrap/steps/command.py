@@ -27,8 +27,8 @@ class Command:
     def needs(self) -> Sequence[Fact[Any]]:
         return (Succeeds(self.unless),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
         shown = mask(self.script) if self.shown else ""
         return Change(self.title, self.script, fingerprint("command", self.script), diff=shown, effects=self.effects)

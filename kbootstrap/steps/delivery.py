@@ -24,8 +24,8 @@ class ArtifactFile:
     def needs(self) -> Sequence[Fact[Any]]:
         return (DeliveredState(self.path),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[DeliveredState(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[DeliveredState(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
             return None
         temporary, path = quote(self.path.with_name(f".{self.path.name}.kbootstrap")), quote(self.path)
         note = quote(checksum_path(self.path))

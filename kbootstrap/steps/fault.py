@@ -54,6 +54,6 @@ class _RepairStep:
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def diff(self, seen: Facts, touched: Paths) -> Change:
+    def diff(self, facts: Facts, touched: Paths) -> Change:
         title, script = self.repair.title, self.repair.script
         return Change(title, script, fingerprint("repair", script), diff=self.reason, disrupts=True)

@@ -34,8 +34,8 @@ class File(PathStep):
     summary: str = ""
     """The text that a plan shows instead of a diff when a secret file is updated."""
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[PathState(self.path)]
         same = (now.kind, now.content) == ("file", self.content) and self.path not in touched
         wanted = (self.mode, self.owner, self.group)
         if same and now.permissions == wanted:
@@ -95,8 +95,8 @@ class Directory(PathStep):
     owner: str = "root"
     group: str = "root"
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)].followed
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[PathState(self.path)].followed
         wanted = (self.mode, self.owner, self.group)
         if now.kind == "directory" and now.permissions == wanted:
             return None
@@ -115,8 +115,8 @@ class Link(PathStep):
 
     target: str
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[PathState(self.path)]
         if now.kind == "link" and now.target == self.target:
             return None
         temporary = quote(self.path.with_name(f".{self.path.name}.kbootstrap"))
@@ -135,8 +135,8 @@ class Link(PathStep):
 class Absent(PathStep):
     """A file or empty directory that must not exist. Saved copies of a file with key material are removed too."""
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[PathState(self.path)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[PathState(self.path)]
         if not now.exists:
             return None
         path, copies = quote(self.path), quote(self.path.parent / REPLACED / self.path.name)
@@ -151,5 +151,5 @@ class Absent(PathStep):
 class SharedFile(File):
     """A file that several components need, which a plan writes only for the first. An early phase must have it too."""
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        return None if self.path in touched else File.diff(self, seen, touched)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        return None if self.path in touched else File.diff(self, facts, touched)

@@ -30,9 +30,9 @@ REMOVE_RULES: tuple[Step, ...] = (
 )
 
 
-def recorded_openings(seen: Facts) -> set[Opening]:
+def recorded_openings(facts: Facts) -> set[Opening]:
     """Return the openings that kbootstrap has made on the host."""
-    return parse_openings(seen[RECORD].content.decode(errors="replace"))
+    return parse_openings(facts[RECORD].content.decode(errors="replace"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,13 +44,13 @@ class OpenPorts:
     def needs(self) -> Sequence[Fact[Any]]:
         return FACTS
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        recorded = recorded_openings(seen)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        recorded = recorded_openings(facts)
         wanted = recorded | self.openings
         parts = [
-            _record(seen, wanted, touched),
-            *ufw.changes(seen, wanted, None),
-            *firewalld.changes(seen, wanted, None),
+            _record(facts, wanted, touched),
+            *ufw.changes(facts, wanted, None),
+            *firewalld.changes(facts, wanted, None),
         ]
         title = "open ports in the firewall" if wanted != recorded else "restore kbootstrap's firewall rules"
         return _combine(title, parts, wanted, [f"+ {opening}" for opening in sorted(wanted - recorded)])
@@ -65,18 +65,18 @@ class ClosePorts:
     def needs(self) -> Sequence[Fact[Any]]:
         return FACTS
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        wanted, stale = self.openings, recorded_openings(seen) - self.openings
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        wanted, stale = self.openings, recorded_openings(facts) - self.openings
         if not stale:
             return None
         loaded = wanted | stale
-        parts = [*ufw.changes(seen, wanted, loaded), *firewalld.changes(seen, wanted, loaded)]
+        parts = [*ufw.changes(facts, wanted, loaded), *firewalld.changes(facts, wanted, loaded)]
         lines = [f"- {opening}" for opening in sorted(stale)]
-        return _combine("close ports in the firewall", [*parts, _record(seen, wanted, touched)], wanted, lines)
+        return _combine("close ports in the firewall", [*parts, _record(facts, wanted, touched)], wanted, lines)
 
 
-def _record(seen: Facts, openings: AbstractSet[Opening], touched: Paths) -> Change | None:
-    return File(RECORD.path, "".join(f"{opening}\n" for opening in sorted(openings)).encode()).diff(seen, touched)
+def _record(facts: Facts, openings: AbstractSet[Opening], touched: Paths) -> Change | None:
+    return File(RECORD.path, "".join(f"{opening}\n" for opening in sorted(openings)).encode()).diff(facts, touched)
 
 
 def _combine(title: str, parts: list[Change | None], wanted: AbstractSet[Opening], lines: list[str]) -> Change | None:

@@ -59,9 +59,9 @@ rm -f {" ".join(f"{path} {path}.old" for path in _FILES.values())}"""
 """Shell that deletes the policies. firewalld lists them until its next reload, empty and inactive."""
 
 
-def needs_reload(seen: Facts) -> bool:
+def needs_reload(facts: Facts) -> bool:
     """Whether firewalld runs without the policies, or with policies of which more than the rich rules were edited."""
-    if (policies := seen[POLICIES]) is None:
+    if (policies := facts[POLICIES]) is None:
         return False
     for name, egress in _EGRESS.items():
         wanted = {"priority": str(PRIORITY), "target": "CONTINUE", "ingress-zones": "ANY", "egress-zones": egress}
@@ -71,18 +71,18 @@ def needs_reload(seen: Facts) -> bool:
     return False
 
 
-def changes(seen: Facts, wanted: Collection[Opening], loaded: Collection[Opening] | None) -> Iterator[Change | None]:
+def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Opening] | None) -> Iterator[Change | None]:
     """Yield the changes that save the rules if firewalld is installed, and load them if it is running.
 
     `loaded` is what an earlier change of the plan loads, if there is one.
     """
-    if not seen[_CONFIG].exists and seen[POLICIES] is None:
+    if not facts[_CONFIG].exists and facts[POLICIES] is None:
         return
     for name, path in _FILES.items():
-        yield File(path, _policy(name, wanted).encode()).diff(seen, frozenset() if loaded is None else {path})
-    if (policies := seen[POLICIES]) is None:
+        yield File(path, _policy(name, wanted).encode()).diff(facts, frozenset() if loaded is None else {path})
+    if (policies := facts[POLICIES]) is None:
         return
-    if loaded is None and needs_reload(seen):
+    if loaded is None and needs_reload(facts):
         yield Change("reload firewalld", _RELOAD, "")
         return
     for name in _EGRESS:

@@ -17,8 +17,8 @@ from kbootstrap.steps.step import REPLACED, Change, Paths, fingerprint, quote
 DIRECTORY = STATE_DIR / "host-files"
 
 
-def _recorded(seen: Facts, directory: PurePosixPath) -> list[str]:
-    lines = seen[PathState(directory / "paths")].content.decode(errors="replace").splitlines()
+def _recorded(facts: Facts, directory: PurePosixPath) -> list[str]:
+    lines = facts[PathState(directory / "paths")].content.decode(errors="replace").splitlines()
     return [line for line in dict.fromkeys(lines) if line.startswith("/")]
 
 
@@ -32,9 +32,9 @@ class AcquiredFile:
     def needs(self) -> Sequence[Fact[Any]]:
         return (*self.file.needs(), PathState(self.directory / "paths"))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        path, change = self.file.path, self.file.diff(seen, touched)
-        if change is None and str(path) in _recorded(seen, self.directory):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        path, change = self.file.path, self.file.diff(facts, touched)
+        if change is None and str(path) in _recorded(facts, self.directory):
             return None
         change = change or Change(f"manage {path}", "", fingerprint("manage", path), diff="it has this content already")
         file, saved, record = quote(path), quote(f"{self.directory}/originals{path}"), self.directory / "paths"
@@ -62,8 +62,8 @@ class ReleasedFiles:
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.directory / "paths"),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if not (stale := [path for path in _recorded(seen, self.directory) if path not in self.kept]):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if not (stale := [path for path in _recorded(facts, self.directory) if path not in self.kept]):
             return None
         record = self.directory / "paths"
         script = f"""\

@@ -30,12 +30,12 @@ class Kubeconfig(CertificateStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.path),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        current = parse_credentials(seen[PathState(self.path)].content)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        current = parse_credentials(facts[PathState(self.path)].content)
         if reasons := self._defects(current.certificate, current.key):
             return self._issue(reasons)
         text = self._render(current.certificate, current.key)
-        rewrite = File(self.path, text, self.mode, self.owner, self.group, secret=True).diff(seen, touched)
+        rewrite = File(self.path, text, self.mode, self.owner, self.group, secret=True).diff(facts, touched)
         if rewrite is None:
             return None
         lines = [rewrite.diff]  # masked, so summarize the differences

@@ -44,8 +44,8 @@ class Packages:
     def needs(self) -> Sequence[Fact[Any]]:
         return (InstalledPackages(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        installed = seen[InstalledPackages()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        installed = facts[InstalledPackages()]
         missing = tuple(name for name in self.names if name not in installed)
         if not missing:
             return None
@@ -98,8 +98,8 @@ class InstallModules:
     def needs(self) -> Sequence[Fact[Any]]:
         return (self._present,)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[self._present]:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[self._present]:
             return None
         script = export_script(self.environment) + self.script
         return Change("install the kernel's extra modules", script, fingerprint("modules"), extra_seconds=LOCK_WAIT)
@@ -115,11 +115,11 @@ class InstallUpdates(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Return True: any package may restart a service, or the network."""
         return True
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if not self.updates.is_due:
             return None
         packages = self.updates.packages

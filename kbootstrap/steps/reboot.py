@@ -29,12 +29,12 @@ class Reboot(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (RebootDue(),)
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Return True: rebooting a reachable host is always disruptive."""
         return True
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        due = seen[RebootDue()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        due = facts[RebootDue()]
         if not (self.requested or due.run or due.reasons):
             return None
         return Change(
@@ -56,8 +56,8 @@ class RebootIfNeeded(Reboot):
 
     updating: bool
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        reasons = seen[RebootDue()].reasons
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        reasons = facts[RebootDue()].reasons
         if not (self.updating or reasons):
             return None
         return Change(

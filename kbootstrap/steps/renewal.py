@@ -38,8 +38,8 @@ class RenewedCertificate:
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.path), PathState(self.path.with_suffix(".key")))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        file, key_file = (seen[fact] for fact in self.needs())
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        file, key_file = (facts[fact] for fact in self.needs())
         embedded = parse_credentials(file.content)
         old, key = (embedded.certificate, embedded.key) if embedded.certificate else (file.content, key_file.content)
         actual = next(iter(parse_certificates(old)), None)
@@ -75,14 +75,14 @@ class RestartForCredentials(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (UnitState(self.unit.name, self.unit.inputs), WrittenSinceStart(self.unit.name, self.credentials))
 
-    def serves(self, seen: Facts) -> bool:
-        return self.unit.serves(seen)
+    def serves(self, facts: Facts) -> bool:
+        return self.unit.serves(facts)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         state, written = self.needs()
-        if not seen[state].running or (touched.isdisjoint(self.credentials) and not seen[written]):
+        if not facts[state].running or (touched.isdisjoint(self.credentials) and not facts[written]):
             return None
-        return self.unit.diff(Facts({state: replace(seen[state], enabled="enabled")}), touched)  # do not enable it
+        return self.unit.diff(Facts({state: replace(facts[state], enabled="enabled")}), touched)  # do not enable it
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,9 +95,9 @@ class ReloadedCredentials:
     def needs(self) -> Sequence[Fact[Any]]:
         return self.unit.needs()
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         name, inputs = self.unit.name, self.unit.inputs
-        state = seen[UnitState(name, inputs)]
+        state = facts[UnitState(name, inputs)]
         is_current = state.stamp == state.inputs  # false also after a run that was killed before this step
         if not state.running or (is_current and touched.isdisjoint(inputs)):
             return None

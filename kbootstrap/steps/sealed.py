@@ -27,8 +27,8 @@ class SealedArchive:
     def needs(self) -> Sequence[Fact[Any]]:
         return PathState(self.path), PathState(self.stamp)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[PathState(self.stamp)].content == self._digests(seen[PathState(self.path)].content or b""):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[PathState(self.stamp)].content == self._digests(facts[PathState(self.path)].content or b""):
             return None
         content = seal(self.members, self.recipients)
         files = {self.path: content, self.stamp: self._digests(content)}

@@ -73,7 +73,7 @@ class Step(Protocol):
         """Return the facts that `diff` needs."""
         ...
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         """Return the pending change, or None. `touched` holds the paths written by earlier changes of the plan."""
         ...
 
@@ -84,7 +84,7 @@ class ServingStep(ABC):
     __slots__ = ()
 
     @abstractmethod
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Whether the service that the step manages is already running."""
 
 
@@ -94,8 +94,8 @@ class FollowUpStep(ABC):
     __slots__ = ()
 
     @abstractmethod
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        """Return the facts that `diff` needs beyond `seen`. Called again once they are read, until none remain.
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        """Return the facts that `diff` needs beyond `facts`. Called again once they are read, until none remain.
 
         They come from the Kubernetes API. While that is down, `diff` is called without them.
         """

@@ -34,12 +34,12 @@ class Sysctls:
     def needs(self) -> Sequence[Fact[Any]]:
         return (*self.file.needs(), PathState(self.originals_path), SysctlSettings(), *map(SysctlValue, self.values))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        written = replace(self, values=self._boot_values(seen)).file.diff(seen, touched)
-        lines = (line.partition(" ") for line in seen[PathState(self.originals_path)].content.decode().splitlines())
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        written = replace(self, values=self._boot_values(facts)).file.diff(facts, touched)
+        lines = (line.partition(" ") for line in facts[PathState(self.originals_path)].content.decode().splitlines())
         originals = {key: value for key, _, value in lines if value}
         removed = {key: value for key, value in originals.items() if key not in self.values}
-        now = {key: seen[SysctlValue(key)] for key in self.values}
+        now = {key: facts[SysctlValue(key)] for key in self.values}
         wrong = {
             key: wanted
             for key, wanted in self.values.items()
@@ -47,7 +47,7 @@ class Sysctls:
         }
         if written is None and not wrong and not removed:
             return None
-        ours = seen[PathState(self.path)].content.decode()
+        ours = facts[PathState(self.path)].content.decode()
         unrecorded = (key for key in self.values if key in self.restore_on_removal and key not in originals)
         # Record first: once a parameter is in the file, its value is assumed to be ours.
         script = [self._save_original(key) for key in unrecorded if f"\n-{key} = " not in ours]
@@ -68,10 +68,10 @@ class Sysctls:
             paths=written.paths if written else frozenset(),
         )
 
-    def _boot_values(self, seen: Facts) -> dict[str, str]:
+    def _boot_values(self, facts: Facts) -> dict[str, str]:
         """Return the sysctl values to persist, keeping other files' higher limits: kbootstrap's file loads last."""
         values = dict(self.values)
-        for other in seen[SysctlSettings()]:
+        for other in facts[SysctlSettings()]:
             if other.key in self.at_least & values.keys() and self.accepts(other.key, other.value, values[other.key]):
                 values[other.key] = other.value
         return values

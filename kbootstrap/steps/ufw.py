@@ -54,17 +54,17 @@ NO_BLOCKS = tuple(Block(family.file, _MARKER, "") for family in _FAMILIES)
 UNLOAD = "\n".join(family.unload for family in _FAMILIES)
 
 
-def changes(seen: Facts, wanted: Collection[Opening], loaded: Collection[Opening] | None) -> Iterator[Change | None]:
+def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Opening] | None) -> Iterator[Change | None]:
     """Yield the changes that save the rules if ufw is installed, and load them if it is enabled.
 
     `loaded` is what an earlier change of the plan loads, if there is one.
     """
     for family in _FAMILIES:
-        if not seen[PathState(family.file)].exists:
+        if not facts[PathState(family.file)].exists:
             continue
         rules = _rules([opening for opening in wanted if opening.source.version == family.version])
-        now, jumps = seen[UfwLoaded(family.infix)], [f"-A {jump}" for jump in family.jumps]
-        yield Block(family.file, _MARKER, _table([*rules, *jumps]) if rules else "").diff(seen, frozenset())
+        now, jumps = facts[UfwLoaded(family.infix)], [f"-A {jump}" for jump in family.jumps]
+        yield Block(family.file, _MARKER, _table([*rules, *jumps]) if rules else "").diff(facts, frozenset())
         if not rules:
             if now or (now is not None and any(one.source.version == family.version for one in loaded or ())):
                 yield Change(f"remove the IPv{family.version} rules from ufw", family.unload, "")

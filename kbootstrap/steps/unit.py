@@ -42,12 +42,12 @@ class Unit(ServingStep):
     def _state(self) -> UnitState:
         return UnitState(self.name, self.inputs)
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Whether the unit is running, so that a restart would affect clients."""
-        return seen[self._state()].active == "active"
+        return facts[self._state()].active == "active"
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[self._state()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[self._state()]
         outdated = self._outdated(now, touched)
         reasons = [
             *(() if now.running else (f"is {now.active or 'missing'}",)),
@@ -120,8 +120,8 @@ class UnitAbsent:
     def needs(self) -> Sequence[Fact[Any]]:
         return (UnitState(self.name),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        now = seen[UnitState(self.name)]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        now = facts[UnitState(self.name)]
         if now.active in ("inactive", "failed") and now.enabled not in ("enabled", "enabled-runtime"):
             return None
         return Change(
@@ -145,8 +145,8 @@ class RetiredUnit:
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.file),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if b"kbootstrap" not in seen[PathState(self.file)].content:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if b"kbootstrap" not in facts[PathState(self.file)].content:
             return None
         name, files = self.file.name, " ".join(map(quote, (STAMPS / self.file.name, *self.others)))
         return Change(

@@ -34,18 +34,18 @@ class ReleaseDrift(FollowUpStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (self._stored, Resources())
 
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        lookup = Lookup(seen, self.revision.key.namespace)
-        for item in self._objects(seen) or ():
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(facts, self.revision.key.namespace)
+        for item in self._objects(facts) or ():
             self._repair(lookup, item)
         return lookup.unread
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        key, objects = self.revision.key, self._objects(seen)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        key, objects = self.revision.key, self._objects(facts)
         if objects is None:
             problem = f"the drift of {key} is unknown: the Secret {self.revision.secret} cannot be read"
             return Change(f"check the release {key}", f"tell {quote(problem)}", fingerprint(problem), problem)
-        lookup = Lookup(seen, key.namespace)
+        lookup = Lookup(facts, key.namespace)
         repairs = [repair for item in objects if (repair := self._repair(lookup, item))]
         live = [found for item in objects if (found := lookup.live(item))]
         change = self._change(repairs, live)
@@ -57,10 +57,10 @@ class ReleaseDrift(FollowUpStep):
     def _stored(self) -> StoredRevisions:
         return StoredRevisions((self.revision,))
 
-    def _objects(self, seen: Facts) -> Sequence[Object] | None:
+    def _objects(self, facts: Facts) -> Sequence[Object] | None:
         """The objects in the manifest that Helm stored for this revision, or None if they cannot be read."""
-        content = decode_release(seen[self._stored].get(self.revision, {}))
-        resources = seen[Resources()]
+        content = decode_release(facts[self._stored].get(self.revision, {}))
+        resources = facts[Resources()]
         try:
             return _parse_manifest(content.get("manifest", "")) if content and resources else None
         except InvalidInput:

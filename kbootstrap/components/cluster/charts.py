@@ -159,13 +159,13 @@ class Release(FollowUpStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        lookup = Lookup(seen, self.key.namespace)
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(facts, self.key.namespace)
         self._change(lookup)
         return lookup.unread
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        return self._change(Lookup(seen, self.key.namespace))
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        return self._change(Lookup(facts, self.key.namespace))
 
     def _change(self, lookup: Lookup) -> Change:
         packed, chart = self.packed, self.packed.chart
@@ -258,13 +258,13 @@ class Uninstall(FollowUpStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        lookup = Lookup(seen, self.key.namespace)
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(facts, self.key.namespace)
         self._change(lookup)
         return lookup.unread
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        return self._change(Lookup(seen, self.key.namespace))
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        return self._change(Lookup(facts, self.key.namespace))
 
     def _change(self, lookup: Lookup) -> Change:
         options = f"--namespace={self.key.namespace} --ignore-not-found --wait --timeout={scaled(REMOVAL_SECONDS)}s"

@@ -39,8 +39,8 @@ class Uncordon:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ClusterNodes(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        node = (seen[ClusterNodes()] or {}).get(self.node)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        node = (facts[ClusterNodes()] or {}).get(self.node)
         run = node.annotations.get(CORDONED) if node else None
         if not run:
             return None

@@ -170,9 +170,9 @@ class RetiredCas:
     def needs(self) -> Sequence[Fact[Any]]:
         return (_CONFIG_MAP,)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         cas = {"client-ca-file": self.pki.kubernetes, "requestheader-client-ca-file": self.pki.front_proxy}
-        response = seen[_CONFIG_MAP]
+        response = facts[_CONFIG_MAP]
         found = "".join((response.body.get("data") or {}).get(key, "") for key in cas)
         if response.status == HTTPStatus.OK and not self.pki.rotation.is_retired(found.encode()):
             return None

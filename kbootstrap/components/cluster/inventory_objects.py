@@ -113,9 +113,9 @@ class LastAppliedRecords(ApiList[Mapping[str, LastApplied]]):
         return {item["metadata"]["name"]: _parse_record(item) for item in listed}
 
 
-def _stored_records(seen: Facts) -> Mapping[str, LastApplied]:
+def _stored_records(facts: Facts) -> Mapping[str, LastApplied]:
     """The last-applied records by Secret name. If they are unknown, pruning is left to a later run."""
-    return seen[LastAppliedRecords()] or {}
+    return facts[LastAppliedRecords()] or {}
 
 
 def _parse_record(secret: Object) -> LastApplied:
@@ -173,23 +173,23 @@ class InventoryObjects(FollowUpStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (LastAppliedRecords(), self._live_objects)
 
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        lookup = Lookup(seen)
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(facts)
         self._updates(lookup)
         self._removals(lookup)
         return lookup.unread
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        lookup = Lookup(seen)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        lookup = Lookup(facts)
         updates, removals = self._updates(lookup), self._removals(lookup)
-        change = self._change(seen, updates, removals)
+        change = self._change(facts, updates, removals)
         if change is None or not change.losses:
             return change
         safe = [one for one in updates if not one.loss], [one for one in removals if not one.loss]
         # What is not deleted now stays on record, so that the next plan lists it again.
         pending = grouped((one for one in removals if one.loss), lambda one: one.entry)
         records = [LastApplied(entry, tuple(one.item for one in reversed(ones))) for entry, ones in pending.items()]
-        return replace(change, fallback=self._change(seen, *safe, records))
+        return replace(change, fallback=self._change(facts, *safe, records))
 
     @cached_property
     def _wanted(self) -> Mapping[ObjectKey, tuple[str, Object]]:
@@ -261,19 +261,19 @@ class InventoryObjects(FollowUpStep):
             if lookup.path(one.item) not in wanted and not _is_unlabeled(lookup, one.item)
         ]
 
-    def _dropped(self, seen: Facts) -> list[_Removal]:
-        before = {} if self.only_separate else _recorded(seen)  # the main step prunes
+    def _dropped(self, facts: Facts) -> list[_Removal]:
+        before = {} if self.only_separate else _recorded(facts)  # the main step prunes
         staying = {*self._wanted, *(ObjectKey(*NAMESPACE, "", name) for name in SYSTEM_NAMESPACES | self.namespaces)}
         return [_Removal(key, *before[key]) for key in reversed(before) if key not in staying]
 
-    def _records(self, seen: Facts, pending: Sequence[LastApplied]) -> tuple[list[LastApplied], list[str]]:
+    def _records(self, facts: Facts, pending: Sequence[LastApplied]) -> tuple[list[LastApplied], list[str]]:
         """The last-applied records to write before any object is applied, and the Secrets to delete at the end."""
         if self.only_separate:
             return [], []
         jobs = {
             key: LastApplied(STARTED_JOBS, (item,)) for key, (_, item) in self._wanted.items() if is_expiring_job(item)
         }
-        existing, stored = seen[self._live_objects], _stored_records(seen)
+        existing, stored = facts[self._live_objects], _stored_records(facts)
         live = {key: existing[key] for key in jobs if key in existing}
         started = (jobs[key] for key, job in live.items() if digest_of(job) == digest_of(self._labeled[key]))
         records = {
@@ -283,16 +283,20 @@ class InventoryObjects(FollowUpStep):
         return [one for name, one in records.items() if name not in stored], [*sorted(stored.keys() - current)]
 
     def _change(
-        self, seen: Facts, updates: Sequence[_Update], removals: Sequence[_Removal], pending: Sequence[LastApplied] = ()
+        self,
+        facts: Facts,
+        updates: Sequence[_Update],
+        removals: Sequence[_Removal],
+        pending: Sequence[LastApplied] = (),
     ) -> Change | None:
-        new, old = self._records(seen, pending)
+        new, old = self._records(facts, pending)
         if not (updates or removals or new or old):
             return None
-        kept = [one.key for one in self._dropped(seen) if _is_kept(one.item)]
+        kept = [one.key for one in self._dropped(facts) if _is_kept(one.item)]
         deletions = [one.key for one in removals]
         originals = (fingerprint_text(item) for _, item in self._wanted.values())
         drifted = (one.diff for one in updates if one.is_drift)
-        restarts = token_refreshes({one.key for one in updates if one.is_missing}, seen[self._live_objects].values())
+        restarts = token_refreshes({one.key for one in updates if one.is_missing}, facts[self._live_objects].values())
         diffs = (*(one.diff for one in updates), *(one.diff for one in restarts))
         return Change(
             title=_title(updates, removals, kept),
@@ -304,9 +308,9 @@ class InventoryObjects(FollowUpStep):
         )
 
 
-def _recorded(seen: Facts) -> dict[ObjectKey, tuple[str, Object]]:
+def _recorded(facts: Facts) -> dict[ObjectKey, tuple[str, Object]]:
     """Each object in the last-applied records, with the name of its inventory entry."""
-    records = (one for one in _stored_records(seen).values() if one.entry != STARTED_JOBS)
+    records = (one for one in _stored_records(facts).values() if one.entry != STARTED_JOBS)
     return {ObjectKey.of(item): (one.entry, item) for one in records for item in one.objects}
 
 

@@ -47,9 +47,9 @@ class _Removal:
     def needs(self) -> Sequence[Fact[Any]]:
         return (KubeadmWorkloads(), _HAS_KEYS)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        exists = seen[KubeadmWorkloads()]
-        if not exists.get(self.kind, seen[_HAS_KEYS]):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        exists = facts[KubeadmWorkloads()]
+        if not exists.get(self.kind, facts[_HAS_KEYS]):
             return None
         title = f"delete kubeadm's {self.kind} {_NAMES[self.kind]}{'' if self.kind in exists else ', if it exists'}"
         return Change(title, self.script, fingerprint("kubeadm", self.kind))

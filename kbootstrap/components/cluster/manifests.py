@@ -140,19 +140,19 @@ class Manifests(FollowUpStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (ManagedObjects.of(self.objects), *self.file.needs())
 
-    def follow_up(self, seen: Facts) -> Sequence[Fact[Any]]:
-        lookup = Lookup(seen)
+    def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
+        lookup = Lookup(facts)
         self._compare(lookup)
         return lookup.unread
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        existing = seen[ManagedObjects.of(self.objects)]
-        outdated, repairs = self._compare(Lookup(seen))
-        written = self.file.diff(seen, touched)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        existing = facts[ManagedObjects.of(self.objects)]
+        outdated, repairs = self._compare(Lookup(facts))
+        written = self.file.diff(facts, touched)
         if not (outdated or repairs or written):
             return None
         wanted = {ObjectKey.of(item) for item in self.objects}
-        stale = [key for key in _saved_keys(seen[PathState(self.file.path)].content) if key not in wanted]
+        stale = [key for key in _saved_keys(facts[PathState(self.file.path)].content) if key not in wanted]
         restarts = token_refreshes(wanted - existing.keys(), existing.values())
         apply = (
             *(one.script for one in restarts),

@@ -53,8 +53,8 @@ class Namespaces:
     def needs(self) -> Sequence[Fact[Any]]:
         return tuple(map(_request, self.wanted))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        missing = {name: item for name, item in self.wanted.items() if seen[_request(name)].status != HTTPStatus.OK}
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        missing = {name: item for name, item in self.wanted.items() if facts[_request(name)].status != HTTPStatus.OK}
         if not missing:
             return None
         return Change(

@@ -112,8 +112,8 @@ class NodeLabels:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ClusterNodes(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        nodes = seen[ClusterNodes()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        nodes = facts[ClusterNodes()]
         now = (nodes or {}).get(self.node, NodeMetadata({}, frozenset()))
         labels = {name: value for name, value in self.labels.items() if now.labels.get(name) != value}
         taints = [taint for taint in self.taints if taint not in now.taints]

@@ -124,8 +124,8 @@ class RecreateNode:
     def needs(self) -> Sequence[Fact[Any]]:
         return (SavedNodes(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if self.node not in (seen[SavedNodes()] or ()):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if self.node not in (facts[SavedNodes()] or ()):
             return None
         title = f"register {self.node} again"
         return Change(title, _register_again(self.node), fingerprint(title), diff="a run was interrupted")
@@ -152,8 +152,8 @@ class AssignPodCidrs:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ClusterNodes(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        known = seen[ClusterNodes()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        known = facts[ClusterNodes()]
         subnets = {name: node.pod_cidr for name, node in (known or {}).items() if node.pod_cidr}
         free = free_subnets(self.cluster_cidr, self.prefix, subnets.values())
         due = dict(zip((name for name in self.nodes if name not in subnets), free, strict=False))

@@ -61,7 +61,7 @@ class _Nginx:
 
 
 class _WebhookUnit(Unit):
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """It does not make a host with a dead apiserver look serving: a rollout must repair such a host first."""
         return False
 

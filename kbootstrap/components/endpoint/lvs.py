@@ -42,12 +42,12 @@ class IpvsTable:
     def needs(self) -> Sequence[Fact[Any]]:
         return (VirtualServers(), UnitState(keepalived.UNIT))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[UnitState(keepalived.UNIT)].active != "active":
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[UnitState(keepalived.UNIT)].active != "active":
             return None  # keepalived is about to create it
         if not touched.isdisjoint((keepalived.CONFIG, unit_path(keepalived.UNIT))):
             return self._restart_if_missing()
-        now = next((one for one in seen[VirtualServers()] if one.address == self.wanted.address), None)
+        now = next((one for one in facts[VirtualServers()] if one.address == self.wanted.address), None)
         if now is None or (now.scheduler, now.persistence) != (self.wanted.scheduler, self.wanted.persistence):
             shown = "nothing" if now is None else f"{now.scheduler}, persistence {now.persistence} s"
             return Change(

@@ -26,8 +26,8 @@ class RestoreApiservers:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ProxyUpstreams(SCRIPT),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        out = [server for server in seen[ProxyUpstreams(SCRIPT)] if server.state == "out"]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        out = [server for server in facts[ProxyUpstreams(SCRIPT)] if server.state == "out"]
         if not out:
             return None
         waits = {server.address: 1 if server.address in self.absent else self.seconds for server in out}

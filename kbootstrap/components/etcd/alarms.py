@@ -40,10 +40,10 @@ def disarm_alarms(ctx: HostContext) -> list[Step]:
 
 
 def require_clearable_alarms(
-    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+    cluster: Cluster, connections: Mapping[str, Connection], facts: Mapping[str, Facts]
 ) -> None:
     """Raise PreflightFailed if an etcd member's data has diverged, or its database exceeds the inventory's quota."""
-    refuse_unwritable([*corruption_problems(cluster, connections, seen), *quota_problems(cluster, seen)])
+    refuse_unwritable([*corruption_problems(cluster, connections, facts), *quota_problems(cluster, facts)])
 
 
 def refuse_unwritable(problems: Sequence[Problem]) -> None:
@@ -53,14 +53,14 @@ def refuse_unwritable(problems: Sequence[Problem]) -> None:
 
 
 def corruption_problems(
-    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+    cluster: Cluster, connections: Mapping[str, Connection], facts: Mapping[str, Facts]
 ) -> list[Problem]:
     """Report the cause of a CORRUPT alarm, if there is one."""
-    corrupt = corrupt_members(cluster, connections, seen)
+    corrupt = corrupt_members(cluster, connections, facts)
     return [NO_TRUSTED_MEMBER] if corrupt is None else [divergence_problem(corrupt)] if corrupt else []
 
 
-def quota_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Problem]:
+def quota_problems(cluster: Cluster, facts: Mapping[str, Facts]) -> list[Problem]:
     """Report the databases that do not fit into the inventory's quota."""
     quota = etcd.quota_bytes(cluster)
     return [
@@ -68,26 +68,26 @@ def quota_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Problem]
             f"{name}: etcd's database has {status.db_bytes} bytes, and etcd.quota_bytes is {quota}",
             hint=etcd.quota_hint(status.db_bytes),
         )
-        for name, status in _statuses(cluster, seen).items()
+        for name, status in _statuses(cluster, facts).items()
         if quota and status.db_bytes >= quota * (NOSPACE_THRESHOLD if status.has_alarm(AlarmKind.NOSPACE) else 1)
     ]
 
 
-def has_corrupt_alarm(cluster: Cluster, seen: Mapping[str, Facts]) -> bool:
+def has_corrupt_alarm(cluster: Cluster, facts: Mapping[str, Facts]) -> bool:
     """Whether any etcd member reports a CORRUPT alarm."""
-    return any(status.has_alarm(AlarmKind.CORRUPT) for status in _statuses(cluster, seen).values())
+    return any(status.has_alarm(AlarmKind.CORRUPT) for status in _statuses(cluster, facts).values())
 
 
 def corrupt_members(
-    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]
+    cluster: Cluster, connections: Mapping[str, Connection], facts: Mapping[str, Facts]
 ) -> tuple[str, ...] | None:
     """Return the hosts whose etcd members must be removed to disarm a CORRUPT alarm; None if no member can be trusted.
 
     Contacts the hosts only if there is such an alarm.
     """
-    if not has_corrupt_alarm(cluster, seen):
+    if not has_corrupt_alarm(cluster, facts):
         return ()
-    responding, current = _statuses(cluster, seen), members(cluster, seen)
+    responding, current = _statuses(cluster, facts), members(cluster, facts)
     statuses = {member.host: responding.get(member.host) for member in current}
     hosts = {name: connections[name] for name, status in statuses.items() if status}
     found = (
@@ -111,5 +111,5 @@ def divergence_problem(hosts: Collection[str]) -> Problem:
     )
 
 
-def _statuses(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, MemberStatus]:
-    return {name: status for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
+def _statuses(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, MemberStatus]:
+    return {name: status for name, facts in etcd_facts(cluster, facts).items() if (status := facts[STATUS])}

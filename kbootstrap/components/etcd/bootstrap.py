@@ -45,25 +45,25 @@ _MEMBER_HINT = Advice("{} shows what is wrong with it, and how to replace it", "
 
 
 def joining_hosts(
-    cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str], read: ReadHosts
+    cluster: Cluster, facts: Mapping[str, Facts], wanted: Collection[str], read: ReadHosts
 ) -> frozenset[str]:
-    """Return the `wanted` hosts that join an existing etcd cluster. `seen` has JOIN_FACTS for the run's hosts.
+    """Return the `wanted` hosts that join an existing etcd cluster. `facts` has JOIN_FACTS for the run's hosts.
 
     Empty for a new cluster, which bootstraps all members at once. Raises PreflightFailed if that would replace a
     cluster, or if a member has lost its data: with an empty log under its old identity it could help to elect a
     leader that lacks acknowledged writes.
     """
-    hosts = [host.name for host in cluster.etcd_members if host.name in seen and host.name in wanted]
-    in_progress = {name for name in hosts if seen[name][IS_JOINING]}
-    empty = {name for name in hosts if not seen[name][HAS_DATA]}
-    _require_listed(members(cluster, seen), {*hosts} - empty)
+    hosts = [host.name for host in cluster.etcd_members if host.name in facts and host.name in wanted]
+    in_progress = {name for name in hosts if facts[name][IS_JOINING]}
+    empty = {name for name in hosts if not facts[name][HAS_DATA]}
+    _require_listed(members(cluster, facts), {*hosts} - empty)
     if not empty:
         return frozenset(in_progress)
-    etcd_seen = etcd_facts(cluster, seen)
+    etcd_seen = etcd_facts(cluster, facts)
     if not any(facts[HAS_DATA] and (facts[WAS_MEMBER] or facts[MEMBER_LIST]) for facts in etcd_seen.values()):
-        _require_no_cluster(cluster, seen, empty, read)
+        _require_no_cluster(cluster, facts, empty, read)
         return frozenset(in_progress)
-    members_now = require_members(cluster, seen)
+    members_now = require_members(cluster, facts)
     # Failed members on hosts without the etcd role are removed before any member joins.
     former = {host.name for host in cluster.hosts if not host.is_etcd}
     current = [member for member in members_now if member.is_healthy_voter or member.host not in former]
@@ -91,17 +91,19 @@ def joining_hosts(
     return frozenset(in_progress | new)
 
 
-def _require_no_cluster(cluster: Cluster, seen: Mapping[str, Facts], empty: Collection[str], read: ReadHosts) -> None:
+def _require_no_cluster(
+    cluster: Cluster, facts_by_host: Mapping[str, Facts], empty: Collection[str], read: ReadHosts
+) -> None:
     """Raise PreflightFailed unless the hosts show that no cluster exists which an empty etcd would replace."""
-    unread = [host for host in cluster.hosts if host.name not in seen]
+    unread = [host for host in cluster.hosts if host.name not in facts_by_host]
     workers = [host for host in unread if host.is_only_worker]  # excluded by --limit; they may have had other roles
-    seen = {**seen, **read(workers, (HAS_DATA, IN_USE))}
+    facts_by_host = {**facts_by_host, **read(workers, (HAS_DATA, IN_USE))}
     problems = [
         Problem(f"{host.name}: is unreachable and may have etcd's data", hint="make it reachable, then try again")
         for host in unread
         if not host.is_only_worker
     ]
-    for name, facts in seen.items():
+    for name, facts in facts_by_host.items():
         has_data = facts[HAS_DATA] and not cluster.host(name).is_etcd
         if found := (*([f"{etcd.DATA}/member"] if has_data else []), *facts[IN_USE]):
             problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(found)})"))

@@ -102,7 +102,7 @@ class Promotion:
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def diff(self, seen: Facts, touched: Paths) -> Change:
+    def diff(self, facts: Facts, touched: Paths) -> Change:
         # A learner serves no clients. It must not wait behind other new members, which etcd admits only after it.
         title, digest = "promote the etcd member to voter", fingerprint("command", self.script)
         return Change(title, self.script, digest, diff=self.script, ends_outage=self.is_learner)

@@ -63,11 +63,11 @@ class RemoveMember(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Return True: even a stopped etcd member counts toward quorum, so removals are guarded and one at a time."""
         return True
 
-    def diff(self, seen: Facts, touched: Paths) -> Change:
+    def diff(self, facts: Facts, touched: Paths) -> Change:
         return Change(
             title="remove the etcd member",
             script=inline_script("etcd-leaving", **asdict(self)),
@@ -103,15 +103,17 @@ def _removal(ctx: HostContext) -> list[Step]:
     ]
 
 
-def leaving_members(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collection[str]) -> Leaving:
+def leaving_members(cluster: Cluster, facts: Mapping[str, Facts], wanted: Collection[str]) -> Leaving:
     """Return the hosts that lost the etcd role but still have a member or etcd's files. `wanted` are the run's targets.
 
     Raises CheckFailed without a quorum, and PreflightFailed if the run has only some of the hosts that a move needs.
     """
-    installed = {host.name for host in former_hosts(cluster, seen)}
+    installed = {host.name for host in former_hosts(cluster, facts)}
     others = {host.name for host in cluster.hosts if not host.is_etcd}
-    needs_list = any(seen[name][HAS_DATA] for name in installed)
-    listed = [member for member in (require_members if needs_list else members)(cluster, seen) if member.host in others]
+    needs_list = any(facts[name][HAS_DATA] for name in installed)
+    listed = [
+        member for member in (require_members if needs_list else members)(cluster, facts) if member.host in others
+    ]
     names = {member.host for member in listed}
     needed = names | {host.name for host in (*cluster.control_planes, *cluster.etcd_members)}
     if names and needed & {*wanted} and (missing := sorted(needed - {*wanted})):
@@ -123,12 +125,12 @@ def leaving_members(cluster: Cluster, seen: Mapping[str, Facts], wanted: Collect
     return Leaving(healthy, frozenset(installed | names) - healthy)
 
 
-def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_no_move(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed if etcd is not on the inventory's etcd hosts. For runs that do not move etcd."""
-    old = [host.name for host in former_hosts(cluster, seen) if seen[host.name][HAS_DATA]]
-    new = [host.name for host in cluster.etcd_members if host.name in seen and not seen[host.name][HAS_DATA]]
-    if (old or new) and any(facts[IN_USE] for facts in seen.values()):
-        lost = [member.host for member in members(cluster, seen) if member.condition is MemberState.LOST]
+    old = [host.name for host in former_hosts(cluster, facts) if facts[host.name][HAS_DATA]]
+    new = [host.name for host in cluster.etcd_members if host.name in facts and not facts[host.name][HAS_DATA]]
+    if (old or new) and any(facts[IN_USE] for facts in facts.values()):
+        lost = [member.host for member in members(cluster, facts) if member.condition is MemberState.LOST]
         raise PreflightFailed(
             "etcd is not on the hosts that the inventory names",
             [
@@ -139,9 +141,9 @@ def require_no_move(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
         )
 
 
-def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_same_cluster(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed if the run could point the apiservers at a different etcd cluster."""
-    ids = {name: status.cluster for name, facts in etcd_facts(cluster, seen).items() if (status := facts[STATUS])}
+    ids = {name: status.cluster for name, facts in etcd_facts(cluster, facts).items() if (status := facts[STATUS])}
     clusters = grouped(ids, ids.__getitem__)
     if len(clusters) > 1:
         raise PreflightFailed(
@@ -150,7 +152,7 @@ def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
             hint="`etcdctl get /registry --prefix --count-only -w fields` on a host counts its objects; on the hosts of"
             f" the cluster that you give up: `systemctl disable --now {etcd.UNIT}`; then run the command again",
         )
-    listed, used = member_list(cluster, seen), _servers_in_use(cluster, seen)
+    listed, used = member_list(cluster, facts), _servers_in_use(cluster, facts)
     known = {urlsplit(url).hostname for member in listed for url in (*member.peer_urls, *member.client_urls)}
     known |= {str(cluster.host(name).address) for name in ids}
     if listed and used and not used & known and SERVERS_FLAG not in cluster.settings.kube_apiserver.extra_args:
@@ -161,12 +163,12 @@ def require_same_cluster(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
         )
 
 
-def _servers_in_use(cluster: Cluster, seen: Mapping[str, Facts]) -> set[str]:
+def _servers_in_use(cluster: Cluster, facts: Mapping[str, Facts]) -> set[str]:
     """Return the etcd addresses configured in the apiservers' units."""
     return {
         str(host.address) if (address := urlsplit(url).hostname) == str(etcd.LOOPBACK) else str(address)
         for host in cluster.control_planes
-        if host.name in seen
-        for value in seen[host.name].get(kube_apiserver.FLAGS, {}).get(SERVERS_FLAG, ())
+        if host.name in facts
+        for value in facts[host.name].get(kube_apiserver.FLAGS, {}).get(SERVERS_FLAG, ())
         for url in value.split(",")
     }

@@ -37,21 +37,21 @@ SETTLE_SECONDS = 120.0
 PAUSE_SECONDS = 1.0
 
 
-def former_hosts(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Host]:
+def former_hosts(cluster: Cluster, facts: Mapping[str, Facts]) -> list[Host]:
     """The hosts that have etcd installed but no longer have the etcd role."""
-    return [host for host in cluster.hosts if not host.is_etcd and host.name in seen and seen[host.name][INSTALLED]]
+    return [host for host in cluster.hosts if not host.is_etcd and host.name in facts and facts[host.name][INSTALLED]]
 
 
-def etcd_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Facts]:
+def etcd_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, Facts]:
     """Return the facts of the etcd hosts by name, followed by those of hosts that have etcd but lost the role."""
-    hosts = (*cluster.etcd_members, *former_hosts(cluster, seen))
-    return {host.name: seen[host.name] for host in hosts if host.name in seen}
+    hosts = (*cluster.etcd_members, *former_hosts(cluster, facts))
+    return {host.name: facts[host.name] for host in hosts if host.name in facts}
 
 
-def member_list(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[ListedMember, ...]:
+def member_list(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[ListedMember, ...]:
     """Return etcd's member list; empty without a quorum."""
     return current_list(
-        cluster, {name: (one[STATUS], one[MEMBER_LIST]) for name, one in etcd_facts(cluster, seen).items()}
+        cluster, {name: (one[STATUS], one[MEMBER_LIST]) for name, one in etcd_facts(cluster, facts).items()}
     )
 
 
@@ -68,15 +68,15 @@ def current_list(
     return min(lists, key=lambda one: len({ids[url] for x in one for url in x.peer_urls if url in ids}), default=())
 
 
-def members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member, ...]:
+def members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Member, ...]:
     """Return the members in etcd's list with their state from the hosts' facts; empty without a quorum."""
-    return tuple(_member(cluster, listed, seen) for listed in member_list(cluster, seen))
+    return tuple(_member(cluster, listed, facts) for listed in member_list(cluster, facts))
 
 
-def _member(cluster: Cluster, listed: ListedMember, seen: Mapping[str, Facts]) -> Member:
+def _member(cluster: Cluster, listed: ListedMember, facts_by_host: Mapping[str, Facts]) -> Member:
     host = _host_of(cluster, listed)
     name = host.name if host else listed.name or f"{listed.id:x}"
-    facts = seen.get(name)
+    facts = facts_by_host.get(name)
     status = facts[STATUS] if facts else None
     leads = status is not None and status.leader == listed.id
     return Member(name, _condition(host, listed, facts), listed.learner, leads, listed.id)
@@ -116,9 +116,9 @@ def read_members(cluster: Cluster, connections: Mapping[str, Connection]) -> dic
     return seen
 
 
-def require_members(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Member, ...]:
+def require_members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Member, ...]:
     """Return etcd's members from facts that were already read. Raises CheckFailed if there is no quorum."""
-    found = members(cluster, seen)
+    found = members(cluster, facts)
     if not found:
         raise CheckFailed(
             "no etcd member returned the member list: there is no quorum",

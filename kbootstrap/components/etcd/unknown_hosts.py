@@ -53,16 +53,16 @@ def role_change_hint(name: str) -> str:
     return Advice(text, ("node", "remove", name))
 
 
-def api_nodes(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[NodeState, ...]:
+def api_nodes(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[NodeState, ...]:
     """Return the nodes that the API reports; empty if it is unreachable."""
-    views = (seen[host.name].get(NODES, None) for host in cluster.control_planes if host.name in seen)
+    views = (facts[host.name].get(NODES, None) for host in cluster.control_planes if host.name in facts)
     return next((view.nodes for view in views if view is not None), ())
 
 
-def require_known_members(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_known_members(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed if a member has another address than in the inventory, or the inventory has no quorum."""
-    voters, unknown = voters_and_unknown(cluster, seen)
-    if len(voters) > 1 and (problems := [address_problem(*moved) for moved in moved_members(cluster, seen)]):
+    voters, unknown = voters_and_unknown(cluster, facts)
+    if len(voters) > 1 and (problems := [address_problem(*moved) for moved in moved_members(cluster, facts)]):
         raise PreflightFailed("etcd would lose members whose inventory address differs", problems)
     known = [member for member in voters if member not in unknown]
     if voters and len(known) < quorum(len(voters)):
@@ -74,9 +74,9 @@ def require_known_members(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
         )
 
 
-def require_node_roles(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_node_roles(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed if a node of the cluster has lost the roles that make it one."""
-    nodes = {node.name for node in api_nodes(cluster, seen)}
+    nodes = {node.name for node in api_nodes(cluster, facts)}
     if former := [host.name for host in cluster.hosts if host.name in nodes and not host.is_node]:
         raise PreflightFailed(
             "hosts would keep running pods without a role that makes them nodes",
@@ -84,26 +84,26 @@ def require_node_roles(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
         )
 
 
-def warn_of_unknown_hosts(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+def warn_of_unknown_hosts(cluster: Cluster, facts: Mapping[str, Facts], emit: Sink) -> None:
     """Warn of etcd members and nodes that are not in the inventory, and explain how to remove them."""
-    for host, member in moved_members(cluster, seen):  # a single member's peer URL is unused until another joins
+    for host, member in moved_members(cluster, facts):  # a single member's peer URL is unused until another joins
         update = f"etcdctl member update {member.id:x} --peer-urls={etcd.peer_url(host)}"
         emit(Note(f"its etcd member has a different address; before adding members: {update}", host.name, "warning"))
-    descriptions = _describe_unknown(cluster, voters_and_unknown(cluster, seen)[1], seen)
+    descriptions = _describe_unknown(cluster, voters_and_unknown(cluster, facts)[1], facts)
     for name, what in islice(descriptions.items(), NAMED):
         emit(Note(f"{name} is {what} of the cluster but not in the inventory: {removal_hint(name)}", level="warning"))
     if len(descriptions) > NAMED:
         emit(Note(f"the inventory lacks {len(descriptions) - NAMED} more nodes of the cluster", level="warning"))
 
 
-def moved_members(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[Host, ListedMember]]:
+def moved_members(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[tuple[Host, ListedMember]]:
     """Yield the hosts whose etcd peer address differs from the inventory's, with their members."""
-    listed = member_list(cluster, seen)
+    listed = member_list(cluster, facts)
     addresses = {url for member in listed for url in member.peer_urls}
     for host in cluster.etcd_members:
-        if host.name in seen and seen[host.name][HAS_DATA] and etcd.peer_url(host) not in addresses:
+        if host.name in facts and facts[host.name][HAS_DATA] and etcd.peer_url(host) not in addresses:
             # A running member reports its ID; a stopped one is matched by name.
-            status = seen[host.name][STATUS]
+            status = facts[host.name][STATUS]
             matches = (item for item in listed if (item.id == status.member if status else item.name == host.name))
             if member := next(matches, None):
                 yield host, member
@@ -120,16 +120,16 @@ def address_problem(host: Host, member: ListedMember) -> Problem:
     )
 
 
-def voters_and_unknown(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[list[Member], list[Member]]:
+def voters_and_unknown(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[list[Member], list[Member]]:
     """Return etcd's voting members, and its members whose host is not in the inventory."""
     hosts = {host.name for host in cluster.hosts}
-    current = members(cluster, seen)
+    current = members(cluster, facts)
     voters = [member for member in current if not member.learner]
     return voters, [member for member in current if member.host not in hosts]
 
 
-def _describe_unknown(cluster: Cluster, unknown: Collection[Member], seen: Mapping[str, Facts]) -> dict[str, str]:
+def _describe_unknown(cluster: Cluster, unknown: Collection[Member], facts: Mapping[str, Facts]) -> dict[str, str]:
     """Map each name that the inventory lacks to what it is in the cluster: "an etcd member", "a node" or both."""
-    nodes = {node.name for node in api_nodes(cluster, seen)} - {host.name for host in cluster.nodes}
+    nodes = {node.name for node in api_nodes(cluster, facts)} - {host.name for host in cluster.nodes}
     found = {member.host: "an etcd member" for member in unknown}
     return found | {name: f"{found[name]} and a node" if name in found else "a node" for name in sorted(nodes)}

@@ -28,10 +28,10 @@ class TemplateBlock:
     def needs(self) -> Sequence[Fact[Any]]:
         return (*self.block.needs(), PathState(self.rendered))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        template, rendered = (seen[PathState(path)].followed for path in (self.block.path, self.rendered))
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        template, rendered = (facts[PathState(path)].followed for path in (self.block.path, self.rendered))
         is_used = template.kind == "file" and str(self.block.path).encode() in rendered.content
-        return self.block.diff(seen, touched) if is_used or self.block.marker.encode() in template.content else None
+        return self.block.diff(facts, touched) if is_used or self.block.marker.encode() in template.content else None
 
 
 def host_entries(lines: str) -> list[Step]:

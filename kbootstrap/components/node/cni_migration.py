@@ -41,12 +41,12 @@ class LeaveFlannel(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (USES_FLANNEL,)
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Return True: stopping the node's pods is disruptive, whatever the state of its services."""
         return True
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if not seen[USES_FLANNEL]:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if not facts[USES_FLANNEL]:
             return None
         return Change(
             title="move the node's pods to the other pod network",
@@ -67,12 +67,12 @@ class JoinCilium(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return (USES_FLANNEL, cilium.IS_INSTALLED)
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Whether the node has pods to stop."""
-        return seen[USES_FLANNEL]
+        return facts[USES_FLANNEL]
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[cilium.IS_INSTALLED] and not seen[USES_FLANNEL]:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[cilium.IS_INSTALLED] and not facts[USES_FLANNEL]:
             return None
         leave = (
             f"if {USES_FLANNEL.command}; then\nsystemctl stop {kubelet.UNIT}\n{stop_pods()}\n"

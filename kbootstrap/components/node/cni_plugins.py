@@ -57,8 +57,8 @@ grep -qs {self.sha256} {checksum_path(self.source)} && cmp -s {self.source} {sel
     def needs(self) -> Sequence[Fact[Any]]:
         return (_works(self.path), self._may_stay)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if all(seen[fact] for fact in self.needs()):
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if all(facts[fact] for fact in self.needs()):
             return None
         temporary = self.path.with_name(f".{self.path.name}.kbootstrap")
         script = f"""\

@@ -41,12 +41,12 @@ def _syntax_error(text: str) -> str | None:
 class TomlFile(File):
     """A file that may be formatted in any way. NVIDIA's GPU Operator reformats config.toml at each of its starts."""
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        content = seen[PathState(self.path)].content
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        content = facts[PathState(self.path)].content
         with suppress(ValueError):
             if tomllib.loads(content.decode()) == tomllib.loads(self.content.decode()):
-                return File.diff(replace(self, content=content), seen, touched)
-        change = File.diff(self, seen, touched)
+                return File.diff(replace(self, content=content), facts, touched)
+        change = File.diff(self, facts, touched)
         if change and content and b"kbootstrap" not in content:  # it may have the passwords of registries
             return replace(change, diff="replaces the configuration of another installation")
         return change

@@ -99,8 +99,8 @@ class ImportedImage:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ImportedImages(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        digest, listed = self._digest, seen[ImportedImages()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        digest, listed = self._digest, facts[ImportedImages()]
         now = (listed or {}).get(self.reference)
         if now == Imported(digest, pinned=True):
             return None
@@ -154,8 +154,8 @@ class UnpinUnusedImages:
     def needs(self) -> Sequence[Fact[Any]]:
         return (ImportedImages(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        listed = seen[ImportedImages()]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        listed = facts[ImportedImages()]
         if listed is None:
             return self._decide_on_host()
         others = sorted(

@@ -175,6 +175,6 @@ class _TokenRefresh(Unit):
     def needs(self) -> Sequence[Fact[Any]]:
         return (*Unit.needs(self), self.tokens)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        stale = ("pods have tokens from the old key",) if pods_signed_by(seen[self.tokens], self.old_keys) else ()
-        return Unit.diff(replace(self, faults=(*self.faults, *stale)), seen, touched)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        stale = ("pods have tokens from the old key",) if pods_signed_by(facts[self.tokens], self.old_keys) else ()
+        return Unit.diff(replace(self, faults=(*self.faults, *stale)), facts, touched)

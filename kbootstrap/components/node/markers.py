@@ -22,13 +22,13 @@ MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT)
 MARKER_FACTS = tuple(PathState(marker.path) for marker in MARKERS)
 
 
-def markers_of(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[File, ...]:
+def markers_of(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[File, ...]:
     """Return the markers that at least half of the installed control-plane and etcd hosts have.
 
     A host that was away when a marker was removed therefore does not bring it back.
     """
     keepers = [
-        seen[host.name] for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name in seen
+        facts[host.name] for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name in facts
     ]
 
     def is_kept(marker: File) -> bool:

@@ -60,8 +60,8 @@ class PodNameServers:
     def needs(self) -> Sequence[Fact[Any]]:
         return (Resolver(), PathState(self.path))
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        return self._wanted(seen[Resolver()]).diff(seen, touched)
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        return self._wanted(facts[Resolver()]).diff(facts, touched)
 
     def _wanted(self, lists: ResolverLists) -> File | Link:
         if lists.resolv_conf.serves_pods:

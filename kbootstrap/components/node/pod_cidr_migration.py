@@ -54,11 +54,11 @@ class ResumePods(ServingStep):
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
 
-    def serves(self, seen: Facts) -> bool:
+    def serves(self, facts: Facts) -> bool:
         """Return True: stopping the node's pods is disruptive, whatever the state of its services."""
         return True
 
-    def diff(self, seen: Facts, touched: Paths) -> Change:
+    def diff(self, facts: Facts, touched: Paths) -> Change:
         start = "; ".join(f"until systemctl start {unit}; do sleep 1; done" for unit in self.units)
         return Change(
             title=f"assign the node a subnet of {self.wanted}",

@@ -80,8 +80,8 @@ class PruneRegistries:
     def needs(self) -> Sequence[Fact[Any]]:
         return (RegistryFiles(),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        stale = [path for path in seen[RegistryFiles()] if path not in self.files]
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        stale = [path for path in facts[RegistryFiles()] if path not in self.files]
         if not stale:
             return None
         stale.sort(key=lambda path: path.name == TOML)  # last: after an interruption, it leads to the others

@@ -57,9 +57,9 @@ class PushedImage:
     def _current_digest(self) -> RegistryDigest:
         return RegistryDigest(self.image.name.path, self.image.name.version)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
         name, archive = self.image.name, self.image.archive
-        if seen[self._current_digest()] == self.image.digest:
+        if facts[self._current_digest()] == self.image.digest:
             return None
         login = base64.b64encode(f"{OWN_USER}:{self.password}".encode()).decode()
         config = json.dumps({"auths": {self.registry: {"auth": login}}})

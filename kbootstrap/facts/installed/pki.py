@@ -52,36 +52,36 @@ def pki_facts(host: Host) -> tuple[Fact[Any], ...]:
     return (*map(PathState, files), ClusterRemnants())
 
 
-def key_files(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, dict[PurePosixPath, bytes]]:
-    """Return the contents of the PKI and encryption files of each control-plane host in `seen`, by host and path."""
+def key_files(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, dict[PurePosixPath, bytes]]:
+    """Return the contents of the PKI and encryption files of each control-plane host in `facts`, by host and path."""
     return {
-        host.name: {path: seen[host.name].get(PathState(path), ABSENT).content for path in _CONTROL_PLANE_FILES}
+        host.name: {path: facts[host.name].get(PathState(path), ABSENT).content for path in _CONTROL_PLANE_FILES}
         for host in cluster.control_planes
-        if host.name in seen
+        if host.name in facts
     }
 
 
-def gather_pki(cluster: Cluster, seen: Mapping[str, Facts], now: datetime) -> Pki | None:
+def gather_pki(cluster: Cluster, facts: Mapping[str, Facts], now: datetime) -> Pki | None:
     """Build the cluster's Pki from the facts (see `pki_facts`) of its hosts, keyed by name.
 
     Returns None if no host has key material and there is no sign of a cluster; only then may a new Pki be created.
-    A control-plane or etcd host that is not in `seen` may hold files that the other hosts lack. Raises
+    A control-plane or etcd host that is not in `facts` may hold files that the other hosts lack. Raises
     PkiUnusable, naming hosts and files, if hosts disagree or a file that a cluster may need is missing.
     """
-    files = key_files(cluster, seen)
+    files = key_files(cluster, facts)
     if RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args:
         for host_files in files.values():
             del host_files[paths.RUNNING_ENCRYPTION_CONFIG]
     scan = PkiScan(
         files=files,
-        remnants={name: found for name, facts in seen.items() if (found := facts[ClusterRemnants()])},
+        remnants={name: found for name, facts in facts.items() if (found := facts[ClusterRemnants()])},
         unreachable=tuple(
-            host.name for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name not in seen
+            host.name for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name not in facts
         ),
-        unreachable_apiservers=tuple(host.name for host in cluster.control_planes if host.name not in seen),
+        unreachable_apiservers=tuple(host.name for host in cluster.control_planes if host.name not in facts),
         former_configs={
             name: facts.get(PathState(paths.ENCRYPTION_CONFIG), ABSENT).content
-            for name, facts in seen.items()
+            for name, facts in facts.items()
             if name not in files
         },
     )

@@ -83,9 +83,9 @@ RELEASES = HelmReleases()
 """The fact to gather from a control-plane host."""
 
 
-def known_releases(seen: Mapping[str, Facts]) -> tuple[Revision, ...]:
+def known_releases(facts: Mapping[str, Facts]) -> tuple[Revision, ...]:
     """Return the Helm release revisions from the first host that could read them; empty if there is no API yet."""
-    responses = (facts.get(RELEASES, None) for facts in seen.values())
+    responses = (facts.get(RELEASES, None) for facts in facts.values())
     return next((response for response in responses if response is not None), ())
 
 

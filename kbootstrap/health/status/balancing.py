@@ -47,11 +47,11 @@ def balancing_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield _IPVS
 
 
-def unused_apiservers(cluster: Cluster, seen: Mapping[str, Facts]) -> list[UnusedApiServer]:
+def unused_apiservers(cluster: Cluster, facts_by_host: Mapping[str, Facts]) -> list[UnusedApiServer]:
     """The API servers that proxies do not use, grouped by state."""
     names = {str(host.address): host.name for host in cluster.control_planes}
     groups: dict[tuple[str, str, bool], dict[str, str]] = {}
-    for name, facts in seen.items():
+    for name, facts in facts_by_host.items():
         for server in facts[_PROXIED] if has_proxy(cluster, cluster.host(name)) else ():
             if server.state != "in":
                 key = (names.get(server.address, server.address), server.state, server.reason == RECOVERING)
@@ -62,12 +62,12 @@ def unused_apiservers(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Unuse
     ]
 
 
-def ipvs_entries(cluster: Cluster, seen: Mapping[str, Facts]) -> tuple[Forwarding, ...]:
+def ipvs_entries(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Forwarding, ...]:
     """Return the IPVS entry for the API's VIP on each LVS load balancer that could be read."""
     if cluster.lvs is None:
         return ()
     address = f"{cluster.settings.endpoint.vip}:{cluster.settings.endpoint.port}"
-    tables = {host.name: seen[host.name][_IPVS] for host in cluster.load_balancers if host.name in seen}
+    tables = {host.name: facts[host.name][_IPVS] for host in cluster.load_balancers if host.name in facts}
     return tuple(
         Forwarding(name, address, next((server for server in table if server.address == address), None))
         for name, table in tables.items()

@@ -25,10 +25,10 @@ class KnownRevision:
     source: str
 
 
-def emptied_members(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, KnownRevision]:
+def emptied_members(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, KnownRevision]:
     """Return the hosts whose members have a leader, and yet a revision below a known one. Without one, they may lag."""
     layout = layout_of(cluster)
-    hosts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
+    hosts = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
     members = {name: member for name, facts in hosts.items() if (member := facts[layout.etcd_status])}
     backups = [one for facts in hosts.values() for one in facts.get(BACKUPS, BackupListing()).locations.get(LOCAL, ())]
     emptied = {}

@@ -88,46 +88,46 @@ def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host), _dns_servers(cluster))
 
 
-def further_facts(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+def further_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
     """Return the facts of a second round, for the hosts that need one."""
-    queries = dns_queries(cluster, seen)
+    queries = dns_queries(cluster, facts)
     wanted: dict[str, Sequence[Fact[Any]]] = {
-        name: (*queries.get(name, ()), *credential_facts(cluster.host(name), facts)) for name, facts in seen.items()
+        name: (*queries.get(name, ()), *credential_facts(cluster.host(name), facts)) for name, facts in facts.items()
     }
     return {name: facts for name, facts in wanted.items() if facts}
 
 
-def dns_queries(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
+def dns_queries(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
     """Return the DNS queries for each node that could be read. Only a control-plane host can look up the servers."""
-    queries = next(filter(None, (facts.get(_dns_servers(cluster), None) for facts in seen.values())), None)
-    return {host.name: (queries,) for host in cluster.nodes if host.name in seen} if queries else {}
+    queries = next(filter(None, (facts.get(_dns_servers(cluster), None) for facts in facts.values())), None)
+    return {host.name: (queries,) for host in cluster.nodes if host.name in facts} if queries else {}
 
 
 def _dns_servers(cluster: Cluster) -> DnsServers:
     return DnsServers(api_service_name(cluster.settings.network.domain))
 
 
-def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks:
+def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignChecks:
     """Evaluate the facts of the hosts that could be read."""
     layout = layout_of(cluster)
-    control_planes = {host.name: seen[host.name] for host in cluster.control_planes if host.name in seen}
+    control_planes = {host.name: facts[host.name] for host in cluster.control_planes if host.name in facts}
     expiries = {
         name: [one for one in by_expiry(facts[layout.certificates]) if not one.path.is_relative_to(KUBELET_PKI)]
-        for name, facts in seen.items()
+        for name, facts in facts.items()
     }
     daemon_sets = (facts[NetworkDaemonSets()] for facts in control_planes.values())
-    members = (member for facts in seen.values() for member in facts.get(layout.etcd_members, ()))
+    members = (member for facts in facts.values() for member in facts.get(layout.etcd_members, ()))
     return ForeignChecks(
         tool=layout.tool,
         daemon_sets=next((found for found in daemon_sets if found is not None), None),
         endpoint_host=_endpoint_host(cluster, control_planes),
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
         expiries={name: found[0] for name, found in expiries.items() if found},
-        in_adoption=tuple(name for name, facts in seen.items() if facts[IN_ADOPTION]),
-        dns=_dns_responses(cluster, seen),
+        in_adoption=tuple(name for name, facts in facts.items() if facts[IN_ADOPTION]),
+        dns=_dns_responses(cluster, facts),
         obstacles=[
             obstacle
-            for name, facts in seen.items()
+            for name, facts in facts.items()
             if not facts[IN_ADOPTION]
             for obstacle in restore_obstacles(cluster, cluster.host(name), facts)
         ],
@@ -136,10 +136,10 @@ def foreign_checks(cluster: Cluster, seen: Mapping[str, Facts]) -> ForeignChecks
     )
 
 
-def _dns_responses(cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, tuple[DnsResponse, ...]]:
-    if not (by_node := dns_queries(cluster, seen)):
-        return dict.fromkeys(seen, ())
-    return {name: responses for name, (queries,) in by_node.items() if (responses := seen[name].get(queries, ()))}
+def _dns_responses(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, tuple[DnsResponse, ...]]:
+    if not (by_node := dns_queries(cluster, facts)):
+        return dict.fromkeys(facts, ())
+    return {name: responses for name, (queries,) in by_node.items() if (responses := facts[name].get(queries, ()))}
 
 
 def is_loopback(host: str | None) -> bool:

@@ -126,11 +126,11 @@ def without_drift(cluster: Cluster) -> Facts:
     return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
 
 
-def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Runtime:
+def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Runtime:
     """Derive crash loops, network faults, drift and missing objects from the facts of the hosts that could be read."""
-    faults = data_path_faults(cluster, seen, api.nodes if api else None)
+    faults = data_path_faults(cluster, facts_by_host, api.nodes if api else None)
     hosts = {}
-    for name, facts in seen.items():
+    for name, facts in facts_by_host.items():
         host = cluster.host(name)
         states = {unit: facts[UnitState(unit)] for unit in expected_units(cluster, host)}
         running = {unit for unit, state in states.items() if state.active == "active"}
@@ -155,9 +155,11 @@ def runtime(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) ->
             endpoint6=next((facts[fact] for fact in _endpoint6(cluster) if fact in facts), None),
         )
     objects = MissingObjects(core_objects(cluster))
-    missing = dict.fromkeys(name for facts in seen.values() for name in facts.get(objects, ()))
-    marked = {facts[_FAST].exists for facts in seen.values() if _FAST in facts}
-    return Runtime(hosts, tuple(missing), _diverged(cluster.etcd_members, seen), fast_failover=marked == {True})
+    missing = dict.fromkeys(name for facts in facts_by_host.values() for name in facts.get(objects, ()))
+    marked = {facts[_FAST].exists for facts in facts_by_host.values() if _FAST in facts}
+    return Runtime(
+        hosts, tuple(missing), _diverged(cluster.etcd_members, facts_by_host), fast_failover=marked == {True}
+    )
 
 
 def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
@@ -183,8 +185,8 @@ def _endpoint6(cluster: Cluster) -> list[Health]:
     return [Health(f"https://[{endpoint.vip6}]:{endpoint.port}/readyz", paths.CA_CERTIFICATE)] if endpoint.vip6 else []
 
 
-def _diverged(members: Sequence[Host], seen: Mapping[str, Facts]) -> tuple[str, ...] | None:
-    facts = {host.name: seen.get(host.name, Facts()) for host in members}
+def _diverged(members: Sequence[Host], facts_by_host: Mapping[str, Facts]) -> tuple[str, ...] | None:
+    facts = {host.name: facts_by_host.get(host.name, Facts()) for host in members}
     return diverged_hosts(
         {name: host_facts.get(STATUS, None) for name, host_facts in facts.items()},
         {name: host_facts.get(HASH, None) for name, host_facts in facts.items()},

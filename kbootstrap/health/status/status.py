@@ -290,11 +290,11 @@ def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 
 def build_full_status(
-    cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
+    cluster: Cluster, facts: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
 ) -> Status:
     """Build the cluster's status, including the runtime checks."""
-    status = replace(build_status(cluster, seen, unreachable, now), unfinished=unfinished_operations(seen))
-    return _reader(cluster).with_runtime(status, cluster, seen)
+    status = replace(build_status(cluster, facts, unreachable, now), unfinished=unfinished_operations(facts))
+    return _reader(cluster).with_runtime(status, cluster, facts)
 
 
 class _Reader:
@@ -312,12 +312,12 @@ class _Reader:
     def is_endpoint_for_nodes(self, cluster: Cluster) -> bool:
         return cluster.settings.endpoint.mode == "local"
 
-    def emptied(self, cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
+    def emptied(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
         """kbootstrap's members never start without their data."""
         return {}
 
-    def with_runtime(self, status: Status, cluster: Cluster, seen: Mapping[str, Facts]) -> Status:
-        return replace(status, runtime=runtime(cluster, seen, status.api))
+    def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
+        return replace(status, runtime=runtime(cluster, facts, status.api))
 
 
 class _ForeignReader(_Reader):
@@ -334,13 +334,13 @@ class _ForeignReader(_Reader):
     def is_endpoint_for_nodes(self, cluster: Cluster) -> bool:
         return True
 
-    def emptied(self, cluster: Cluster, seen: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
-        return emptied_members(cluster, seen)
+    def emptied(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, KnownRevision]:
+        return emptied_members(cluster, facts)
 
-    def with_runtime(self, status: Status, cluster: Cluster, seen: Mapping[str, Facts]) -> Status:
+    def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
         if status.emptied:  # such a member lists only itself
             status = replace(status, non_members=(), stale_member_lists=())
-        return replace(status, foreign=foreign_checks(cluster, seen), reboot_reasons={})
+        return replace(status, foreign=foreign_checks(cluster, facts), reboot_reasons={})
 
 
 def _reader(cluster: Cluster) -> _Reader:
@@ -395,50 +395,50 @@ def _health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
 
 
 def build_status(
-    cluster: Cluster, seen: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
+    cluster: Cluster, facts: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
 ) -> Status:
     """Build the cluster's status from the facts of the hosts that responded."""
-    views = (facts[_NODES] for name, facts in seen.items() if cluster.host(name).is_control_plane)
+    views = (facts[_NODES] for name, facts in facts.items() if cluster.host(name).is_control_plane)
     api = next(filter(None, views), None)
     vip, layout = cluster.settings.endpoint.vip, layout_of(cluster)
-    forwarding = ipvs_entries(cluster, seen)
-    runs = merge_runs(entry for facts in seen.values() for entry in parse_entries(facts[_JOURNAL]))
-    locks = [note[1] for facts in seen.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
-    expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in seen.items()}
+    forwarding = ipvs_entries(cluster, facts)
+    runs = merge_runs(entry for facts in facts.values() for entry in parse_entries(facts[_JOURNAL]))
+    locks = [note[1] for facts in facts.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
+    expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in facts.items()}
     cas = [one for found in expiries.values() for one in found if one.path in CA_CERTIFICATES]
-    renewals = [last for facts in seen.values() if (last := facts.get(_RENEWAL, None))]
-    etcd_facts = {host.name: seen[host.name] for host in cluster.etcd_members if host.name in seen}
+    renewals = [last for facts in facts.values() if (last := facts.get(_RENEWAL, None))]
+    etcd_facts = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
     members = {name: facts[layout.etcd_status] for name, facts in etcd_facts.items()}
     backups = {name: facts[BACKUPS] for name, facts in etcd_facts.items() if cluster.settings.backup.on}
     changes = {name: facts[CHANGES] for name, facts in etcd_facts.items() if cluster.settings.backup.continuous}
-    volumes = {name: run for name, facts in seen.items() if (run := facts.get(LastVolumeRun(), None))}
-    drained = {entry.host: entry for entry in newest_record(seen.values()).hosts}
+    volumes = {name: run for name, facts in facts.items() if (run := facts.get(LastVolumeRun(), None))}
+    drained = {entry.host: entry for entry in newest_record(facts.values()).hosts}
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
     lost = [host.name for host in cluster.hosts if host.name in unreachable and host.name not in drained]
     return Status(
         cluster=cluster.name,
         layout=layout,
-        emptied=_reader(cluster).emptied(cluster, seen),
+        emptied=_reader(cluster).emptied(cluster, facts),
         rejoin={host.name: layout.rejoin_advice(cluster, host) for host in cluster.etcd_members},
         version=str(cluster.kubernetes),
         seen_at=now,
         hosts=tuple(host.name for host in cluster.hosts),
         unreachable=unreachable,
         if_lost=lost_host_advice(cluster, lost) if lost else "",
-        endpoint=_endpoint_state(cluster, seen),
+        endpoint=_endpoint_state(cluster, facts),
         vip=str(vip) if vip else None,
-        vip_holders=_holders(cluster, seen, vip) if vip else (),
-        other_vips={str(one): _holders(cluster, seen, one) for one in cluster.with_vips6(cluster.vips) if one != vip},
-        unused_apiservers=(*unused_apiservers(cluster, seen), *unused_by_directors(cluster, forwarding)),
+        vip_holders=_holders(cluster, facts, vip) if vip else (),
+        other_vips={str(one): _holders(cluster, facts, one) for one in cluster.with_vips6(cluster.vips) if one != vip},
+        unused_apiservers=(*unused_apiservers(cluster, facts), *unused_by_directors(cluster, forwarding)),
         forwarding=forwarding,
         members={host.name: members.get(host.name) for host in cluster.etcd_members},
         stale_member_lists=divergent_hosts(
             {name: [member.id for member in facts[layout.etcd_members]] for name, facts in etcd_facts.items()}
         ),
         disks={name: facts[_ETCD_DISK] for name, facts in etcd_facts.items()},
-        daemons=tuple(_daemon_states(cluster, seen, api)),
-        stopped=tuple(_stopped_units(cluster, seen)),
+        daemons=tuple(_daemon_states(cluster, facts, api)),
+        stopped=tuple(_stopped_units(cluster, facts)),
         api=api,
         missing_nodes=tuple(name for name in declared if name not in registered) if api else (),
         non_members=_non_members(cluster, etcd_facts),
@@ -452,33 +452,33 @@ def build_status(
         renewal=max(renewals, key=lambda one: one.at, default=None),
         renewal_timers={
             name: facts[_TIMER_ERROR]
-            for name, facts in seen.items()
+            for name, facts in facts.items()
             if _TIMER_ERROR in facts and facts[layout.state(renewal.TIMER)].loaded
         },
         control_planes=tuple(host.name for host in cluster.control_planes),
         first_ca=min(cas, key=lambda one: one.not_after, default=None),
-        drills={name: mark for name, facts in seen.items() if (mark := facts[_DRILL]) is not None},
+        drills={name: mark for name, facts in facts.items() if (mark := facts[_DRILL]) is not None},
         last_drills=newest_drills(runs),
         last_run=next(iter(runs[-1:]), None),
-        pending_reboots=tuple(name for name, facts in seen.items() if facts[_REBOOT].run),
+        pending_reboots=tuple(name for name, facts in facts.items() if facts[_REBOOT].run),
         lock=next(iter(locks), None),
-        addons=_addons(cluster, seen),
-        claims=next((found for facts in seen.values() if (found := facts.get(_CLAIMS, None)) is not None), None),
-        charts=_charts(cluster, seen),
+        addons=_addons(cluster, facts),
+        claims=next((found for facts in facts.values() if (found := facts.get(_CLAIMS, None)) is not None), None),
+        charts=_charts(cluster, facts),
         maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
-        updates={name: facts[_UPDATES] for name, facts in seen.items() if _UPDATES in facts},
-        reboot_reasons={name: reasons for name, facts in seen.items() if (reasons := facts[_REBOOT].reasons)},
+        updates={name: facts[_UPDATES] for name, facts in facts.items() if _UPDATES in facts},
+        reboot_reasons={name: reasons for name, facts in facts.items() if (reasons := facts[_REBOOT].reasons)},
     )
 
 
-def _holders(cluster: Cluster, seen: Mapping[str, Facts], vip: IpAddress) -> tuple[str, ...]:
+def _holders(cluster: Cluster, facts: Mapping[str, Facts], vip: IpAddress) -> tuple[str, ...]:
     """The hosts that have the VIP, other than as a Service's external IP in kube-proxy's IPVS mode."""
 
     def holds(name: str) -> bool:
-        links = (link for link in seen[name][Identity()].interfaces if link.name != IPVS_LINK)
+        links = (link for link in facts[name][Identity()].interfaces if link.name != IPVS_LINK)
         return any(own.ip == vip for link in links for family in (link.addresses, link.addresses6) for own in family)
 
-    return tuple(host.name for host in cluster.vip_hosts if host.name in seen and holds(host.name))
+    return tuple(host.name for host in cluster.vip_hosts if host.name in facts and holds(host.name))
 
 
 def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:
@@ -493,14 +493,14 @@ def _addon_pods(cluster: Cluster) -> WorkloadReplicas:
     return WorkloadReplicas(tuple(Workload(addon.namespace, name) for addon in addons for name in addon.ready))
 
 
-def _addons(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Replicas | None]:
+def _addons(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, Replicas | None]:
     wanted = _addon_pods(cluster)
-    responses = (seen[host.name][wanted] for host in cluster.control_planes if host.name in seen)
+    responses = (facts[host.name][wanted] for host in cluster.control_planes if host.name in facts)
     pods = next(filter(None, responses), {}) if wanted.workloads else {}
     found: dict[str, Replicas | None] = {}
     for name, addon, *_ in enabled_addons(cluster.settings.addons):
         if addon.service is not None:
-            found[name] = _nodes_with(cluster, addon.service, seen)
+            found[name] = _nodes_with(cluster, addon.service, facts)
             continue
         counts = [pods.get(Workload(addon.namespace, workload)) for workload in addon.ready]
         present = [count for count in counts if count is not None]
@@ -509,14 +509,14 @@ def _addons(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, Replicas |
     return found
 
 
-def _nodes_with(cluster: Cluster, service: str, seen: Mapping[str, Facts]) -> Replicas:
+def _nodes_with(cluster: Cluster, service: str, facts: Mapping[str, Facts]) -> Replicas:
     """Count the nodes that should run a service, and those that do."""
-    running = [node for node in cluster.nodes if node.name in seen and seen[node.name][UnitState(service)].running]
+    running = [node for node in cluster.nodes if node.name in facts and facts[node.name][UnitState(service)].running]
     return Replicas(len(cluster.nodes), len(running))
 
 
-def _charts(cluster: Cluster, seen: Mapping[str, Facts]) -> dict[str, str]:
-    listed = [found for facts in seen.values() if (found := facts.get(_RELEASES, None)) is not None]
+def _charts(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, str]:
+    listed = [found for facts in facts.values() if (found := facts.get(_RELEASES, None)) is not None]
     if not listed:
         return dict.fromkeys(cluster.settings.charts, UNKNOWN)
     states = {key: one.status for key, one in latest_revisions(listed[0]).items()}
@@ -536,9 +536,9 @@ def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str
     return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
 
 
-def _endpoint_state(cluster: Cluster, seen: Mapping[str, Facts]) -> Endpoint:
-    queried = (cluster.host(name) for name in seen)
-    responses = {h.name: seen[h.name][_endpoint(cluster, h)] for h in queried if _can_query_endpoint(cluster, h)}
+def _endpoint_state(cluster: Cluster, facts: Mapping[str, Facts]) -> Endpoint:
+    queried = (cluster.host(name) for name in facts)
+    responses = {h.name: facts[h.name][_endpoint(cluster, h)] for h in queried if _can_query_endpoint(cluster, h)}
     times = [response.seconds for response in responses.values() if response.ok]
     return Endpoint(
         address=f"{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
@@ -553,22 +553,22 @@ def describe_response(response: HealthResult) -> str:
     return "ok" if response.ok else f"HTTP {response.code}" if response.code else response.error or "no response"
 
 
-def _daemon_states(cluster: Cluster, seen: Mapping[str, Facts], api: ApiView | None) -> Iterator[DaemonStatus]:
+def _daemon_states(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Iterator[DaemonStatus]:
     leaders = {lease.name: lease.holder for lease in api.leases} if api else {}
     for unit in CONTROL_PLANE_UNITS:
         holder = leaders.get(_LEASES.get(unit, ""), "").rpartition("_")[0]
         for host in cluster.control_planes:
-            if host.name not in seen:
+            if host.name not in facts_by_host:
                 yield DaemonStatus(host.name, unit, UNKNOWN, None)
                 continue
-            facts = seen[host.name]
+            facts = facts_by_host[host.name]
             leads = bool(holder) and holder == facts[Identity()].hostname
             state, health = facts[layout_of(cluster).state(unit)], facts[_health_checks(cluster, host)[unit]]
             yield DaemonStatus(host.name, unit, state.active, health, leads)
 
 
-def _stopped_units(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[StoppedUnit]:
-    for name, facts in seen.items():
+def _stopped_units(cluster: Cluster, facts_by_host: Mapping[str, Facts]) -> Iterator[StoppedUnit]:
+    for name, facts in facts_by_host.items():
         for daemon in daemons(cluster, cluster.host(name)):
             state = facts[layout_of(cluster).state(daemon.unit)]
             is_expected = not daemon.optional or state.loaded or state.enabled.startswith("masked")

@@ -135,19 +135,19 @@ def _etcd_key(facts: Facts) -> bytes:
     return facts[_ETCD_KEY] or facts[PathState(SAVED_ETCD_KEY)].content or facts[PathState(paths.ETCD_CA_KEY)].content
 
 
-def _findings(cluster: Cluster, seen: Mapping[str, Facts]) -> Findings:
-    control_planes = [seen[host.name] for host in cluster.control_planes]
+def _findings(cluster: Cluster, facts: Mapping[str, Facts]) -> Findings:
+    control_planes = [facts[host.name] for host in cluster.control_planes]
     objects = next(filter(None, (facts[_OBJECTS] for facts in control_planes)), None)
-    members = [member for host in cluster.etcd_members if (member := seen[host.name][KUBEADM.etcd_status])]
+    members = [member for host in cluster.etcd_members if (member := facts[host.name][KUBEADM.etcd_status])]
     if objects is None or not members:
         hint = Advice("if an adoption was interrupted, {} reverts it; else {} shows why", "adopt --undo", "status")
         raise PreflightFailed("the API or etcd does not respond", hint=hint)
     specs = [one.spec for facts in control_planes for one in parse_certificates(facts[_SERVING].content)[:1]]
-    configs = parse_valid({host.name: seen[host.name][_ENCRYPTION] for host in cluster.control_planes})
+    configs = parse_valid({host.name: facts[host.name][_ENCRYPTION] for host in cluster.control_planes})
     writers = (one for config in configs.values() for one in config.providers(SECRETS)[:1])
     return Findings(
         kms=next((one.kms for one in writers if one.kms and one.api_version == "v2"), None),
-        setups={name: facts[HostSetup()] for name, facts in seen.items()},
+        setups={name: facts[HostSetup()] for name, facts in facts.items()},
         objects=objects,
         etcd=str(max(Version.parse(member.version) for member in members)),
         names={str(name) for spec in specs for name in (*spec.names, *spec.addresses)},
@@ -155,16 +155,19 @@ def _findings(cluster: Cluster, seen: Mapping[str, Facts]) -> Findings:
     )
 
 
-def _pki(cluster: Cluster, seen: Mapping[str, Facts]) -> Pki:
+def _pki(cluster: Cluster, facts_by_host: Mapping[str, Facts]) -> Pki:
     """Return the cluster's keys, with the encryption keys of all apiservers. Raises PkiUnusable."""
     files, stored = {}, {}
     for host in cluster.control_planes:
-        facts = seen[host.name]
+        facts = facts_by_host[host.name]
         files[host.name] = {path: facts[PathState(path)].content for path in PKI_PATHS}
         stored[host.name] = files[host.name][paths.ENCRYPTION_CONFIG]
         files[host.name][paths.ENCRYPTION_CONFIG] = facts[_ENCRYPTION] or stored[host.name]
     for name in (host.name for host in (*cluster.control_planes, *cluster.etcd_members)):
-        pair = {paths.ETCD_CA_CERTIFICATE: seen[name][_ETCD_CA], paths.ETCD_CA_KEY: _etcd_key(seen[name])}
+        pair = {
+            paths.ETCD_CA_CERTIFICATE: facts_by_host[name][_ETCD_CA],
+            paths.ETCD_CA_KEY: _etcd_key(facts_by_host[name]),
+        }
         files[name] = files.get(name, {}) | pair
     remnants = dict.fromkeys(files, (str(paths.PKI),))  # never generate a key that is missing
     pki = recover_pki(PkiScan(files, remnants, former_configs=stored), cluster.name, datetime.now(UTC), 1)

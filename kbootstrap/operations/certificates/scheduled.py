@@ -151,26 +151,28 @@ def _require_renewed(cluster: Cluster) -> None:
         raise CheckFailed(message, hint=Advice("{} shows why", "status"))
 
 
-def _drained(seen: Mapping[str, Facts]) -> list[str]:
-    return [entry.host for entry in newest_record(seen.values()).hosts]
+def _drained(facts: Mapping[str, Facts]) -> list[str]:
+    return [entry.host for entry in newest_record(facts.values()).hosts]
 
 
 def _first_facts(host: Host) -> Sequence[Fact[Any]]:
     return (Identity(), _RECORD, *pki_facts(host))
 
 
-def _plan(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]) -> Plan:
+def _plan(cluster: Cluster, connections: Mapping[str, Connection], facts_by_host: Mapping[str, Facts]) -> Plan:
     now = datetime.now(UTC)
-    pki = gather_pki(cluster, seen, now)
+    pki = gather_pki(cluster, facts_by_host, now)
     if pki is None:
         raise PreflightFailed("the hosts have no cluster", hint=Advice("{} ends the schedule", "certs schedule off"))
     # Certificates from a clock that is far ahead would not be valid yet, and those from one far behind not for long.
-    offset = max(seen[host.name][Identity()].clock for host in cluster.control_planes if host.name in seen)
+    offset = max(
+        facts_by_host[host.name][Identity()].clock for host in cluster.control_planes if host.name in facts_by_host
+    )
     if abs(offset := now.timestamp() - offset) > CLOCK_SKEW.total_seconds():
         message = f"this machine's clock differs from the control plane's by {offset:.0f} s"
         raise PreflightFailed(message, hint="synchronize the clocks")
     up = with_batch_settings(builtin_playbook("up"), cluster.settings.upgrades)
-    steps = {name: renewal_steps(cluster, cluster.host(name), seen[name], pki, now) for name in connections}
+    steps = {name: renewal_steps(cluster, cluster.host(name), facts_by_host[name], pki, now) for name in connections}
     used = (phase for phase in up.phases if any(phase.phase in of_host for of_host in steps.values()))
     in_order = {"after": None, "after_all": None, "always": False, "when_changed": ()}
     playbook = Playbook(name="renew", phases=tuple(phase.model_copy(update=in_order) for phase in used))

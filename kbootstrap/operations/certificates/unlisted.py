@@ -16,10 +16,10 @@ def membership_facts(host: Host) -> Sequence[Fact[Any]]:
     return (*MEMBER_FACTS, *((NODES,) if host.is_control_plane else ())) if holds_record(host) else ()
 
 
-def unlisted_hosts(cluster: Cluster, seen: Mapping[str, Facts]) -> list[Problem]:
+def unlisted_hosts(cluster: Cluster, facts: Mapping[str, Facts]) -> list[Problem]:
     """Report the nodes and etcd members that the inventory lacks, as far as the API and etcd respond."""
-    seen = {name: facts for name, facts in seen.items() if holds_record(cluster.host(name))}
-    names = {node.name for node in api_nodes(cluster, seen)} | {member.host for member in members(cluster, seen)}
+    facts = {name: facts for name, facts in facts.items() if holds_record(cluster.host(name))}
+    names = {node.name for node in api_nodes(cluster, facts)} | {member.host for member in members(cluster, facts)}
     return [
         Problem.of(
             name,

@@ -19,17 +19,17 @@ from kbootstrap.operations.runner.run import Run
 
 
 def plan_volumes(
-    run: Run, etcd: ScratchEtcd, at: datetime, selection: BackupSelection | None, seen: Mapping[str, Facts]
+    run: Run, etcd: ScratchEtcd, at: datetime, selection: BackupSelection | None, facts: Mapping[str, Facts]
 ) -> tuple[tuple[VolumeRestore, ...], tuple[str, ...]]:
     """Return the missing directories of local-path volumes, if they are backed up, and warnings about claims.
 
-    `seen` has the facts of the hosts whose API may list the current claims; without any, none are compared.
+    `facts` has the facts of the hosts whose API may list the current claims; without any, none are compared.
     Without a `selection`, there is no key for the volumes' backups.
     """
     cluster, hint = run.cluster, "to restore without volumes, set `backup: {volumes: false}` in the inventory"
     stored = cache(lambda: stored_volumes(etcd.member.client))
     if not (selection and cluster.settings.backup.volumes):
-        return (), _volume_warnings(run, seen, stored)
+        return (), _volume_warnings(run, facts, stored)
     try:
         local = [volume for volume, is_claimed in stored().items() if is_claimed and volume.path]
     except (CommandFailed, ValueError) as error:
@@ -43,7 +43,7 @@ def plan_volumes(
         raise CommandFailed(f"volumes cannot be restored: {error.message}", output=error.output, hint=hint) from error
     missing = tuple(one for one in plan if not one.exists)
     warnings = (
-        *_volume_warnings(run, seen, stored, [one.volume for one in missing]),
+        *_volume_warnings(run, facts, stored, [one.volume for one in missing]),
         *([f"Volumes that keep their current data: {kept}."] if (kept := len(plan) - len(missing)) else []),
         *(one.describe() for one in missing),
         *(
@@ -58,14 +58,14 @@ def plan_volumes(
 
 def _volume_warnings(
     run: Run,
-    seen: Mapping[str, Facts],
+    facts: Mapping[str, Facts],
     stored: Callable[[], dict[LocalVolume, bool]],
     restored: Sequence[LocalVolume] = (),
 ) -> tuple[str, ...]:
     """Return warnings about claims created or deleted since the backup, or one warning that the comparison failed."""
-    if not seen:
+    if not facts:
         return ()
-    serving = (name for name, facts in seen.items() if facts.get(RELEASES, None) is not None)
+    serving = (name for name, facts in facts.items() if facts.get(RELEASES, None) is not None)
     host = next(serving, None)
     try:
         live = read_facts(run.connections[host], [ClaimedVolumes()])[ClaimedVolumes()] if host else None

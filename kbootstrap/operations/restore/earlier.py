@@ -115,11 +115,11 @@ def _is_taken_over(run: Run, record: RestoreRecord) -> bool:
     return any(operation.run == record.run for operation in run.taken_over)
 
 
-def _is_halted(run: Run, record: RestoreRecord, seen: Mapping[str, Facts], *, has_moved: bool) -> bool:
+def _is_halted(run: Run, record: RestoreRecord, facts: Mapping[str, Facts], *, has_moved: bool) -> bool:
     """Whether the API has been down since the restore stopped it. Data is moved only after all hosts are fenced."""
-    if any(read_record(facts, DONE) == record for facts in seen.values()):
+    if any(read_record(facts, DONE) == record for facts in facts.values()):
         return False
-    hosts = [facts for name, facts in seen.items() if run.cluster.host(name).is_control_plane]
+    hosts = [facts for name, facts in facts.items() if run.cluster.host(name).is_control_plane]
     marked = [facts for facts in hosts if (own := read_record(facts, IN_PROGRESS)) and own.run == record.run]
     return bool(marked) and all(facts[_CANNOT_SERVE] for facts in (marked if has_moved else hosts))
 

@@ -23,7 +23,7 @@ _ENCRYPTION = PathState(paths.ENCRYPTION_CONFIG)
 
 
 def restored_keys(
-    cluster: Cluster, seen: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes], made: datetime
+    cluster: Cluster, facts: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes], made: datetime
 ) -> Pki:
     """Determine the keys that the cluster uses after the restore of a backup that was `made` at that time.
 
@@ -32,7 +32,7 @@ def restored_keys(
     keys belong to another cluster, BackupIncomplete if a key is in neither place, and BackupDamaged if the backup's
     keys are inconsistent.
     """
-    files = key_files(cluster, seen)
+    files = key_files(cluster, facts)
     present = {path for found in files.values() for path, content in found.items() if content.strip()}
     require_complete(present | backup_keys.keys(), "the combined key set of the backup and the hosts")
     on_hosts = parse_valid({host: found[paths.ENCRYPTION_CONFIG] for host, found in files.items()})
@@ -59,9 +59,13 @@ def restored_keys(
     return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
 
 
-def describe_keys(pki: Pki, seen: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes]) -> Iterator[str]:
+def describe_keys(
+    pki: Pki, facts_by_host: Mapping[str, Facts], backup_keys: Mapping[PurePosixPath, bytes]
+) -> Iterator[str]:
     """Say which of the backup's keys come back, if the keys that `restored_keys` chose are not just the hosts' own."""
-    on_hosts = {path for path in PKI_PATHS for facts in seen.values() if facts.get(PathState(path), ABSENT).content}
+    on_hosts = {
+        path for path in PKI_PATHS for facts in facts_by_host.values() if facts.get(PathState(path), ABSENT).content
+    }
     retired = [key for key, (_, private) in PAIRS.items() if pki.rotation.is_retired(backup_keys.get(private, b""))]
     if retired:
         yield f"the backup is from before a rotation of {', '.join(retired)}: the hosts' newer keys stay in use"
@@ -69,7 +73,9 @@ def describe_keys(pki: Pki, seen: Mapping[str, Facts], backup_keys: Mapping[Pure
         yield "its service account token Secrets have invalid tokens: `kbootstrap rotate service-account` renews them"
     if not on_hosts:
         yield "the backup's CAs and keys come back: if they were rotated after a leak, run `kbootstrap rotate all`"
-    elif configs := parse_valid({host: facts.get(_ENCRYPTION, ABSENT).content for host, facts in seen.items()}):
+    elif configs := parse_valid(
+        {host: facts.get(_ENCRYPTION, ABSENT).content for host, facts in facts_by_host.items()}
+    ):
         for key in exclusive_keys(pki.encryption, [*configs.values()]):
             yield f"the encryption key {key} comes back, to read Secrets: `kbootstrap rotate encryption` drops it again"
 

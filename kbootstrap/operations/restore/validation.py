@@ -31,7 +31,7 @@ ETCD_FACTS: tuple[Fact[Any], ...] = (STATUS, HAS_WAL, *SPACES.values())
 
 
 def require_free_space(
-    db_bytes: int, seen: Mapping[str, Facts], cluster: Cluster, data_space: Callable[[Cluster, Host, Facts], DiskSpace]
+    db_bytes: int, facts: Mapping[str, Facts], cluster: Cluster, data_space: Callable[[Cluster, Host, Facts], DiskSpace]
 ) -> None:
     """Raise PreflightFailed unless every etcd host has free space for the database, and etcd's quota too."""
     quota = etcd.quota_bytes(cluster)
@@ -46,8 +46,8 @@ def require_free_space(
     for host in cluster.etcd_members:
         needed: dict[str, int] = {}
         free: dict[str, int] = {}
-        for fact in (data_space(cluster, host, seen[host.name]), SPACES[STAGE]):
-            space = seen[host.name][fact]
+        for fact in (data_space(cluster, host, facts[host.name]), SPACES[STAGE]):
+            space = facts[host.name][fact]
             needed[space.mount] = needed.get(space.mount, SPARE_BYTES) + db_bytes
             free[space.mount] = space.free_bytes
         problems += [
@@ -64,15 +64,15 @@ def require_free_space(
 
 
 def recovery_advice(
-    manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, serves: Callable[[int, int], bool]
+    manifest: Manifest, facts: Mapping[str, Facts], cluster: Cluster, serves: Callable[[int, int], bool]
 ) -> str:
     """Return advice to use `recover` if etcd has no quorum and a member may be newer than the backup; else ""."""
-    states = {host.name: seen[host.name][STATUS] for host in cluster.etcd_members}
+    states = {host.name: facts[host.name][STATUS] for host in cluster.etcd_members}
     leaderless = {name: state for name, state in states.items() if not (state and state.leader)}
     if serves(len(states) - len(leaderless), len(states)):
         return ""
     for name, state in leaderless.items():
-        if state is None and seen[name][HAS_WAL]:
+        if state is None and facts[name][HAS_WAL]:
             newer = "data that may be newer than the backup"
         elif state and (state.revision > manifest.revision or state.cluster != int(manifest.cluster_id or "0", 16)):
             newer = "newer data than the backup"
@@ -93,10 +93,10 @@ class Loss:
     why_unknown: str = ""
 
 
-def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluster, now: datetime) -> Loss:
+def estimate_loss(manifest: Manifest, facts: Mapping[str, Facts], cluster: Cluster, now: datetime) -> Loss:
     """Return what restoring the backup would discard: its age and, if known, the etcd revisions written since."""
     age = manifest.age(now)
-    states = [state for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    states = [state for host in cluster.etcd_members if (state := facts[host.name][STATUS]) is not None]
     if not states:
         return Loss(age, running=False, why_unknown="no etcd member responds")
     if not manifest.cluster_id:
@@ -113,7 +113,7 @@ def estimate_loss(manifest: Manifest, seen: Mapping[str, Facts], cluster: Cluste
     return Loss(age, running=True, revisions=newest.revision - manifest.revision)
 
 
-def revision_bump(revision: int, seen: Mapping[str, Facts], cluster: Cluster) -> int:
+def revision_bump(revision: int, facts: Mapping[str, Facts], cluster: Cluster) -> int:
     """Return what to add to a database's revision so that it exceeds the cluster's, even after earlier restores."""
-    revisions = [state.revision for host in cluster.etcd_members if (state := seen[host.name][STATUS]) is not None]
+    revisions = [state.revision for host in cluster.etcd_members if (state := facts[host.name][STATUS]) is not None]
     return BUMP_REVISION + max(0, max(revisions, default=0) - revision)

@@ -150,11 +150,11 @@ def check_ahead(run: Run, request: PlaybookRequest, wiped: Collection[str]) -> N
         fetch_for_bare_hosts(InstalledArtifacts(cluster, connections, architectures, emit), facts, bare)
 
 
-def warn_of_failed_lists(seen: Mapping[str, Facts], emit: Sink) -> None:
+def warn_of_failed_lists(facts: Mapping[str, Facts], emit: Sink) -> None:
     """Warn about the lists that no host could read. The run goes on, because it may be what repairs the API."""
-    if not any(facts.get(HAS_DATA, False) for facts in seen.values()):
+    if not any(facts.get(HAS_DATA, False) for facts in facts.values()):
         return
-    lists = [(fact.subject, facts[fact]) for facts in seen.values() for fact in facts if isinstance(fact, ApiList)]
+    lists = [(fact.subject, facts[fact]) for facts in facts.values() for fact in facts if isinstance(fact, ApiList)]
     if failed := {subject for subject, _ in lists} - {subject for subject, value in lists if value is not None}:
         text = (
             f"the API did not list {', '.join(sorted(failed))}, so the plan may be incomplete: for example, it keeps"

@@ -30,8 +30,8 @@ class TryFlags:
     def needs(self) -> Sequence[Fact[Any]]:
         return (PathState(self.daemon.current),)
 
-    def diff(self, seen: Facts, touched: Paths) -> Change | None:
-        if seen[PathState(self.daemon.current)].target == self.version:
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        if facts[PathState(self.daemon.current)].target == self.version:
             return None
         [binary] = map(str, self.daemon.files(self.version).values())
         reject = """{ printf '%s\\n' "$output" | tail -n 1 >&2; echo 'correct it in the inventory' >&2; exit 1; }"""

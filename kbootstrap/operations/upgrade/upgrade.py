@@ -211,15 +211,15 @@ def _rollout(run: Run, facts: Mapping[str, Facts], path: UpgradePath, plan: Plan
     )
 
 
-def _absent_versions(run: Run, seen: Mapping[str, Facts], path: UpgradePath) -> skew.Installed:
+def _absent_versions(run: Run, facts: Mapping[str, Facts], path: UpgradePath) -> skew.Installed:
     """Return what the nodes without a connection run.
 
     Raises PreflightFailed if the API cannot tell, unless the run ends an upgrade, which may have stopped the API.
     """
-    absent = [node.name for node in run.cluster.nodes if node.name not in seen]
+    absent = [node.name for node in run.cluster.nodes if node.name not in facts]
     if not absent:
         return {}
-    reported = kubelet_versions(api_nodes(run.cluster, seen))
+    reported = kubelet_versions(api_nodes(run.cluster, facts))
     if not reported:
         unknown = f"cannot tell which version runs on {', '.join(absent)}: the API lists no nodes"
         begun = unfinished_path(run)

@@ -12,17 +12,17 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.model.cluster import Cluster
 
 
-def report_former_settings(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+def report_former_settings(cluster: Cluster, facts: Mapping[str, Facts], emit: Sink) -> None:
     """Emit a note for each former setting: its effect, and the next step of the migration."""
-    _report_timing(cluster, seen, emit)
-    for key, text in (*_manual_migrations(cluster), *_node_migrations(cluster, seen)):
+    _report_timing(cluster, facts, emit)
+    for key, text in (*_manual_migrations(cluster), *_node_migrations(cluster, facts)):
         emit(Note(f"{text} remove `{key}` from the inventory"))
 
 
-def _report_timing(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+def _report_timing(cluster: Cluster, facts: Mapping[str, Facts], emit: Sink) -> None:
     """Offer the fast failover timing to an older cluster, and warn of a grace period that was lowered by hand."""
-    exists = any(facts.get(FLAGS, {}) for facts in seen.values())
-    is_fast = has_fast_failover(cluster, markers_of(cluster, seen) if exists else MARKERS)
+    exists = any(facts.get(FLAGS, {}) for facts in facts.values())
+    is_fast = has_fast_failover(cluster, markers_of(cluster, facts) if exists else MARKERS)
     if not (is_fast or cluster.settings.failover.timing) and len(cluster.nodes) > 1:
         effect = "after a host fails, pods see errors from DNS and Services for up to a minute"
         emit(Note(f"{effect}: `failover: {{timing: fast}}` shortens that, and `timing: upstream` hides this note"))
@@ -56,10 +56,10 @@ def _manual_migrations(cluster: Cluster) -> Iterator[tuple[str, str]]:
         )
 
 
-def _node_migrations(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[tuple[str, str]]:
+def _node_migrations(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[tuple[str, str]]:
     """Yield the inventory key and the progress for each `former_*` setting that `up` migrates from, node by node."""
-    network, nodes = cluster.settings.network, api_nodes(cluster, seen)
-    node_facts = [seen[host.name] for host in cluster.nodes if host.name in seen]
+    network, nodes = cluster.settings.network, api_nodes(cluster, facts)
+    node_facts = [facts[host.name] for host in cluster.nodes if host.name in facts]
     if network.former_cni and len(node_facts) == len(cluster.nodes):
         remaining = sum(facts[USES_FLANNEL] for facts in node_facts)
         yield "network.former_cni", _progress("flannel", remaining, len(node_facts))

@@ -43,11 +43,11 @@ def immutable_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return (ENDPOINT_VIP, *control_plane, *(cni_facts(cluster) if host.is_node else ()))
 
 
-def require_immutable_unchanged(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_immutable_unchanged(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed, listing each immutable setting on which the inventory and the running cluster differ."""
-    conflicts = dict.fromkeys(item for facts in seen.values() for item in _conflicts(cluster, facts))
-    stranded = dict.fromkeys(item for facts in seen.values() for item in stranded_services(cluster, facts))
-    problems = [*pod_cidr_problems(cluster, seen), *conflicts, *stranded]
+    conflicts = dict.fromkeys(item for facts in facts.values() for item in _conflicts(cluster, facts))
+    stranded = dict.fromkeys(item for facts in facts.values() for item in stranded_services(cluster, facts))
+    problems = [*pod_cidr_problems(cluster, facts), *conflicts, *stranded]
     if problems:
         raise PreflightFailed("a running cluster cannot change these settings directly", problems)
 

@@ -37,9 +37,9 @@ def ingress_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return (Ingresses(),) if host == cluster.first_control_plane and settings_of(cluster.settings.addons, ADDON) else ()
 
 
-def warn_of_ingresses(cluster: Cluster, seen: Mapping[str, Facts], emit: Sink) -> None:
+def warn_of_ingresses(cluster: Cluster, facts: Mapping[str, Facts], emit: Sink) -> None:
     """Warn about Ingresses without a class, and about Exact paths that a Prefix path shadows."""
-    ingresses = [item for facts in seen.values() for item in facts.get(Ingresses(), None) or ()]
+    ingresses = [item for facts in facts.values() for item in facts.get(Ingresses(), None) or ()]
     addons = cluster.settings.addons
     classless = [_name(item) for item in ingresses if not _class(item)]
     if classless and getattr(settings_of(addons, ADDON), "default_class", False):

@@ -35,9 +35,9 @@ def issuer_conflicts(cluster: Cluster, flags: Flags) -> Iterator[Problem]:
         yield Problem(f"kube_apiserver.extra_args: pods have tokens for the audience {audiences[0]}", hint=hint)
 
 
-def require_unused_issuers(cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts]) -> None:
+def require_unused_issuers(cluster: Cluster, connections: Mapping[str, Connection], facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed if the inventory drops a former issuer while pods still have its tokens."""
-    dropped = {issuer for facts in seen.values() for issuer in _dropped(cluster, facts.get(FLAGS, {}))}
+    dropped = {issuer for facts in facts.values() for issuer in _dropped(cluster, facts.get(FLAGS, {}))}
     if not dropped:
         return
     nodes = {host.name: connections[host.name] for host in cluster.nodes if host.name in connections}

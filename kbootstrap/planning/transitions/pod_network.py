@@ -34,11 +34,11 @@ _OVERRIDE_HINT = "the CIDR is set in `kube_controller_manager.extra_args`; `netw
 _KEEP_HINT = "keep the CIDR that contains this subnet in `network.former_pods` until `up` has moved the node"
 
 
-def pod_cidr_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[Problem]:
+def pod_cidr_problems(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[Problem]:
     """Yield conflicts between the running pod CIDR and the inventory's. Expanding the CIDR needs no migration."""
     network = cluster.settings.network
     extra_args, allocates = cluster.settings.kube_controller_manager.extra_args, network.allocate_node_cidrs
-    flags = [seen[host.name].get(FLAGS, {}) for host in cluster.control_planes if host.name in seen]
+    flags = [facts[host.name].get(FLAGS, {}) for host in cluster.control_planes if host.name in facts]
     # Without node CIDRs the flag is absent. It is false during a migration, when `up` allocates them.
     running = {of_host.get(ALLOCATE_CIDRS_FLAG) for of_host in flags if of_host}
     if (None if allocates else ("true",)) in running and ALLOCATE_CIDRS_FLAG not in extra_args:
@@ -57,7 +57,7 @@ def pod_cidr_problems(cluster: Cluster, seen: Mapping[str, Facts]) -> Iterator[P
         hint = NEW_CLUSTER_HINT if network.is_dual_stack or network.cni == CILIUM else _MIGRATE_HINT
         yield from (_problem(comma_list(network.pod_cidrs), old, hint.format(was=old)) for old in unknown)
     else:
-        nodes = (node for node in api_nodes(cluster, seen) if node.pod_cidr and not _is_known(cluster, node.pod_cidr))
+        nodes = (node for node in api_nodes(cluster, facts) if node.pod_cidr and not _is_known(cluster, node.pod_cidr))
         yield from (_problem(network.pods, f"{node.pod_cidr} on {node.name}", _KEEP_HINT) for node in nodes)
 
 
@@ -65,14 +65,14 @@ def _problem(new: object, old: str, hint: str) -> Problem:
     return Problem(f"network.pods: {new} in the inventory, {old} in the cluster", hint=hint)
 
 
-def require_updated_controllers(cluster: Cluster, seen: Mapping[str, Facts], plan: Plan) -> None:
+def require_updated_controllers(cluster: Cluster, facts: Mapping[str, Facts], plan: Plan) -> None:
     """Raise PreflightFailed if nodes would change pod CIDR while a controller-manager keeps its old configuration.
 
     A controller-manager that allocates subnets of one CIDR exits if a node has a subnet of another.
     """
     moving = [task.host for task in plan.tasks if task.changes and REREGISTERED in plan.phase(task.phase).guards]
     configured = {task.host for task in plan.tasks}
-    configured |= {name for name, facts in seen.items() if facts.get(FLAGS, {}).get(ALLOCATE_CIDRS_FLAG) == ("false",)}
+    configured |= {name for name, facts in facts.items() if facts.get(FLAGS, {}).get(ALLOCATE_CIDRS_FLAG) == ("false",)}
     outdated = [host.name for host in cluster.control_planes if host.name not in configured]
     if moving and outdated:
         raise PreflightFailed(

@@ -51,9 +51,9 @@ def stranded_services(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
                 yield Problem(f"network.former_services: {old.cidr} has Services: {names}{more}", hint=_RECREATE_HINT)
 
 
-def require_dns_moved(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
+def require_dns_moved(cluster: Cluster, facts: Mapping[str, Facts]) -> None:
     """Raise PreflightFailed until cluster DNS has its address in the new Service CIDR, which kubelets pass to pods."""
-    known = [facts.get(SERVICES, None) for facts in seen.values()]
+    known = [facts.get(SERVICES, None) for facts in facts.values()]
     if cluster.settings.network.former_services and not all(is_migrated(cluster, cidr) for cidr in known if cidr):
         raise PreflightFailed(
             f"the cluster's DNS has no address in {cluster.settings.network.services} yet",
@@ -62,14 +62,14 @@ def require_dns_moved(cluster: Cluster, seen: Mapping[str, Facts]) -> None:
 
 
 def warn_of_node_ports(
-    cluster: Cluster, connections: Mapping[str, Connection], seen: Mapping[str, Facts], emit: Sink
+    cluster: Cluster, connections: Mapping[str, Connection], facts: Mapping[str, Facts], emit: Sink
 ) -> None:
     """Warn about Services with a node port outside `network.node_ports`, while an apiserver still has the old range.
 
     Such ports keep working but cannot be allocated again.
     """
     wanted = cluster.settings.network.node_ports
-    former = [name for name, facts in seen.items() if facts.get(FLAGS, {}).get(FLAG, (wanted,)) != (wanted,)]
+    former = [name for name, facts in facts.items() if facts.get(FLAGS, {}).get(FLAG, (wanted,)) != (wanted,)]
     if not former or FLAG in cluster.settings.kube_apiserver.extra_args:
         return
     first, last = map(int, wanted.split("-"))
