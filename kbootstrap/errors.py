@@ -21,9 +21,9 @@ class Advice(str):
     commands: tuple[Command, ...]
 
     def __new__(cls, text: str, *commands: str | Sequence[str]) -> Self:
-        parsed = tuple(tuple(one.split() if isinstance(one, str) else one) for one in commands)
+        parsed = tuple(tuple(command.split() if isinstance(command, str) else command) for command in commands)
         first, *rest = text.split("{}", len(parsed))
-        shown = (f"`kbootstrap {shlex.join(one)}`{after}" for one, after in zip(parsed, rest, strict=True))
+        shown = (f"`kbootstrap {shlex.join(command)}`{after}" for command, after in zip(parsed, rest, strict=True))
         advice = super().__new__(cls, first + "".join(shown))
         advice.commands = parsed
         return advice

@@ -34,11 +34,11 @@ def get_artifacts(
     run = _Run(settings, cache, emit)
     jobs = jobs_for(wanted, settings.arch, settings.os)
     with translate_os_errors("the cache", cache.root):
-        found = run.cached(jobs)
-    missing = [remaining for job in jobs if (remaining := _uncached(job, found)) is not None]
+        artifacts = run.cached(jobs)
+    missing = [remaining for job in jobs if (remaining := _uncached(job, artifacts)) is not None]
     if missing:
-        found |= run.fill(missing)
-    return found
+        artifacts |= run.fill(missing)
+    return artifacts
 
 
 def get_local_binaries(
@@ -46,8 +46,8 @@ def get_local_binaries(
 ) -> dict[ArtifactRef, Path]:
     """Get binaries that run on this machine, whatever the platform in the settings. Raises ArtifactError."""
     system, arch = local_platform()
-    found = get_artifacts(wanted, replace(settings, os=system, arch=arch), cache, emit)
-    return {ref: artifact.path for ref, artifact in found.items()}
+    artifacts = get_artifacts(wanted, replace(settings, os=system, arch=arch), cache, emit)
+    return {ref: artifact.path for ref, artifact in artifacts.items()}
 
 
 def local_crane(settings: SourceSettings, cache: Cache, emit: Sink) -> Path:
@@ -75,8 +75,8 @@ def jobs_for(wanted: Sequence[ArtifactRef], arch: str, os: str = "linux") -> lis
     ]
 
 
-def _uncached(job: ArtifactJob, found: Mapping[ArtifactRef, Artifact]) -> ArtifactJob | None:
-    names = tuple(name for name in job.names if job.ref(name) not in found)
+def _uncached(job: ArtifactJob, cached: Mapping[ArtifactRef, Artifact]) -> ArtifactJob | None:
+    names = tuple(name for name in job.names if job.ref(name) not in cached)
     return replace(job, names=names) if names else None
 
 
@@ -116,17 +116,17 @@ class _Run:
                 f"not in the cache: {names} (for {system}/{arch})",
                 hint=f"run `{command}` first, or load a bundle that was created with `--arch {arch}`",
             )
-        found: dict[ArtifactRef, Artifact] = {}
+        artifacts: dict[ArtifactRef, Artifact] = {}
         with ThreadPoolExecutor(_JOBS_AT_ONCE, thread_name_prefix="obtain") as pool:
             pending = [pool.submit(self._get, job) for job in jobs]
             try:
                 for done in as_completed(pending):
-                    found |= done.result()
+                    artifacts |= done.result()
             except BaseException:
                 self._stop.set()
                 pool.shutdown(cancel_futures=True)
                 raise
-        return found
+        return artifacts
 
     def _get(self, job: ArtifactJob) -> dict[ArtifactRef, Artifact]:
         name = f"{job.project_name}-{job.version}-{job.os}-{job.arch}"
@@ -135,11 +135,11 @@ class _Run:
             translate_os_errors(job.subject, self.cache.root),
             self.cache.work_directory(name, self.settings.lock_deadline, lambda: self.emit(waiting)) as work,
         ):
-            found = self.cached([job])
-            if remaining := _uncached(job, found):
-                found |= self._provide(remaining, work)
+            artifacts = self.cached([job])
+            if remaining := _uncached(job, artifacts):
+                artifacts |= self._provide(remaining, work)
         self.emit(Progress(job.subject, 1, 1, "steps"))
-        return found
+        return artifacts
 
     def _provide(self, job: ArtifactJob, work: Path) -> dict[ArtifactRef, Artifact]:
         if self.settings.origin is Origin.BUILD:

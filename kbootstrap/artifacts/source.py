@@ -76,8 +76,8 @@ class ArtifactJob:
     @property
     def download(self) -> Download | None:
         """Where the job's files are published; None unless all of them are, for its operating system."""
-        found = {"linux": self.project.download, "darwin": self.project.darwin}.get(self.os)
-        return None if found and found.only and not set(self.names) <= set(found.only) else found
+        download = {"linux": self.project.download, "darwin": self.project.darwin}.get(self.os)
+        return None if download and download.only and not set(self.names) <= set(download.only) else download
 
     def ref(self, name: str) -> ArtifactRef:
         """Return the reference to the job's artifact `name`, in the job's version."""

@@ -25,14 +25,14 @@ def list_backups(cluster: Cluster, emit: Sink) -> Overview:
     with etcd_hosts(cluster, emit) as connections:
         first = next(iter(connections))
         is_fresh = _refresh_targets(cluster, connections[first], emit)
-        seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, CHANGES, STATUS)))
-    found = {name: facts[BACKUPS] for name, facts in seen.items()}
-    members = [facts[STATUS] for facts in seen.values()]
-    changes = {name: facts[CHANGES] for name, facts in seen.items()}
+        by_host = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, CHANGES, STATUS)))
+    backups = {name: facts[BACKUPS] for name, facts in by_host.items()}
+    members = [facts[STATUS] for facts in by_host.values()]
+    changes = {name: facts[CHANGES] for name, facts in by_host.items()}
     if not is_fresh:
-        found[first], changes[first] = list_from_here(cluster, found[first], changes[first], emit)
+        backups[first], changes[first] = list_from_here(cluster, backups[first], changes[first], emit)
     refreshed = first if cluster.settings.backup.targets else None
-    overview = summarize(found, refreshed, members, datetime.now(UTC), changes)
+    overview = summarize(backups, refreshed, members, datetime.now(UTC), changes)
     return replace(overview, volumes=last_volume_runs(cluster, emit))
 
 

@@ -104,23 +104,23 @@ def rehearse(cluster: Cluster, selection: BackupSelection, emit: Sink, on: str |
             emit(Note(f"the result is not recorded, so `backup list` will not show it: {error}", level="warning"))
         return result
 
-    with find_backup(cluster, selection, emit) as found:
+    with find_backup(cluster, selection, emit) as located:
         try:
-            with decrypt_backup(cluster, found, selection, watch, cached=False) as backup:
+            with decrypt_backup(cluster, located, selection, watch, cached=False) as backup:
                 details = _restore_and_read(cluster, backup, selection, on, watch)
         except (BackupDamaged, BackupIncomplete, Unproven) as error:
-            if _is_snapshots_fault(error, failed_phase, found, selection):
-                record(found.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
+            if _is_snapshots_fault(error, failed_phase, located, selection):
+                record(located.fetched, ok=False, error="\n".join(filter(None, (error.message, error.output))))
             raise
-        return record(found.fetched, ok=True, **details)
+        return record(located.fetched, ok=True, **details)
 
 
-def _is_snapshots_fault(error: BackupUnusable, phase: str, found: FoundBackup, selection: BackupSelection) -> bool:
+def _is_snapshots_fault(error: BackupUnusable, phase: str, located: FoundBackup, selection: BackupSelection) -> bool:
     """Whether an error would recur without the changes, and with any --keys."""
     if phase == "keys":
         return isinstance(error, BackupDamaged) and not selection.keys
     if phase in ("apiserver", "objects"):
-        return not (found.chain or selection.keys)
+        return not (located.chain or selection.keys)
     return phase in ("decrypt", "snapshot", "etcd")
 
 
@@ -149,7 +149,7 @@ def _restore_and_read(
 
 def _claimed_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
     try:
-        return [one for one, is_claimed in stored_volumes(etcd.member.client).items() if is_claimed]
+        return [volume for volume, is_claimed in stored_volumes(etcd.member.client).items() if is_claimed]
     except ValueError as error:
         emit(Note(f"the volumes are not checked: {error}", level="warning"))
         return []

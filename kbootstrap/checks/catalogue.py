@@ -300,14 +300,14 @@ def dns_ready(scope: CheckContext) -> Check:
 
 def addons_ready(scope: CheckContext, *, only_apis: bool = False) -> Check:
     """Check that the add-ons are running and their APIServices are available; `only_apis` skips those without any."""
-    addons = (one for one in enabled_addons(scope.cluster.settings.addons) if one.addon.apis or not only_apis)
+    addons = (addon for addon in enabled_addons(scope.cluster.settings.addons) if addon.addon.apis or not only_apis)
     return _workloads_check(scope, "addons-ready", addons)
 
 
 def pod_network_ready(scope: CheckContext) -> Check:
     """Check that a pod network that is an add-on has rolled out. That takes longer with each node."""
     settings = scope.cluster.settings
-    addons = (one for one in enabled_addons(settings.addons) if one.name == settings.network.cni)
+    addons = (addon for addon in enabled_addons(settings.addons) if addon.name == settings.network.cni)
     check = _workloads_check(scope, "pod-network-ready", addons)
     return replace(check, deadline=check.deadline + 20 * len(scope.cluster.nodes))
 

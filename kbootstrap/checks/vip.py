@@ -44,12 +44,12 @@ def has_address(vip: IPv4Address) -> Succeeds:
 
 
 def _needed_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    found: list[Fact[Any]] = [has_address(vip) for vip in cluster.vips]
+    facts: list[Fact[Any]] = [has_address(vip) for vip in cluster.vips]
     if host in cluster.vip_hosts:
-        found.append(STATES)
+        facts.append(STATES)
     if host.is_node and (api := _api_port(cluster)):
-        found.append(PeerPorts((api,)))
-    return found
+        facts.append(PeerPorts((api,)))
+    return facts
 
 
 def _api_port(cluster: Cluster) -> PeerPort | None:

@@ -98,7 +98,8 @@ class DiskScript:
     def files(self) -> list[File]:
         """Write the script."""
         variables = asdict(self) | {
-            f"directory_{one.name}": (one.path, one.daemon, one.unit) for one in self.directories
+            f"directory_{directory.name}": (directory.path, directory.daemon, directory.unit)
+            for directory in self.directories
         }
         del variables["directories"]
         return install_script(SCRIPT, **variables)
@@ -127,7 +128,10 @@ class _Relocation:
 
 def _relocations(ctx: HostContext, directories: Iterable[DataDirectory]) -> list[_Relocation]:
     cluster, host = ctx.cluster, ctx.host
-    return [_Relocation(one, one.placement(cluster, host, ctx.facts), one.disk(cluster, host)) for one in directories]
+    return [
+        _Relocation(directory, directory.placement(cluster, host, ctx.facts), directory.disk(cluster, host))
+        for directory in directories
+    ]
 
 
 def disks(ctx: HostContext) -> list[Step]:

@@ -176,7 +176,7 @@ mkdir -p {REFRESHED.rpartition("/")[0]}; touch {REFRESHED}"""
         return f"{refresh}\n{REPORT_INTERRUPTED}{query_script(options, security_only=security_only)}"
 
     def download_script(self, updates: Sequence[Update]) -> str:
-        wanted = " ".join(quote(f"{one.name}:{one.arch}={one.version}") for one in updates)
+        wanted = " ".join(quote(f"{update.name}:{update.arch}={update.version}") for update in updates)
         return f"cd {UPDATES}; chown _apt . || :\napt-get download -qq {wanted}; chown -R root .\n"
 
     def require_space_script(self, updates: Sequence[Update]) -> str:

@@ -91,7 +91,7 @@ def _query_command(cache: str, mode: str) -> str:
 
 def _upgrade_arguments(updates: Sequence[Update]) -> str:
     """Return dnf's arguments for exactly these updates. It skips the new packages, and adds them as dependencies."""
-    return shlex.join(("upgrade", *(f"{one.name}-{one.version}.{one.arch}" for one in updates)))
+    return shlex.join(("upgrade", *(f"{update.name}-{update.version}.{update.arch}" for update in updates)))
 
 
 class Rhel(Distro):

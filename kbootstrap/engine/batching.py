@@ -34,9 +34,9 @@ def batch_size(serial: int | str, hosts: int) -> int:
 
 def _split(sizes: Sequence[int | str], tasks: Sequence[Task], hosts: int) -> list[list[Task]]:
     """Split tasks into batches of the given sizes, repeating the last size. A batch has only one `Task.group`."""
-    found: list[list[Task]] = []
+    batches: list[list[Task]] = []
     for group in dict.fromkeys(task.group for task in tasks):
         left = (task for task in tasks if task.group == group)
-        while batch := list(islice(left, batch_size(sizes[min(len(found), len(sizes) - 1)], hosts))):
-            found.append(batch)
-    return found
+        while batch := list(islice(left, batch_size(sizes[min(len(batches), len(sizes) - 1)], hosts))):
+            batches.append(batch)
+    return batches

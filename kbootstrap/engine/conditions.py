@@ -20,8 +20,8 @@ def wait_for_condition(
     held = False
     with ThreadPoolExecutor(max(1, len(names))) as pool:
         while True:
-            seen = pool.map(lambda name: read_facts(connections[name], condition.facts[name]), names)
-            failure = condition.evaluate(dict(zip(names, seen, strict=True)))
+            facts = pool.map(lambda name: read_facts(connections[name], condition.facts[name]), names)
+            failure = condition.evaluate(dict(zip(names, facts, strict=True)))
             if (failure is None and held) or (failure is not None and time.monotonic() >= deadline):
                 return failure
             held = failure is None

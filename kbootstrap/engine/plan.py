@@ -58,12 +58,12 @@ class Plan:
     @property
     def restarts(self) -> Mapping[str, tuple[str, ...]]:
         """The hosts on which each change, by title, interrupts a running service. No two are interrupted at once."""
-        found: dict[str, list[str]] = {}
+        by_title: dict[str, list[str]] = {}
         for task in self.tasks:
             for change in task.changes if task.serving else ():
                 if change.disrupts:
-                    found.setdefault(change.title, []).append(task.host)
-        return {title: tuple(hosts) for title, hosts in found.items()}
+                    by_title.setdefault(change.title, []).append(task.host)
+        return {title: tuple(hosts) for title, hosts in by_title.items()}
 
     @property
     def fingerprint(self) -> str:
@@ -134,8 +134,8 @@ def joined(plans: Sequence[Plan]) -> Plan:
 
 def host_steps(playbook: Playbook, steps: Callable[[Phase], Sequence[Step] | None]) -> HostSteps:
     """Collect a host's steps by phase. `steps` returns None for a phase that does not select the host."""
-    found = ((phase.phase, steps(phase)) for phase in playbook.phases)
-    return {name: wanted for name, wanted in found if wanted is not None}
+    phases = ((phase.phase, steps(phase)) for phase in playbook.phases)
+    return {name: wanted for name, wanted in phases if wanted is not None}
 
 
 def needed_facts(steps: HostSteps) -> list[Fact[Any]]:
@@ -199,12 +199,12 @@ def move_hosts_last(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:
 
 def _diff_host(steps: HostSteps, facts: Facts) -> dict[str, tuple[Change, ...]]:
     touched: set[PurePosixPath] = set()
-    found: dict[str, tuple[Change, ...]] = {}
+    by_phase: dict[str, tuple[Change, ...]] = {}
     for phase, wanted in steps.items():
         changes = []
         for step in wanted:
             if (change := step.diff(facts, touched)) is not None:
                 touched |= change.paths
                 changes.append(change)
-        found[phase] = tuple(changes)
-    return found
+        by_phase[phase] = tuple(changes)
+    return by_phase

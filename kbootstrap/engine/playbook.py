@@ -95,16 +95,16 @@ class Playbook(Section):
 
     @model_validator(mode="after")
     def _validate_phases(self) -> "Playbook":
-        seen: set[str] = set()
+        defined: set[str] = set()
         for phase in self.phases:
-            if phase.phase in seen:
+            if phase.phase in defined:
                 raise ValueError(f"the phase {phase.phase!r} is defined twice")
             for needed in (*(phase.after or ()), *(phase.after_all or ())):
-                if needed not in seen:
+                if needed not in defined:
                     raise ValueError(f"phase {phase.phase!r} waits for {needed!r}, which is not an earlier phase")
-            seen.add(phase.phase)
+            defined.add(phase.phase)
         for phase in self.phases:
-            if unknown := [name for name in phase.when_changed if name not in seen]:
+            if unknown := [name for name in phase.when_changed if name not in defined]:
                 raise ValueError(f"phase {phase.phase!r}: when_changed names {unknown[0]!r}, which is not a phase")
         return self
 

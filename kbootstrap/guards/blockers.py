@@ -60,8 +60,8 @@ class Workload:
 def read_pods(api: Connection, nodes: Collection[str]) -> Workload:
     """Read the pods of these nodes, and the webhooks with theirs. Raises CheckFailed if a response is incomplete."""
     on_nodes = PodStates(tuple(map(on_node, sorted(nodes))))
-    seen = read_facts(api, (on_nodes, Webhooks()))
-    pods, webhooks = _known(api, seen, on_nodes), _known(api, seen, Webhooks())
+    facts = read_facts(api, (on_nodes, Webhooks()))
+    pods, webhooks = _known(api, facts, on_nodes), _known(api, facts, Webhooks())
     if webhooks:
         resolved = Webhooks(tuple(sorted({webhook.service for webhook in webhooks})))
         webhooks = _known(api, read_facts(api, (resolved,)), resolved)
@@ -73,9 +73,9 @@ def read_pods(api: Connection, nodes: Collection[str]) -> Workload:
 
 def read_workload(api: Connection, nodes: Collection[str]) -> Workload:
     """Like `read_pods`, with the cluster's PodDisruptionBudgets and unavailable APIServices."""
-    workload, seen = read_pods(api, nodes), read_facts(api, (_BUDGETS, UnavailableServices()))
+    workload, facts = read_pods(api, nodes), read_facts(api, (_BUDGETS, UnavailableServices()))
     return replace(
-        workload, budgets=_known(api, seen, _BUDGETS), dead_services=_known(api, seen, UnavailableServices())
+        workload, budgets=_known(api, facts, _BUDGETS), dead_services=_known(api, facts, UnavailableServices())
     )
 
 
@@ -95,7 +95,7 @@ def wait_for_blockers(check: Callable[[], tuple[Sequence[Problem], Sequence[Prob
     Returns at once if a blocker is permanent.
     """
     permanent, transient = poll(
-        check, TRANSIENT_SECONDS * scale, PAUSE_SECONDS, until=lambda found: found[0] or not found[1]
+        check, TRANSIENT_SECONDS * scale, PAUSE_SECONDS, until=lambda blockers: blockers[0] or not blockers[1]
     )
     return [*permanent, *transient]
 
@@ -164,7 +164,9 @@ def _budgets(budgets: Iterable[DisruptionBudget], pods: Sequence[PodState]) -> I
 def _overlapping_budgets(budgets: Sequence[DisruptionBudget], pods: Sequence[PodState]) -> Iterator[Problem]:
     by_namespace = grouped(budgets, lambda budget: budget.namespace)
     for pod in pods:
-        covering = [f"{one.namespace}/{one.name}" for one in by_namespace.get(pod.namespace, ()) if one.covers(pod)]
+        covering = [
+            f"{budget.namespace}/{budget.name}" for budget in by_namespace.get(pod.namespace, ()) if budget.covers(pod)
+        ]
         if len(covering) > 1 and pod.phase == "Running":
             yield Problem(
                 f"{pod.namespace}/{pod.name} on {pod.node} has several PodDisruptionBudgets: {', '.join(covering)}",

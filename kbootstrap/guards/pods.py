@@ -140,7 +140,9 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
 def open_gates(ctx: GuardContext) -> dict[str, Baseline]:
     """Return, by host, the baselines of the checks that earlier runs have not passed."""
     with _MEMORY:
-        stored = {key: Baseline.model_validate_json(one) for key, one in ctx.memory.items() if key.startswith(BASELINE)}
+        stored = {
+            key: Baseline.model_validate_json(text) for key, text in ctx.memory.items() if key.startswith(BASELINE)
+        }
     return {key.removeprefix(BASELINE): baseline for key, baseline in stored.items() if baseline.run != ctx.run}
 
 

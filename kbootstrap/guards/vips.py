@@ -76,7 +76,7 @@ def _wait_for_takeover(ctx: GuardContext, others: dict[str, Connection]) -> bool
     """Wait until every virtual IP is on one of the other hosts. Return False on timeout."""
 
     def moved() -> bool:
-        seen = on_all(others, lambda _name, host: _held_vips(ctx.cluster.vips, host))
-        return frozenset(ctx.cluster.vips) <= frozenset().union(*seen.values())
+        held = on_all(others, lambda _name, host: _held_vips(ctx.cluster.vips, host))
+        return frozenset(ctx.cluster.vips) <= frozenset().union(*held.values())
 
     return poll(moved, TAKEOVER_SECONDS * ctx.scale, PAUSE_SECONDS)

@@ -84,9 +84,9 @@ def require_healthy_after(
 
 
 def _has_finished_up(cluster: Cluster, connections: Mapping[str, Connection]) -> bool:
-    holders = {name: one for name, one in connections.items() if cluster.host(name).is_control_plane}
-    seen = gather_facts_over(cluster, holders, lambda _host: (_LAST_UP,)).seen
-    return any(facts.get(_LAST_UP, None) is not None for facts in seen.values())
+    holders = {name: connection for name, connection in connections.items() if cluster.host(name).is_control_plane}
+    host_facts = gather_facts_over(cluster, holders, lambda _host: (_LAST_UP,)).seen
+    return any(facts.get(_LAST_UP, None) is not None for facts in host_facts.values())
 
 
 def _require_healthy(
@@ -100,8 +100,8 @@ def _require_healthy(
     is_limited = len(plan_ctx.contexts) < len(cluster.hosts)
 
     def remaining(status: Status, find: Callable[[Status, Settings], list[Problem]] = diagnose) -> list[Problem]:
-        found = (one for one in find(status, cluster.settings) if one.code not in _WARNINGS | _IGNORED)
-        return [one for one in found if not is_limited or one.where in plan_ctx.contexts]
+        problems = (problem for problem in find(status, cluster.settings) if problem.code not in _WARNINGS | _IGNORED)
+        return [problem for problem in problems if not is_limited or problem.where in plan_ctx.contexts]
 
     def except_backups(status: Status) -> list[Problem]:
         backup_problems = set(diagnose_backups(status, cluster.settings))
@@ -120,14 +120,14 @@ def _require_healthy(
         status = _poll_status(cluster, connections, *wait)
     if cluster.settings.backup.continuous and not remaining(status) and _await_first_changes(cluster, connections):
         status = _poll_status(cluster, connections, except_backups, RETRY_SECONDS)
-    for one in diagnose(status, cluster.settings):
-        if one.code in _WARNINGS:
-            emit(Note(f"{one.text} ({one.hint})", level="warning"))
-    found = remaining(status)
+    for finding in diagnose(status, cluster.settings):
+        if finding.code in _WARNINGS:
+            emit(Note(f"{finding.text} ({finding.hint})", level="warning"))
+    unresolved = remaining(status)
     message = "the inventory is applied, but the cluster is not healthy"
-    emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if found else None))
-    if found:
-        raise Unhealthy(message, found)
+    emit(PhaseFinished(PHASE, host, time.monotonic() - began, 0, message if unresolved else None))
+    if unresolved:
+        raise Unhealthy(message, unresolved)
     return status
 
 
@@ -135,12 +135,12 @@ def _await_first_changes(cluster: Cluster, connections: Mapping[str, Connection]
     """Wait until new recorders have saved a change at each location, or lag. Return whether any had yet to."""
     fact, members = (
         backup_program.CHANGES,
-        {name: one for name, one in connections.items() if cluster.host(name).is_etcd},
+        {name: connection for name, connection in connections.items() if cluster.host(name).is_etcd},
     )
 
     def starting() -> list[str]:
-        seen = gather_facts_over(cluster, members, lambda _host: (fact,)).seen
-        return [name for name, facts in seen.items() if facts[fact].is_starting]
+        host_facts = gather_facts_over(cluster, members, lambda _host: (fact,)).seen
+        return [name for name, facts in host_facts.items() if facts[fact].is_starting]
 
     if hosts := starting():
         poll_until_empty(starting, 2 * MAX_LAG_SECONDS, 2 * PAUSE_SECONDS)
@@ -161,14 +161,17 @@ def require_working(cluster: Cluster, connections: Mapping[str, Connection], emi
     with reported_phase(emit, PHASE):
         find = partial(failed_requests, settings=cluster.settings)
         status = _poll_status(cluster, connections, find, WORKING_SECONDS)
-        found, ready = find(status), [one for one in cluster.control_planes if one.name in status.endpoint.responded]
-        if ready and not found and not status.layout.tool:
+        problems, ready = (
+            find(status),
+            [host for host in cluster.control_planes if host.name in status.endpoint.responded],
+        )
+        if ready and not problems and not status.layout.tool:
             seconds = cluster.settings.timeouts.scaled(WORKING_SECONDS)
             with new_service_check(cluster, connections[ready[0].name]) as check:
-                found = poll_until_empty(check, seconds, 3 * PAUSE_SECONDS)
-        if found:
+                problems = poll_until_empty(check, seconds, 3 * PAUSE_SECONDS)
+        if problems:
             hint = Advice("{} shows the causes", "status")
-            raise Unhealthy("the operation is finished, but the API or DNS does not work", found, hint=hint)
+            raise Unhealthy("the operation is finished, but the API or DNS does not work", problems, hint=hint)
 
 
 def _poll_status(
@@ -196,14 +199,14 @@ def _read_status(cluster: Cluster, connections: Mapping[str, Connection], known:
     responses = gather_facts_over(
         cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in known_facts(h.name)]
     )
-    seen = {name: known_facts(name).merged(facts) for name, facts in responses.seen.items()}
-    if queries := further_facts(cluster, seen):
+    host_facts = {name: known_facts(name).merged(facts) for name, facts in responses.seen.items()}
+    if queries := further_facts(cluster, host_facts):
         nodes = {name: connections[name] for name in queries}
         answers = gather_facts_over(cluster, nodes, lambda host: queries[host.name]).seen
-        seen |= {name: seen[name].merged(facts) for name, facts in answers.items()}
+        host_facts |= {name: host_facts[name].merged(facts) for name, facts in answers.items()}
     unread = {host.name: responses.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
-    unread = {name: why for name, why in unread.items() if name not in seen}
-    return replace(build_full_status(cluster, seen, unread, datetime.now(UTC)), lock=None, last_run=None)
+    unread = {name: why for name, why in unread.items() if name not in host_facts}
+    return replace(build_full_status(cluster, host_facts, unread, datetime.now(UTC)), lock=None, last_run=None)
 
 
 def _backups_due(cluster: Cluster, status: Status) -> list[str]:

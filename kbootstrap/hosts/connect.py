@@ -46,12 +46,14 @@ def connect_reachable(
 
     with connect_unidentified(cluster, hosts) as (connections, failures):
         outcomes = on_all(connections, read)
-        found = identify(cluster, {name: one for name, one in outcomes.items() if isinstance(one, Facts)})
-        if strict and found.is_other_cluster:
-            raise refusal(found.mismatches.values())
-        failures |= {name: one for name, one in outcomes.items() if isinstance(one, KbootstrapError)}
-        failures |= {name: as_failure(problem) for name, problem in found.mismatches.items()}
-        yield {name: one for name, one in connections.items() if name not in failures}, failures
+        identified = identify(
+            cluster, {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Facts)}
+        )
+        if strict and identified.is_other_cluster:
+            raise refusal(identified.mismatches.values())
+        failures |= {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
+        failures |= {name: as_failure(problem) for name, problem in identified.mismatches.items()}
+        yield {name: connection for name, connection in connections.items() if name not in failures}, failures
 
 
 @contextmanager

@@ -32,7 +32,9 @@ BACKED_UP_FILES = "`keys.tar` in a backup has the host's files (`kbootstrap manu
 
 
 def _daemons(host: Host) -> list[ConfiguredDaemon]:
-    return [ConfiguredDaemon(one) for one in STATIC_PODS if (host.is_etcd if one == "etcd" else host.is_control_plane)]
+    return [
+        ConfiguredDaemon(name) for name in STATIC_PODS if (host.is_etcd if name == "etcd" else host.is_control_plane)
+    ]
 
 
 def credentials_of(config: DaemonConfig | None) -> list[PathState]:
@@ -56,13 +58,13 @@ def restore_obstacles(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pr
     for copy in (copy for config in configs.values() if config for copy in config.copies):
         yield problem(f"{copy} would keep its static pod running", f"move it out of {MANIFESTS}")
     for file in (file for file in credential_facts(host, facts) if file in facts):
-        expiry = max((one.not_after for one in parse_certificates(facts[file].content)), default=None)
+        expiry = max((certificate.not_after for certificate in parse_certificates(facts[file].content)), default=None)
         if not facts[file].content.strip():
             yield problem(f"{file.path} is missing or empty", f"put it back: {BACKED_UP_FILES}")
         elif expiry and expiry < datetime.now(UTC):
             yield problem(f"{file.path} expired on {expiry:%Y-%m-%d}", layout_of(cluster).renewal_advice(file.path))
     if member := configs.get("etcd"):
-        yield from (problem(*one) for one in _member_problems(cluster, member, facts))
+        yield from (problem(*finding) for finding in _member_problems(cluster, member, facts))
 
 
 def _member_problems(cluster: Cluster, config: DaemonConfig, facts: Facts) -> Iterator[tuple[str, str]]:
@@ -113,5 +115,5 @@ def with_running_versions(cluster: Cluster) -> Cluster:
     hosts = [host for host in cluster.hosts if _daemons(host)]
     with connect_reachable(cluster, hosts, strict=False) as (connections, _):
         status = layout_of(cluster).etcd_status
-        seen = gather_facts_over(cluster, connections, lambda host: (*daemon_facts(host), status)).seen
-    return replace(cluster, kept_versions={name: daemon_versions(cluster, facts) for name, facts in seen.items()})
+        host_facts = gather_facts_over(cluster, connections, lambda host: (*daemon_facts(host), status)).seen
+    return replace(cluster, kept_versions={name: daemon_versions(cluster, facts) for name, facts in host_facts.items()})

@@ -60,22 +60,22 @@ def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambd
         read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
         outcomes = {**failures, **_query_with_timeout(cluster, connections, read)}
         first = without_mismatches(cluster, _answers(outcomes))
-        seen = first.seen
-        more = then(seen)
+        facts = first.seen
+        more = then(facts)
         second = _query_with_timeout(
             cluster,
             {name: connections[name] for name in more},
-            lambda host: seen[host.name].merged(read_facts(host, more[host.name])),
+            lambda host: facts[host.name].merged(read_facts(host, more[host.name])),
         )
-    both = _answers({**seen, **second})
+    both = _answers({**facts, **second})
     return replace(first, seen=both.seen, unread={**first.unread, **both.unread})
 
 
 def without_mismatches(cluster: Cluster, facts: GatheredFacts) -> GatheredFacts:
     """Identify the hosts by their MEMBERSHIP_FACTS, and count those as unread that are other machines."""
-    found = identify(cluster, facts.seen)
-    own = _answers({**facts.seen, **{name: as_failure(problem) for name, problem in found.mismatches.items()}})
-    return GatheredFacts(own.seen, {**facts.unread, **own.unread}, found.identity, found.mismatches)
+    identified = identify(cluster, facts.seen)
+    own = _answers({**facts.seen, **{name: as_failure(problem) for name, problem in identified.mismatches.items()}})
+    return GatheredFacts(own.seen, {**facts.unread, **own.unread}, identified.identity, identified.mismatches)
 
 
 def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
@@ -86,8 +86,10 @@ def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str,
     with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
         read = _query_with_timeout(cluster, connections, _reader(cluster, lambda _host: MEMBERSHIP_FACTS))
         failures |= {name: error for name, error in read.items() if isinstance(error, KbootstrapError)}
-        failures |= {name: as_failure(one) for name, one in identify(cluster, _answers(read).seen).mismatches.items()}
-        own = {name: one for name, one in connections.items() if name not in failures}
+        failures |= {
+            name: as_failure(problem) for name, problem in identify(cluster, _answers(read).seen).mismatches.items()
+        }
+        own = {name: connection for name, connection in connections.items() if name not in failures}
         return {**failures, **_query_with_timeout(cluster, own, query)}
 
 
@@ -108,10 +110,10 @@ def _reader(cluster: Cluster, facts_of: FactsOfHost) -> Callable[[Connection], F
 
 
 def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> GatheredFacts:
-    seen = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Facts)}
+    facts = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Facts)}
     unread = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
     return GatheredFacts(
-        seen, {name: ReadFailure(error.message, error.hint or SSH_HINT) for name, error in unread.items()}
+        facts, {name: ReadFailure(error.message, error.hint or SSH_HINT) for name, error in unread.items()}
     )
 
 

@@ -46,20 +46,26 @@ class Identification:
 def identify(cluster: Cluster, facts: Mapping[str, Facts], renamed_from: str = "") -> Identification:
     """Compare the inventory with the hosts' MEMBERSHIP_FACTS. A bare host matches any inventory."""
     hosts = {host.name: Membership.of(facts[host.name]) for host in cluster.hosts if host.name in facts}
-    installed = {name: one for name, one in hosts.items() if one.cluster_names or one.host_names or one.keys}
+    installed = {
+        name: recorded
+        for name, recorded in hosts.items()
+        if recorded.cluster_names or recorded.host_names or recorded.keys
+    }
     accepted, holders = {cluster.name, renamed_from}, holder_lines(cluster)
-    candidates = {name: one for name, one in installed.items() if accepted & {*(one.cluster_names or accepted)}}
+    candidates = {
+        name: recorded for name, recorded in installed.items() if accepted & {*(recorded.cluster_names or accepted)}
+    }
     references = _references(cluster, candidates)
     mismatches = {}
-    for name, one in installed.items():
-        others = [other for other in references if agreement(one, hosts[other], holders.values()) < 0]
+    for name, membership in installed.items():
+        others = [other for other in references if agreement(membership, hosts[other], holders.values()) < 0]
         if name not in candidates:
-            mismatches[name] = _other_name(cluster, name, one, [hosts[other] for other in references])
+            mismatches[name] = _other_name(cluster, name, membership, [hosts[other] for other in references])
         elif others:
             message = f"belongs to another cluster than {others[0]}: their cluster IDs or CAs differ"
             mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
-        elif name not in (one.host_names or [name]):
-            mismatches[name] = _other_host(cluster, name, one.host_names[0])
+        elif name not in (membership.host_names or [name]):
+            mismatches[name] = _other_host(cluster, name, membership.host_names[0])
     own = [hosts[name] for name in dict.fromkeys((*references, *candidates)) if name not in mismatches]
     deciding = installed.keys() & holders.keys()
     is_other = bool(deciding) and deciding <= mismatches.keys()
@@ -91,7 +97,7 @@ def derived_id(name: str, host: Membership) -> str:
 def refusal(problems: Iterable[Problem]) -> PreflightFailed:
     """Return the error for hosts that are not what the inventory says."""
     groups = grouped(problems, lambda problem: (problem.code or "", problem.message))
-    merged = [Problem.of(named(one.where for one in same), *key, same[0].hint) for key, same in groups.items()]
+    merged = [Problem.of(named(problem.where for problem in same), *key, same[0].hint) for key, same in groups.items()]
     message = "the inventory does not match the identity of the hosts"
     return PreflightFailed(message, merged, code=merged[0].code)
 
@@ -109,7 +115,7 @@ def _references(cluster: Cluster, hosts: Mapping[str, Membership]) -> list[str]:
     names = next(filter(None, ([host.name for host in role if host.name in hosts] for role in roles)), [])[:NAMED]
 
     def support(name: str) -> tuple[bool, int, int]:
-        agreeing = {other for other, one in hosts.items() if agreement(one, hosts[name]) > 0}
+        agreeing = {other for other, membership in hosts.items() if agreement(membership, hosts[name]) > 0}
         return any(other in hosts[other].host_names for other in agreeing), len(agreeing & {*names}), len(agreeing)
 
     ranks = grouped(names, support)
@@ -121,10 +127,12 @@ def _identity(name: str, hosts: list[Membership], renamed_from: str) -> ClusterI
     if not hosts:
         return ClusterIdentity(name=name)
     stored = [host.stored for host in hosts if host.stored]
-    ids = grouped(stored, lambda one: one.id)
+    ids = grouped(stored, lambda identity: identity.id)
     renamed = [renamed_from] if any(renamed_from in host.cluster_names for host in hosts) else []
-    former = dict.fromkeys((*renamed, *(old for one in stored for old in one.former_names)))
-    cluster_id = max(ids, key=lambda one: len(ids[one])) if ids else derived_id(next(iter(renamed), name), hosts[0])
+    former = dict.fromkeys((*renamed, *(old for identity in stored for old in identity.former_names)))
+    cluster_id = (
+        max(ids, key=lambda candidate: len(ids[candidate])) if ids else derived_id(next(iter(renamed), name), hosts[0])
+    )
     return ClusterIdentity(cluster_id, name, tuple(old for old in former if old != name))
 
 
@@ -133,7 +141,7 @@ def _other_name(cluster: Cluster, name: str, host: Membership, references: list[
     hint: str
     if host.stored and cluster.name in host.stored.former_names:
         hint = f"{cluster.name} was renamed: set `cluster.name` to {actual}"
-    elif any(agreement(host, one) > 0 for one in references):
+    elif any(agreement(host, reference) > 0 for reference in references):
         hint = Advice("if it has missed the cluster's renaming: {}", ("up", "--rename-from", actual)) + f"; or {_MOVE}"
     elif references:
         hint = _MOVE + _if_lost(cluster, name)

@@ -31,9 +31,9 @@ def lost_host_advice(
         return Advice(machines, "restore")
     has_quorum = False
     if connections and members < len(cluster.etcd_members):
-        seen = read_members(cluster, connections)
-        has_quorum = bool(member_list(cluster, seen))
-        members -= sum(not facts[HAS_DATA] for name, facts in seen.items() if cluster.host(name).is_etcd)
+        host_facts = read_members(cluster, connections)
+        has_quorum = bool(member_list(cluster, host_facts))
+        members -= sum(not facts[HAS_DATA] for name, facts in host_facts.items() if cluster.host(name).is_etcd)
         if not (members or has_quorum):
             return Advice(machines, "up")
     if not has_quorum and members < quorum(len(cluster.etcd_members)):

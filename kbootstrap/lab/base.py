@@ -128,10 +128,10 @@ def _share_apt_settings(work: Path) -> str:
 
 def apt_sources(suite: str, arch: str | None = None) -> str:
     """Return the distribution's package sources for mmdebstrap. Raises `LabError` if this machine has none."""
-    found = sources.distribution_sources(suite, arch or local_platform()[1])
-    if not found:
+    entries = sources.distribution_sources(suite, arch or local_platform()[1])
+    if not entries:
         raise LabError(
             f"no package source for {suite or 'this system'} is configured",
             hint=f"use Debian or Ubuntu, with a mirror of the distribution in {sources.CONFIGURATION}/sources.list.d",
         )
-    return found.replace("URIs: file:", "URIs: copy:")  # dpkg runs in the new root, which lacks the directory
+    return entries.replace("URIs: file:", "URIs: copy:")  # dpkg runs in the new root, which lacks the directory

@@ -42,19 +42,19 @@ def hierarchies(mountinfo: str, membership: str) -> list[Hierarchy]:
     """
     rows = (line.split(":", 2) for line in membership.splitlines())
     paths = {frozenset(filter(None, controllers.split(","))): path for _, controllers, path in rows}
-    found: dict[frozenset[str], Hierarchy] = {}
+    mounted: dict[frozenset[str], Hierarchy] = {}
     for line in mountinfo.splitlines():
         left, _, right = line.partition(" - ")
         root, mount = left.split()[3:5]
         kind, _, options = right.split()[:3]
         if kind == "cgroup2":
-            found.setdefault(frozenset(), Hierarchy(Path(mount), Path(mount), unified=True))
+            mounted.setdefault(frozenset(), Hierarchy(Path(mount), Path(mount), unified=True))
         elif kind == "cgroup":
             controllers = next((names for names in paths if names and names <= set(options.split(","))), None)
             if controllers is not None:
                 below = os.path.relpath(paths[controllers], root)
-                found.setdefault(controllers, Hierarchy(Path(mount), Path(mount, below), unified=False))
-    return list(found.values())
+                mounted.setdefault(controllers, Hierarchy(Path(mount), Path(mount, below), unified=False))
+    return list(mounted.values())
 
 
 def machine_hierarchies() -> list[Hierarchy]:
@@ -64,8 +64,10 @@ def machine_hierarchies() -> list[Hierarchy]:
 
 def groups(lab: str, host: str = "") -> list[Path]:
     """Find the cgroups of a lab or one of its hosts, wherever in each hierarchy they were created."""
-    found = (group / host for hierarchy in machine_hierarchies() for group in _find(hierarchy.mount, _PREFIX + lab))
-    return [group for group in found if group.exists()]
+    candidates = (
+        group / host for hierarchy in machine_hierarchies() for group in _find(hierarchy.mount, _PREFIX + lab)
+    )
+    return [group for group in candidates if group.exists()]
 
 
 def _find(top: Path, name: str) -> Iterator[Path]:

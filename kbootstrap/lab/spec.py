@@ -164,13 +164,13 @@ class LabSpec(_Frozen):
             self.control_machine: "this machine",
             self.vip: "the VIP",
         }
-        seen = Counter(host.address for host in self.hosts.values())
+        counts = Counter(host.address for host in self.hosts.values())
         for name, host in self.hosts.items():
             if host.address not in self.subnet:
                 raise ValueError(f"{name}: {host.address} is not in {self.subnet}")
             if host.address in reserved:
                 raise ValueError(f"{name}: {host.address} is reserved for {reserved[host.address]}")
-            if seen[host.address] > 1:
+            if counts[host.address] > 1:
                 raise ValueError(f"{name}: the address {host.address} is used twice")
             if host.jump is not None and (host.jump == name or host.jump not in self.hosts):
                 raise ValueError(f"{name}: jump host {host.jump} is not another host of this lab")

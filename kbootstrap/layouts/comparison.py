@@ -8,8 +8,8 @@ ABSENT = "(unset)"
 
 def flatten(prefix: str, value: object, separator: str = " ") -> Iterator[tuple[str, str]]:
     """Yield the leaves of nested mappings, and of lists whose items have names. Empty ones are left out."""
-    if isinstance(value, list) and value and all(isinstance(one, dict) and "name" in one for one in value):
-        value = {one["name"]: one for one in value}
+    if isinstance(value, list) and value and all(isinstance(item, dict) and "name" in item for item in value):
+        value = {item["name"]: item for item in value}
     if isinstance(value, Mapping):
         for key, inner in value.items():
             yield from flatten(f"{prefix}{separator}{key}", inner, ".")

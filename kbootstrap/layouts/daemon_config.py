@@ -61,7 +61,7 @@ binary=$({show}=ExecStart | sed -n 's/^{{ path=\\([^ ]*{self.name}\\) .*/\\1/p')
 def _of_pod(name: str, manifest: str, copies: tuple[str, ...]) -> DaemonConfig:
     file = f"pod/{name}.yaml"
     container = Setup({file: manifest}).container(name)
-    variables = {one["name"]: one.get("value", "") for one in container.get("env") or ()}
+    variables = {entry["name"]: entry.get("value", "") for entry in container.get("env") or ()}
     setup = Setup({file: manifest, **_environment(variables)})
     security = (setup.document(file)["spec"].get("securityContext") or {}) | (container.get("securityContext") or {})
     mounted = {flag: setup.mounted_path(name, value) for flag, value in setup.flags(name).items() if value[:1] == "/"}
@@ -84,7 +84,9 @@ def _of_unit(name: str, start: str, user: str, environment: str, version: str) -
 
 def _environment(variables: Mapping[str, str]) -> dict[str, str]:
     """Return the section of a Setup that has etcd's variables."""
-    return {"etcd-environment": "\0".join(f"{key}={one}" for key, one in variables.items() if key.startswith("ETCD_"))}
+    return {
+        "etcd-environment": "\0".join(f"{key}={value}" for key, value in variables.items() if key.startswith("ETCD_"))
+    }
 
 
 def _version(text: str) -> str:

@@ -54,10 +54,10 @@ class KubeadmObjects(CommandFact[SystemObjects | None]):
     command = request_script(_QUERIES, retry=True, seconds=LIST_TIMEOUT)
 
     def value(self, output: bytes) -> SystemObjects | None:
-        found = {f"{one['kind']}/{one['metadata'].get('name', '')}": one for one in parse_responses(output)}
-        if not {"NodeList/", "PodList/"} <= found.keys():
+        objects = {f"{item['kind']}/{item['metadata'].get('name', '')}": item for item in parse_responses(output)}
+        if not {"NodeList/", "PodList/"} <= objects.keys():
             return None
         # A failed request must not look like a cluster without that object, such as kube-proxy.
-        if len(found) + len(MissingObjects(_QUERIES).value(output)) < len(_QUERIES):
+        if len(objects) + len(MissingObjects(_QUERIES).value(output)) < len(_QUERIES):
             return None
-        return SystemObjects(tuple(items(found.pop("NodeList/"))), tuple(items(found.pop("PodList/"))), found)
+        return SystemObjects(tuple(items(objects.pop("NodeList/"))), tuple(items(objects.pop("PodList/"))), objects)

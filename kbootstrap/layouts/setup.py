@@ -121,8 +121,8 @@ class Setup:
     def mounted_path(self, daemon: str, path: str) -> PurePosixPath | None:
         """Return where the host has a path of a daemon's static pod; None if it is only in the container."""
         volumes = self.pod(daemon).get("spec", {}).get("volumes", ())
-        sources = {one["name"]: one.get("hostPath", {}).get("path", "") for one in volumes}
-        for mount in sorted(self.container(daemon).get("volumeMounts", ()), key=lambda one: -len(one["mountPath"])):
+        sources = {volume["name"]: volume.get("hostPath", {}).get("path", "") for volume in volumes}
+        for mount in sorted(self.container(daemon).get("volumeMounts", ()), key=lambda entry: -len(entry["mountPath"])):
             if PurePosixPath(path).is_relative_to(mount["mountPath"]):
                 rest = PurePosixPath(path).relative_to(mount["mountPath"])
                 return PurePosixPath(sources.get(mount["name"], ""), mount.get("subPath", ""), rest)
@@ -161,9 +161,11 @@ class Setup:
 
     def flags(self, daemon: str) -> Flags:
         """Return a daemon's flags, including etcd's environment. A repeated flag has its last value."""
-        variables = (one.partition("=") for one in self.sections.get(f"{daemon}-environment", "").split("\0") if one)
-        found = {name.removeprefix("ETCD_").lower().replace("_", "-"): value for name, _, value in variables}
-        return found | {name: values[-1] for name, values in self.arguments(daemon).items()}
+        variables = (
+            entry.partition("=") for entry in self.sections.get(f"{daemon}-environment", "").split("\0") if entry
+        )
+        flags = {name.removeprefix("ETCD_").lower().replace("_", "-"): value for name, _, value in variables}
+        return flags | {name: values[-1] for name, values in self.arguments(daemon).items()}
 
 
 def yaml_mapping(text: str) -> dict[str, Any]:

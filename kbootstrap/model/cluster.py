@@ -304,7 +304,7 @@ class Cluster:
     def vips6(self) -> Mapping[IPv4Address, IPv6Address]:
         """The IPv6 VIPs, keyed by their IPv4 VIP."""
         endpoint, instances = self.settings.endpoint, self.settings.load_balancer.instances.values()
-        pairs = ((endpoint.vip, endpoint.vip6), *((one.vip, one.vip6) for one in instances))
+        pairs = ((endpoint.vip, endpoint.vip6), *((instance.vip, instance.vip6) for instance in instances))
         return {vip: vip6 for vip, vip6 in pairs if vip and vip6 and endpoint.vip}
 
     def with_vips6(self, vips: Collection[IPv4Address]) -> tuple[IpAddress, ...]:

@@ -82,12 +82,14 @@ def load_document(
             issues += check_ssh_files(inventory, cluster, paths, environ)
             of_files += check_local_files(inventory, cluster, paths, environ)
         problems += _errors(issues, document, emit)
-        of_files = [replace(one, code=UnusableFiles.code) if one.fatal else one for one in of_files]
-        reported = of_files if strict or problems else [replace(one, warning=True) for one in of_files]
+        of_files = [replace(problem, code=UnusableFiles.code) if problem.fatal else problem for problem in of_files]
+        reported = of_files if strict or problems else [replace(problem, warning=True) for problem in of_files]
         problems += _errors(reported, document, emit)
         if not problems:
-            broken = (one for one in of_files if one.code == UnusableFiles.code)
-            unusable = tuple((Path(one.file) if one.file else None, _located(one, document)) for one in broken)
+            broken = (problem for problem in of_files if problem.code == UnusableFiles.code)
+            unusable = tuple(
+                (Path(problem.file) if problem.file else None, _located(problem, document)) for problem in broken
+            )
             return replace(route_jumps(cluster), inventory="\n".join(document.lines), unusable=unusable)
     problems.sort(key=lambda problem: (problem.line or 0, problem.column or 0))
     raise InvalidInput(f"{path} is not a valid inventory", problems)

@@ -69,7 +69,7 @@ def registry_servers(registry: str, entries: Mapping[str, Registry]) -> tuple[Re
     """
     name = registry if registry in entries else DEFAULT_ENTRY
     entry = entries.get(name, Registry())
-    of_servers = {key: one for key, one in entries.items() if not one.mirrors}
+    of_servers = {key: config for key, config in entries.items() if not config.mirrors}
 
     def server(url: str, *, is_mirror: bool) -> RegistryServer:
         address, login = split_credentials(url)  # containerd drops a login in the address

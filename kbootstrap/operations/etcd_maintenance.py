@@ -134,10 +134,10 @@ def make_plan(cluster: Cluster, statuses: Mapping[str, MemberStatus], wanted: Ma
 
 def _read_members(hosts: Mapping[str, Connection], fact: EtcdStatus) -> dict[str, MemberStatus]:
     """Read the members' status. Raises PreflightFailed unless all respond, have a leader and are not corrupt."""
-    found = on_all(hosts, lambda _name, host: read_facts(host, (fact,))[fact])
-    statuses = {name: status for name in hosts if (status := found[name]) and status.leader}
+    responses = on_all(hosts, lambda _name, host: read_facts(host, (fact,))[fact])
+    statuses = {name: status for name in hosts if (status := responses[name]) and status.leader}
     problems = [
-        Problem(f"{name}: its etcd member {'has no leader' if found[name] else 'does not respond'}")
+        Problem(f"{name}: its etcd member {'has no leader' if responses[name] else 'does not respond'}")
         for name in hosts
         if name not in statuses
     ]
@@ -174,7 +174,7 @@ def _require(cluster: Cluster, hosts: Mapping[str, Connection], check: Check, fa
             return Problem(f"{name}: {error.output or error.message}")
         return None
 
-    if problems := [found for found in on_all(hosts, problem).values() if found]:
+    if problems := [result for result in on_all(hosts, problem).values() if result]:
         raise PreflightFailed(failure, problems, hint=check.hint)
 
 

@@ -39,7 +39,7 @@ class Resumption:
                 message = f"{newest.description}; it cannot be {'rolled back' if self.rollback else 'continued'}"
                 raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-one-way")
             return Proposal(run, ())
-        if any(is_same_work(newest, one) for one in committed_operations(run.records)):
+        if any(is_same_work(newest, operation) for operation in committed_operations(run.records)):
             raise PreflightFailed(
                 f"{newest.description}; the cluster cannot stay as it is",
                 hint=way_on(run.unfinished),

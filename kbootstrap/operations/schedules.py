@@ -42,11 +42,11 @@ def find_installation(inventory: PurePath, systemd: Systemd | None = None) -> In
         return Installation((sys.executable, "-m", "kbootstrap.cli.main"), inventory, inherited_environment())
     host = systemd.connection
     path = host.run("command -v kbootstrap").require("kbootstrap is not on the host's PATH", hint=_INSTALLED_HINT).text
-    found = Installation((path,), inventory, {"HOME": "/root", "USER": "root"})
-    host.run(shlex.join(found.command("validate"))).require(
+    installation = Installation((path,), inventory, {"HOME": "/root", "USER": "root"})
+    host.run(shlex.join(installation.command("validate"))).require(
         f"the inventory cannot be used on the host: `kbootstrap validate` fails for {inventory}", hint=_INSTALLED_HINT
     )
-    return found
+    return installation
 
 
 @contextmanager
@@ -70,7 +70,7 @@ def host_of(cluster: Cluster, login: str) -> Host:
         raise InvalidInput(f"--host: {login!r} is not [user@]host[:port]")
     name = match["host"]
     other = Host(name, IPv4Address(0), frozenset(), cluster.hosts[0].ssh, ssh_address=name)
-    host = next((one for one in cluster.hosts if name in (one.name, str(one.address), one.ssh_address)), other)
+    host = next((host for host in cluster.hosts if name in (host.name, str(host.address), host.ssh_address)), other)
     user = match["user"] or host.ssh.user
     sudo = Sudo.NONE if user == "root" else Sudo.NOPASSWD if host.ssh.sudo is Sudo.NONE else host.ssh.sudo
     return replace(host, ssh=replace(host.ssh, user=user, port=int(match["port"] or host.ssh.port), sudo=sudo))

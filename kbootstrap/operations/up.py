@@ -62,7 +62,9 @@ def firewall_peers(cluster: Cluster, playbook: Playbook, limit: Sequence[str]) -
     Their firewalls must admit the run's hosts before these can join.
     """
     selected = {host.name for host in apply_limit(cluster, limit)}
-    allowed = apply_limit(cluster, [one for one in limit if one.startswith("!")]) if _phase(playbook) else ()
+    allowed = (
+        apply_limit(cluster, [pattern for pattern in limit if pattern.startswith("!")]) if _phase(playbook) else ()
+    )
     return [host.name for host in allowed if host.name not in selected and manages_firewall(cluster, host)]
 
 
@@ -88,7 +90,7 @@ def with_admissions(cluster: Cluster, plan: Plan, peers: Mapping[str, Connection
         return OpenPorts(needed).diff(read_facts(connection, FACTS), frozenset()) if needed else None
 
     added = (Task(phase, name, (change,)) for name, change in on_all(peers, admit).items() if change)
-    order = {one.phase: number for number, one in enumerate(plan.playbook.phases)}
+    order = {entry.phase: number for number, entry in enumerate(plan.playbook.phases)}
     return replace(plan, tasks=tuple(sorted((*plan.tasks, *added), key=lambda task: order[task.phase])))
 
 

@@ -53,8 +53,8 @@ def issued_by(pem: bytes, ca: CA) -> bool:
 
 def is_issued_for(spec: CertificateSpec, pem: bytes, ca: CA) -> bool:
     """Return whether the first certificate in `pem` is for exactly `spec`, and signed with the key of `ca`."""
-    found = parse_certificates(pem)
-    return bool(found) and not _spec_defects(found[0].spec, spec) and is_signed_by(first_certificate(pem), [ca.signer])
+    chain = parse_certificates(pem)
+    return bool(chain) and not _spec_defects(chain[0].spec, spec) and is_signed_by(first_certificate(pem), [ca.signer])
 
 
 def is_premature(not_before: datetime, now: datetime) -> bool:
@@ -118,7 +118,7 @@ def served_chain(ca: CA, former: bytes) -> bytes:
     except ValueError:
         chain = []
     is_current = chain and chain[0].public_key() == ca.signer.public_key()
-    return ca.chain or b"".join(one.public_bytes(PEM) for one in chain if is_current)
+    return ca.chain or b"".join(certificate.public_bytes(PEM) for certificate in chain if is_current)
 
 
 @lru_cache(maxsize=1024)  # a plan and its health check read each certificate several times

@@ -88,7 +88,9 @@ class Encryption:
     @property
     def plugins(self) -> Providers:
         """The KMS plugins. An apiserver is ready only while all of them are healthy, even those that only decrypt."""
-        return tuple(dict.fromkeys(one for providers in self.rules.values() for one in providers if one.kms))
+        return tuple(
+            dict.fromkeys(provider for providers in self.rules.values() for provider in providers if provider.kms)
+        )
 
     @property
     def content(self) -> bytes:
@@ -102,7 +104,7 @@ class Encryption:
             f"{resource}: written with {writer}" + (f"; also read: {', '.join(map(str, others))}" if others else "")
             for resource, (writer, *others) in self.rules.items()
         )
-        return "\n".join((*resources, *(f"{one}: at {one.socket}" for one in self.plugins)))
+        return "\n".join((*resources, *(f"{plugin}: at {plugin.socket}" for plugin in self.plugins)))
 
 
 def secretbox(secret: str) -> Provider:
@@ -146,15 +148,15 @@ def _load_document(content: bytes) -> Any:  # noqa: ANN401 - any YAML value
 
 
 def _add_rule(rules: dict[str, Providers], resources: list[str], providers: list[dict[str, Any]]) -> None:
-    found = tuple(provider for entry in providers for provider in _parse_providers(entry))
-    if not (found and resources and isinstance(resources, list)):
+    parsed = tuple(provider for entry in providers for provider in _parse_providers(entry))
+    if not (parsed and resources and isinstance(resources, list)):
         raise ValueError(f"{_INVALID}: each rule needs a list of resources and a provider")
     for resource in resources:
         if resource != resource.lower() or resource == "*":
             raise ValueError("a resource name in the EncryptionConfiguration has capital letters or is a bare `*`")
         if _ALL in rules or f"*.{resource.partition('.')[2]}" in rules:
             raise ValueError("a resource in the EncryptionConfiguration is masked by an earlier wildcard")
-        rules[resource] = tuple(dict.fromkeys((*rules.get(resource, ()), *found)))
+        rules[resource] = tuple(dict.fromkeys((*rules.get(resource, ()), *parsed)))
 
 
 def _parse_providers(entry: Mapping[str, Any]) -> Iterator[Provider]:

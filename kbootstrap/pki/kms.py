@@ -26,7 +26,7 @@ def configured_encryption(pki: Pki, cluster: Cluster) -> Encryption:
         return config
     # A file that was written by hand may have no key. A derived one is the same on all hosts and in all plans.
     derived = secretbox(base64.b64encode(derive_secret(pki, "encryption")).decode())
-    return _with_writer(config, next((one for one in providers if one.secret), derived))
+    return _with_writer(config, next((provider for provider in providers if provider.secret), derived))
 
 
 def with_endpoint(config: Encryption, setting: KmsSetting) -> Encryption:
@@ -34,7 +34,7 @@ def with_endpoint(config: Encryption, setting: KmsSetting) -> Encryption:
     if not isinstance(setting, Kms):
         return config
     plugin = _provider(setting)
-    known = next((one for one in config.plugins if one == plugin), plugin)
+    known = next((provider for provider in config.plugins if provider == plugin), plugin)
     if known.api_version != plugin.api_version:
         raise PkiUnusable(
             f"the cluster has a KMS {known.api_version} provider named {plugin.name}, whose Secrets v2 cannot read",
@@ -42,20 +42,28 @@ def with_endpoint(config: Encryption, setting: KmsSetting) -> Encryption:
         )
     if {"timeout": Kms.model_fields["timeout"].default, **known.kms} == plugin.kms:
         return config
-    return _mapped(config, lambda providers: tuple(plugin if one == plugin else one for one in providers))
+    return _mapped(
+        config, lambda providers: tuple(plugin if provider == plugin else provider for provider in providers)
+    )
 
 
 def former_plugins(config: Encryption, setting: KmsSetting) -> Providers:
     """Return the plugins that only decrypt Secrets, and that the inventory no longer asks for."""
     wanted = _provider(setting) if isinstance(setting, Kms) else None
-    return tuple(one for one in config.providers(SECRETS)[1:] if one.kms and one != wanted and setting is not None)
+    return tuple(
+        provider
+        for provider in config.providers(SECRETS)[1:]
+        if provider.kms and provider != wanted and setting is not None
+    )
 
 
 def without_plugins(config: Encryption, plugins: Providers) -> Encryption:
     """Return `config` without these plugins, except where they encrypt."""
     if not plugins:
         return config
-    return _mapped(config, lambda providers: (providers[0], *(one for one in providers[1:] if one not in plugins)))
+    return _mapped(
+        config, lambda providers: (providers[0], *(provider for provider in providers[1:] if provider not in plugins))
+    )
 
 
 def for_reading(pki: Pki, setting: KmsSetting) -> Pki:
@@ -71,7 +79,7 @@ def _with_writer(config: Encryption, writer: Provider) -> Encryption:
     now = config.providers(SECRETS)
     if now[0] == writer:
         return config
-    wanted = (writer, *(one for one in now if one != writer))
+    wanted = (writer, *(provider for provider in now if provider != writer))
     return _mapped(config, lambda providers: wanted if providers == now else providers)
 
 

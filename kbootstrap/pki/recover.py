@@ -59,35 +59,35 @@ def recover_pki(scan: PkiScan, cluster_name: str, now: datetime, days: int) -> P
     A CA that an interrupted first run did not create is generated, valid for `days` days.
     """
     rotation = newest_record(scan.files.values())
-    found, problems = _consistent_files(_current_files(scan.files, rotation))
-    problems += _check_pairs(found, {problem.file for problem in problems})
+    agreed, problems = _consistent_files(_current_files(scan.files, rotation))
+    problems += _check_pairs(agreed, {problem.file for problem in problems})
     encryption, loaded = _merge_encryption(scan)
     if encryption is None:
         _, damaged = _versions(scan.files, paths.ENCRYPTION_CONFIG, lambda content: parse_encryption(content).summary)
         problems += damaged
     else:
-        found[paths.ENCRYPTION_CONFIG] = encryption.content
+        agreed[paths.ENCRYPTION_CONFIG] = encryption.content
     if problems:
         raise PkiUnusable("the cluster's certificates and keys are inconsistent or damaged", problems)
     # The service account's public key can be derived from its private key; a CA's certificate cannot.
-    derivable = [paths.SERVICE_ACCOUNT_PUBLIC] if paths.SERVICE_ACCOUNT_PRIVATE in found else []
-    if missing := [path for path in PKI_PATHS if path not in found and path not in derivable]:
+    derivable = [paths.SERVICE_ACCOUNT_PUBLIC] if paths.SERVICE_ACCOUNT_PRIVATE in agreed else []
+    if missing := [path for path in PKI_PATHS if path not in agreed and path not in derivable]:
         _require_no_cluster(scan, missing)
-    if not found:
+    if not agreed:
         return None
-    pki = _complete_pki(found, cluster_name, now, days)
+    pki = _complete_pki(agreed, cluster_name, now, days)
     kubernetes = replace(pki.kubernetes, chain=rotation.cross_chain(pki.kubernetes.key))
     return replace(pki, kubernetes=kubernetes, loaded_encryption=loaded, rotation=rotation)
 
 
 def _current_files(files: Mapping[str, Mapping[PurePosixPath, bytes]], rotation: RotationRecord) -> dict[str, Files]:
     """Return the hosts' files at the rotation's stage, without copies that have a retired key while others do not."""
-    staged = {host: rotation.staged(found) for host, found in files.items()}
+    staged = {host: rotation.staged(contents) for host, contents in files.items()}
     for path in (path for pair in PAIRS.values() for path in pair) if rotation.retired else ():
-        copies = [found for found in staged.values() if found.get(path, b"").strip()]
-        retired = [found for found in copies if rotation.is_retired(found[path])]
-        for found in retired if len(retired) < len(copies) else ():
-            del found[path]
+        copies = [copy for copy in staged.values() if copy.get(path, b"").strip()]
+        retired = [copy for copy in copies if rotation.is_retired(copy[path])]
+        for stale in retired if len(retired) < len(copies) else ():
+            del stale[path]
     return staged
 
 
@@ -108,7 +108,7 @@ def _merge_encryption(scan: PkiScan) -> tuple[Encryption | None, dict[str, Encry
 
 def _consistent_files(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tuple[Files, list[Problem]]:
     """Return the certificates and keys whose valid copies agree across hosts, and the problems with the others."""
-    found: Files = {}
+    agreed: Files = {}
     problems: list[Problem] = []
     for public, private in PAIRS.values():
         publics, damaged_public = _versions(files, public, partial(content_digest, public))
@@ -119,8 +119,8 @@ def _consistent_files(files: Mapping[str, Mapping[PurePosixPath, bytes]]) -> tup
                 problems.append(_conflict_problem(path, versions))
             elif versions:
                 (copies,) = versions.values()
-                found[path] = _most_common(copies)
-    return found, problems
+                agreed[path] = _most_common(copies)
+    return agreed, problems
 
 
 def _versions(
@@ -163,7 +163,7 @@ def _drop_mismatched(publics: Versions, privates: Versions) -> tuple[Versions, V
 def _latest_renewal(publics: Versions) -> Versions:
     """If all versions certify the same keys, as while a renewed CA is installed, keep the one that expires last."""
     contents = {name: _most_common(copies) for name, copies in publics.items()}
-    ends = {name: sorted(one.not_valid_after_utc for one in certificates(pem)) for name, pem in contents.items()}
+    ends = {name: sorted(cert.not_valid_after_utc for cert in certificates(pem)) for name, pem in contents.items()}
     if len({tuple(public_keys(pem)) for pem in contents.values()}) != 1:
         return publics
     latest = max(ends, key=lambda name: (ends[name], len(publics[name])))
@@ -172,8 +172,8 @@ def _latest_renewal(publics: Versions) -> Versions:
 
 def _is_self_contained(bundle: bytes) -> bool:
     """Whether every certificate in a PEM bundle is signed by a certificate in the same bundle."""
-    found = list(certificates(bundle))
-    return all(is_signed_by(certificate, found) for certificate in found)
+    members = list(certificates(bundle))
+    return all(is_signed_by(certificate, members) for certificate in members)
 
 
 def _most_common(copies: Mapping[str, bytes]) -> bytes:
@@ -191,20 +191,20 @@ def _conflict_problem(path: PurePosixPath, holders: Versions) -> Problem:
     )
 
 
-def _check_pairs(found: Files, known: set[str | None]) -> list[Problem]:
+def _check_pairs(files: Files, known: set[str | None]) -> list[Problem]:
     """Return a problem for each certificate or public key whose private key is missing or does not match.
 
     `known` lists the files that already have a problem; these private keys are skipped.
     """
     problems = []
     for public, private in PAIRS.values():
-        if public not in found or str(private) in known:
+        if public not in files or str(private) in known:
             continue
-        if private not in found:
+        if private not in files:
             hint = "restore the key from a backup; if there never was a cluster, remove the certificate or public key"
             message = f"{public} exists, but no control-plane host has its private key"
             problems.append(Problem(message, file=str(private), hint=hint))
-        elif public_key_of(found[private]) not in public_keys(found[public]):
+        elif public_key_of(files[private]) not in public_keys(files[public]):
             hint = "the two files come from different clusters: restore the correct ones from a backup"
             problems.append(Problem(f"this private key does not match {public}", file=str(private), hint=hint))
     return problems
@@ -219,8 +219,8 @@ def _require_no_cluster(scan: PkiScan, missing: list[PurePosixPath]) -> None:
             hint="bring these hosts back online, or restore the keys from a backup",
         )
     if scan.remnants:
-        where = "; ".join(f"{host}: {', '.join(found)}" for host, found in sorted(scan.remnants.items()))
-        paths_found = sorted({path for found in scan.remnants.values() for path in found})
+        where = "; ".join(f"{host}: {', '.join(remnants)}" for host, remnants in sorted(scan.remnants.items()))
+        paths_found = sorted({path for remnants in scan.remnants.values() for path in remnants})
         raise PkiUnusable(
             f"found remnants of a cluster ({where}), but no control-plane host has all of that cluster's CAs and keys",
             [Problem("this file is missing on all control-plane hosts", file=str(path)) for path in missing],
@@ -229,24 +229,24 @@ def _require_no_cluster(scan: PkiScan, missing: list[PurePosixPath]) -> None:
         )
 
 
-def _complete_pki(found: Files, cluster_name: str, now: datetime, days: int) -> Pki:
+def _complete_pki(files: Files, cluster_name: str, now: datetime, days: int) -> Pki:
     def ca(certificate: PurePosixPath, key: PurePosixPath, common_name: str) -> CA:
-        if certificate in found:
-            return CA(found[certificate], found[key])
-        return create_ca(common_name, cluster_name, now, days, found.get(key))
+        if certificate in files:
+            return CA(files[certificate], files[key])
+        return create_ca(common_name, cluster_name, now, days, files.get(key))
 
-    encryption = found.get(paths.ENCRYPTION_CONFIG)
+    encryption = files.get(paths.ENCRYPTION_CONFIG)
     return Pki(
         kubernetes=ca(paths.CA_CERTIFICATE, paths.CA_KEY, KUBERNETES_CA),
         etcd=ca(paths.ETCD_CA_CERTIFICATE, paths.ETCD_CA_KEY, ETCD_CA),
         front_proxy=ca(paths.FRONT_PROXY_CA_CERTIFICATE, paths.FRONT_PROXY_CA_KEY, FRONT_PROXY_CA),
-        service_account=_service_account(found),
+        service_account=_service_account(files),
         encryption=ensure_key(parse_encryption(encryption) if encryption else None),
     )
 
 
-def _service_account(found: Files) -> KeyPair:
-    private = found.get(paths.SERVICE_ACCOUNT_PRIVATE)
+def _service_account(files: Files) -> KeyPair:
+    private = files.get(paths.SERVICE_ACCOUNT_PRIVATE)
     if private is None:
         return create_key_pair()
-    return KeyPair(found.get(paths.SERVICE_ACCOUNT_PUBLIC) or public_key_of(private), private)
+    return KeyPair(files.get(paths.SERVICE_ACCOUNT_PUBLIC) or public_key_of(private), private)

@@ -15,11 +15,11 @@ from kbootstrap.pki.rotation_record import RotationRecord, Stage
 
 def parse_valid(files: Mapping[str, bytes]) -> dict[str, Encryption]:
     """Parse each host's EncryptionConfiguration file, skipping missing or damaged ones."""
-    found = {}
+    configs = {}
     for host in sorted(files):
         with suppress(ValueError):
-            found[host] = parse_encryption(files[host])
-    return found
+            configs[host] = parse_encryption(files[host])
+    return configs
 
 
 def merge_configs(files: Sequence[Encryption], running: Sequence[Encryption] = ()) -> Encryption:
@@ -84,7 +84,7 @@ def with_new_key(config: Encryption, key: Provider, stage: Stage) -> Encryption:
 
 def with_retired_keys(config: Encryption, rotation: RotationRecord, since: datetime) -> Encryption:
     """Return `config` with the keys that were dropped after `since`, so that it decrypts a backup of that time."""
-    needed = (parse_encryption(one.config) for one in rotation.retired_encryption if one.until > since)
+    needed = (parse_encryption(retired.config) for retired in rotation.retired_encryption if retired.until > since)
     return reduce(add_readers, needed, config)
 
 

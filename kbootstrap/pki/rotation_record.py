@@ -134,7 +134,7 @@ class RotationRecord(_Stored):
 
 def newest_record(files: Iterable[Mapping[PurePosixPath, bytes]]) -> RotationRecord:
     """Return the newest record among the hosts' files. Raises PkiUnusable if there are copies, but all are damaged."""
-    copies = [content for found in files if (content := found.get(paths.ROTATION, b"")).strip()]
+    copies = [content for host_files in files if (content := host_files.get(paths.ROTATION, b"")).strip()]
     records = []
     for content in copies:
         with suppress(ValueError):

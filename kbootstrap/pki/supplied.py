@@ -113,7 +113,7 @@ def unused_cas(pki: Pki, cluster: Cluster) -> Iterator[str]:
 
 def _is_renewal(new: x509.Certificate, old: x509.Certificate) -> bool:
     """Whether all that was issued under `old` is valid under `new`. Go compares the encoding of names."""
-    first, second = ((one.public_key(), one.subject.public_bytes(), key_identifier(one)) for one in (new, old))
+    first, second = ((cert.public_key(), cert.subject.public_bytes(), key_identifier(cert)) for cert in (new, old))
     return first == second
 
 
@@ -121,10 +121,10 @@ def _with_certificate(ca: CA, certificate: x509.Certificate) -> CA:
     """Return `ca` with a trust anchor for `certificate` as its signer. Other CAs in its bundle stay where they are."""
     is_root = is_issuer(certificate, certificate)
     anchor = certificate if is_root else _self_signed(certificate, ca.key)
-    bundle = [anchor if one.public_key() == anchor.public_key() else one for one in certificates(ca.certificate)]
+    bundle = [anchor if cert.public_key() == anchor.public_key() else cert for cert in certificates(ca.certificate)]
     return replace(
         ca,
-        certificate=b"".join(one.public_bytes(PEM) for one in dict.fromkeys(bundle or [anchor])),
+        certificate=b"".join(cert.public_bytes(PEM) for cert in dict.fromkeys(bundle or [anchor])),
         chain=b"" if is_root else certificate.public_bytes(PEM),
     )
 

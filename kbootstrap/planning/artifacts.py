@@ -81,7 +81,7 @@ def release_of(cluster: Cluster, host: str = "") -> ReleaseSet:
         for project in release.versions
         if (versions := [parts[project] for parts in cluster.kept_versions.values() if project in parts])
     }
-    return replace(release, versions={**release.versions, **{name: str(one) for name, one in kept.items()}})
+    return replace(release, versions={**release.versions, **{name: str(pinned) for name, pinned in kept.items()}})
 
 
 def with_artifact_settings(cluster: Cluster, **overrides: object) -> Cluster:
@@ -165,7 +165,7 @@ class LocalFiles(dict[Path, bytes]):
 
 def read_inventory_files(cluster: Cluster) -> dict[Path, bytes]:
     """Read the local files that the inventory refers to. Raises InvalidInput."""
-    registries = [one for settings in cluster.all_settings for one in settings.containerd.registries.values()]
+    registries = [registry for settings in cluster.all_settings for registry in settings.containerd.registries.values()]
     paths = [path for registry in registries for path in (registry.ca_file, registry.password_file) if path]
     paths += [source.file for source in cluster.settings.registry.users.values()]
     targets = cluster.settings.backup.targets.values()
@@ -183,7 +183,10 @@ def read_daemon_files(cluster: Cluster) -> dict[Path, bytes]:
     settings = cluster.settings
     daemons = [getattr(variant, section) for variant in cluster.all_settings for section in SECTIONS]
     paths = [path for daemon in daemons for path in daemon.all_files.values()]
-    paths += [settings.kube_apiserver.audit_policy, *(one.ca_file for one in settings.authentication.issuers.values())]
+    paths += [
+        settings.kube_apiserver.audit_policy,
+        *(issuer.ca_file for issuer in settings.authentication.issuers.values()),
+    ]
     return LocalFiles(cluster, paths)
 
 
@@ -235,7 +238,7 @@ def hosts_supplied_from_here(
     Raises PreflightFailed, with their `missing` packages, if it cannot supply one of those.
     """
     source = cluster.settings.artifacts.packages
-    takers = {name for name, seen in facts.items() if distro_of(seen[Identity()]).takes_debs}
+    takers = {name for name, host_facts in facts.items() if distro_of(host_facts[Identity()]).takes_debs}
     supplied = set(facts) if source == "depot" else set()
     if source == "auto":
         supplied = {name for name in takers if not facts[name][Identity()].has_package_sources}

@@ -39,13 +39,13 @@ def binaries_of(cluster: Cluster, host: Host) -> list[Binaries]:
         *(binaries.backup_binaries(cluster) if host.is_etcd or backs_up_volumes(cluster, host) else ()),
         *([binaries.RESTIC] if backs_up_volumes(cluster, host) else ()),
         *((binaries.REGISTRY, binaries.SYNCTHING) if has_registry else ()),
-        *(one for one in of_addons if one.names[0] in programs(cluster.settings.addons)),
+        *(binary for binary in of_addons if binary.names[0] in programs(cluster.settings.addons)),
     ]
 
 
 def files_of(wanted: Iterable[Binaries], release: ReleaseSet) -> dict[ArtifactRef, PurePosixPath]:
     """Return the binaries in the release's versions, with their paths."""
-    return {ref: path for one in wanted for ref, path in one.files(release.ref(one.names[0]).version).items()}
+    return {ref: path for group in wanted for ref, path in group.files(release.ref(group.names[0]).version).items()}
 
 
 def choose_binaries(hosts: InstalledArtifacts, wanted: Mapping[str, Files]) -> dict[str, dict[str, Artifact]]:
@@ -65,24 +65,24 @@ def _choose(hosts: InstalledArtifacts, arch: str, wanted: Mapping[str, Files]) -
     failure = None
     if hosts.cluster.settings.artifacts.source != "auto":
         try:
-            found = get_artifacts(list(paths), hosts.settings(arch), hosts.cache, hosts.emit)
-            return {name: {ref.name: found[ref] for ref in files} for name, files in wanted.items()}
+            artifacts = get_artifacts(list(paths), hosts.settings(arch), hosts.cache, hosts.emit)
+            return {name: {ref.name: artifacts[ref] for ref in files} for name, files in wanted.items()}
         except ArtifactError as error:
             failure = error
     kept = _installed(hosts, wanted)
     missing = {ref: path for name, files in wanted.items() for ref, path in files.items() if ref not in kept[name]}
-    found = _from_trusted_hosts(hosts, arch, missing)
-    new = {ref: path for ref, path in missing.items() if ref not in found}
+    artifacts = _from_trusted_hosts(hosts, arch, missing)
+    new = {ref: path for ref, path in missing.items() if ref not in artifacts}
     try:
         if failure and new == paths:
             raise failure
-        found |= get_artifacts(list(new), hosts.settings(arch), hosts.cache, hosts.emit)
+        artifacts |= get_artifacts(list(new), hosts.settings(arch), hosts.cache, hosts.emit)
     except ArtifactError as error:
         error.hint = "; or ".join(filter(None, (error.hint, _hint_to_keep_versions(hosts, arch, new))))
         raise
     if failure:
         hosts.emit(Note(f"{failure.message}; using the binaries that the hosts have", level="warning"))
-    return {name: {ref.name: kept[name].get(ref) or found[ref] for ref in files} for name, files in wanted.items()}
+    return {name: {ref.name: kept[name].get(ref) or artifacts[ref] for ref in files} for name, files in wanted.items()}
 
 
 def _installed(hosts: InstalledArtifacts, wanted: Mapping[str, Files]) -> dict[str, dict[ArtifactRef, Artifact]]:
@@ -100,17 +100,17 @@ def _installed(hosts: InstalledArtifacts, wanted: Mapping[str, Files]) -> dict[s
 
 def _from_trusted_hosts(hosts: InstalledArtifacts, arch: str, missing: Files) -> dict[ArtifactRef, Artifact]:
     """Return the binaries that a control-plane or etcd host has: from the cache, or else copied from that host."""
-    found: dict[ArtifactRef, Artifact] = {}
+    artifacts: dict[ArtifactRef, Artifact] = {}
     for name, installed in _installed(hosts, dict.fromkeys(hosts.trusted(arch), missing)).items():
-        for ref in [ref for ref in installed if ref not in found]:
+        for ref in [ref for ref in installed if ref not in artifacts]:
             sha256 = installed[ref].sha256
             file = hosts.cache.find_digest(ref, sha256) or hosts.copy(name, missing[ref], ref)
             if file and file.sha256 == sha256:
-                found[ref] = replace(file, origin=f"the file that {name} has: {file.origin}")
+                artifacts[ref] = replace(file, origin=f"the file that {name} has: {file.origin}")
             elif file:
                 text = f"{missing[ref]} does not have its recorded digest: delete it, and run `kbootstrap up`"
                 hosts.emit(Note(text, name, "warning"))
-    return found
+    return artifacts
 
 
 def _hint_to_keep_versions(hosts: InstalledArtifacts, arch: str, unavailable: Files) -> str | None:

@@ -34,8 +34,8 @@ def fetch_image(
     """Return an image's archive from the cache, or from the source in the settings. Raises ArtifactError."""
     if ref is not None:
         return get_artifacts([ref], settings, cache, emit)[ref]
-    if found := cached_image(name, settings.arch, cache):
-        return found
+    if archive := cached_image(name, settings.arch, cache):
+        return archive
     if settings.origin is Origin.CACHE:
         hint = "a new bundle has it: `kbootstrap bundle create -i INVENTORY`"
         raise ArtifactError(f"not in the cache: {name}", hint=hint)
@@ -123,8 +123,8 @@ class ImageChooser:
         """The archive that the control plane has imported, else the published image, else one that is new to it."""
         holders = self._trusted_holders(name, settings.arch)
         for image in holders.values():
-            if image.archive and (found := self.hosts.cache.find_digest(self._ref(name), image.archive)):
-                return found
+            if image.archive and (archive := self.hosts.cache.find_digest(self._ref(name), image.archive)):
+                return archive
         if holders:
             return cached_image(name, settings.arch, self.hosts.cache)
         with suppress(ArtifactError):
@@ -138,7 +138,7 @@ class ImageChooser:
 
     def _unable_to_pull(self, name: ImageName, nodes: Sequence[str]) -> list[str]:
         """Return the nodes that reach no server with the image. All images are tested at once, to wait only once."""
-        self.hosts.read({node: [fact for one in self.wanted for fact in self._probes(one, node)] for node in nodes})
+        self.hosts.read({node: [fact for image in self.wanted for fact in self._probes(image, node)] for node in nodes})
         return [node for node in nodes if not any(self.hosts.facts[node][fact] for fact in self._probes(name, node))]
 
     def _probes(self, name: ImageName, node: str) -> Iterator[ManifestReachable]:
@@ -166,7 +166,10 @@ class ImageChooser:
         cluster, arch = self.hosts.cluster, self.hosts.architectures[lacking[0]]
         addons = (entry.addon.images for entry in enabled_addons(cluster.settings.addons))
         related = (
-            release_of(cluster).image_reference(one) for of in addons if self._ref(name).name in of for one in of
+            release_of(cluster).image_reference(sibling)
+            for of in addons
+            if self._ref(name).name in of
+            for sibling in of
         )
         return (
             all(self.hosts.facts[node][self.listing] is None for node in lacking)

@@ -48,8 +48,10 @@ def check_kms(draft: Draft) -> Draft:
 def _new_plugins(draft: Draft, host: Host) -> list[Provider]:
     """Return the plugins that a host's apiserver does not use yet. One that it uses may be what the run repairs."""
     loaded = draft.pki.loaded_encryption.get(host.name) if _has_apiserver(draft, host) else None
-    used = {one.socket for one in loaded.plugins} if loaded else set()
-    return [one for one in configured_encryption(draft.pki, draft.scope.cluster).plugins if one.socket not in used]
+    used = {plugin.socket for plugin in loaded.plugins} if loaded else set()
+    return [
+        plugin for plugin in configured_encryption(draft.pki, draft.scope.cluster).plugins if plugin.socket not in used
+    ]
 
 
 def _has_apiserver(draft: Draft, host: Host) -> bool:
@@ -57,7 +59,7 @@ def _has_apiserver(draft: Draft, host: Host) -> bool:
 
 
 def _problems(draft: Draft, host: Host, plugins: list[Provider]) -> Iterator[Problem]:
-    fact = KmsFailures(tuple(one.socket for one in plugins))
+    fact = KmsFailures(tuple(plugin.socket for plugin in plugins))
     failures = read_facts(draft.scope.connections[host.name], (fact,))[fact]
     services = draft.scope.cluster.settings_for(host).host.services
     for plugin in plugins:
@@ -88,6 +90,6 @@ def _notes(draft: Draft) -> Iterator[Note]:
         yield Note(f"keep the KMS plugin {plugin.name} running until {_ROTATE} has rewritten its Secrets")
     if writer.kms and writer != was and draft.pki.loaded_encryption and not former:
         yield Note(f"existing Secrets do not use the KMS until {_ROTATE} rewrites them")
-    if any(one == writer and one.socket != writer.socket for one in now.plugins):
+    if any(plugin == writer and plugin.socket != writer.socket for plugin in now.plugins):
         text = f"the plugin at {writer.socket} must have the key that {writer.name} has used so far"
         yield Note(f"{text}; for another key, change kube_apiserver.kms.name too", level="warning")

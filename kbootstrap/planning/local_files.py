@@ -70,7 +70,7 @@ class InstalledCopies:
 
     def read(self, host: Host, path: PurePosixPath, section: str) -> bytes | None:
         """Return the host's own copy, else that of a trusted host with the same settings in `section`."""
-        peers = [one.name for one in self.cluster.hosts if self._may_supply(one, host, section)]
+        peers = [peer.name for peer in self.cluster.hosts if self._may_supply(peer, host, section)]
         for name in (host.name, *peers):
             if (name, path) not in self._seen:
                 self._seen[name, path] = read_facts(self.connections[name], (PathState(path),))[PathState(path)]
@@ -82,5 +82,5 @@ class InstalledCopies:
         is_trusted = peer.is_control_plane or peer.is_etcd or (peer.is_load_balancer and section == "applications")
         if not is_trusted or peer.name not in self.connections:
             return False
-        theirs, own = (getattr(self.cluster.settings_for(one), section) for one in (peer, host))
+        theirs, own = (getattr(self.cluster.settings_for(machine), section) for machine in (peer, host))
         return bool(theirs == own)

@@ -42,8 +42,8 @@ def load_user_objects(cluster: Cluster, cache: Cache, emit: Sink) -> dict[str, t
         except (ArtifactError, CommandFailed) as error:
             reading.problems.append(Problem(error.message, str(path or f"manifests.{name}"), hint=error.hint))
         except InvalidInput as error:
-            found = error.problems or [Problem(error.message, hint=error.hint)]
-            reading.problems += [Problem(item.message, f"manifests.{name}", hint=item.hint) for item in found]
+            causes = error.problems or [Problem(error.message, hint=error.hint)]
+            reading.problems += [Problem(item.message, f"manifests.{name}", hint=item.hint) for item in causes]
     problems = [problem for reading in readings.values() for problem in reading.problems]
     if problems:
         raise InvalidInput("the inventory's manifests cannot be applied", problems)
@@ -62,8 +62,8 @@ def fetch_manifest(name: str, source: ManifestSource, cluster: Cluster, cache: C
     url, sha256 = source.url or "", source.sha256 or ""
     ref = ArtifactRef(name, sha256[:12], ArtifactKind.MANIFEST)
     key = f"manifest {url} {sha256}"  # a changed URL must not hit the cache even if the digest was not updated
-    if found := cache.find({ref: [key]}).get(ref):
-        return found
+    if cached := cache.find({ref: [key]}).get(ref):
+        return cached
     if cluster.settings.artifacts.source == "cache":
         hint = "create the bundle with this inventory, or run once with another `artifacts.source`"
         raise ArtifactError(f"{url} is not in the cache", hint=hint)

@@ -47,7 +47,7 @@ def keep_versions(
     """
     installed = installed_versions(facts)
     in_use = {version for name in installed.keys() - {*fresh} for version in installed[name].values()}
-    unfinished = {one.kind for one in unfinished_operations(facts)}
+    unfinished = {operation.kind for operation in unfinished_operations(facts)}
     if not in_use or (in_use == {cluster.kubernetes} and Kind.UPGRADE not in unfinished):
         require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), facts, cluster.away_members)
         return cluster
@@ -85,7 +85,9 @@ def with_versions(cluster: Cluster, linked: skew.Installed, absent: Mapping[str,
     others = [version for parts in linked.values() for name, version in parts.items() if name in _KUBERNETES]
     kubernetes = oldest.get(skew.APISERVER) or max([cluster.kubernetes, *others])
     unread = [absent[host.name] for host in cluster.control_planes if host.name in absent.keys() - cluster.away]
-    client = min([kubernetes, *(one for one in unread if kubernetes.minor - one.minor == skew.MAX_APISERVER_SKEW)])
+    client = min(
+        [kubernetes, *(version for version in unread if kubernetes.minor - version.minor == skew.MAX_APISERVER_SKEW)]
+    )
     new = {**oldest, **dict.fromkeys(_KUBERNETES, client), skew.APISERVER: kubernetes}
     versions = {host.name: {**new, **linked.get(host.name, {})} for host in cluster.hosts}
     return replace(cluster, kubernetes=kubernetes, kept_versions=versions)
@@ -94,7 +96,7 @@ def with_versions(cluster: Cluster, linked: skew.Installed, absent: Mapping[str,
 def _linked_versions(cluster: Cluster, host: Connection) -> dict[str, Version]:
     """Return the version of each component on the host that an upgrade switches."""
     switched = (binaries.ETCD, *binaries.CONTROL_PLANE, *binaries.of_nodes(cluster))
-    links = {one.component: PathState(one.current) for one in switched}
+    links = {group.component: PathState(group.current) for group in switched}
     facts, versions = read_facts(host, [*links.values()]), {}
     for component, link in links.items():
         with suppress(ValueError):  # it is not installed

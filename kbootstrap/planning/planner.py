@@ -214,18 +214,18 @@ def _reusable(initial: Facts) -> Facts:
 
 
 def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps, *, api_failed: bool = False) -> Facts:
-    seen = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
-    if api_failed and seen.get(ClusterNodes(), {}) is None:
-        return seen  # still down; without etcd's quorum, the lookups would delay its repair until they time out
-    while more := follow_up_facts(steps, seen):
-        seen = seen.merged(read_facts(connection, more))
-    return seen
+    facts = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
+    if api_failed and facts.get(ClusterNodes(), {}) is None:
+        return facts  # still down; without etcd's quorum, the lookups would delay its repair until they time out
+    while more := follow_up_facts(steps, facts):
+        facts = facts.merged(read_facts(connection, more))
+    return facts
 
 
 def _object_steps(steps: HostSteps) -> HostSteps:
     """Return the steps that apply the inventory's objects. All their facts come from the API."""
-    found = {phase: [one for one in own if isinstance(one, InventoryObjects)] for phase, own in steps.items()}
-    return {phase: own for phase, own in found.items() if own}
+    by_phase = {phase: [step for step in own if isinstance(step, InventoryObjects)] for phase, own in steps.items()}
+    return {phase: own for phase, own in by_phase.items() if own}
 
 
 def _steps(scope: Scope, ctx: HostContext) -> HostSteps:

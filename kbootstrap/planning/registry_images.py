@@ -31,9 +31,9 @@ def user_images(
     if not cluster.settings.registry.on:
         return ()
     configured = map(ImageName.parse, cluster.settings.registry.images)
-    found = chain(configured, images_in(chain.from_iterable(manifests.values())), charts.images() if charts else ())
+    images = chain(configured, images_in(chain.from_iterable(manifests.values())), charts.images() if charts else ())
     known = {ImageName.parse(reference) for reference in sent}
-    wanted = dict.fromkeys(name for name in found if name not in known)
+    wanted = dict.fromkeys(name for name in images if name not in known)
     if crane is not None:
         return pull_layouts(wanted, architectures, source_settings(cluster), cache, crane)
     return cached_layouts(wanted, architectures, cache)

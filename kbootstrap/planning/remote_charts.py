@@ -28,16 +28,16 @@ def fetch_chart(chart: Chart, cluster: Cluster, helm: Helm, cache: Cache) -> Art
     name = chart.chart.rpartition("/")[2]
     ref = ArtifactRef(name, chart.version or "", ArtifactKind.CHART)
     key = f"chart {chart.repository or ''} {chart.chart} {chart.version}"
-    found = cache.find({ref: [key]}).get(ref)
-    if found is None:
+    archive = cache.find({ref: [key]}).get(ref)
+    if archive is None:
         if cluster.settings.artifacts.source == "cache":
             hint = "run this once with another `artifacts.source`, on a network that can reach the repository"
             raise CommandFailed(f"the chart {ref} is not in the cache", hint=hint)
         download = _pull_from_registry if (chart.repository or chart.chart).startswith(OCI) else _pull_from_repository
         with cache.work_directory(f"chart-{name}", LOCK_SECONDS, lambda: None) as directory:
             file = download(chart, source_settings(cluster), helm, directory)
-            found = cache.add(key, ref, file, made_from="fetched by Helm")
-    return found
+            archive = cache.add(key, ref, file, made_from="fetched by Helm")
+    return archive
 
 
 def _pull_from_registry(chart: Chart, settings: SourceSettings, helm: Helm, directory: Path) -> Path:
@@ -83,7 +83,7 @@ def _download_from_mirror(chart: Chart, mirror: ReleaseSource, target: Path) -> 
     download(index)
     try:
         listed = yaml.load(target.read_bytes(), Loader=getattr(yaml, "CBaseLoader", yaml.BaseLoader))  # noqa: S506
-        entry = next(one for one in listed["entries"][chart.chart] if one["version"].removeprefix("v") == version)
+        entry = next(entry for entry in listed["entries"][chart.chart] if entry["version"].removeprefix("v") == version)
         url, expected = urljoin(index, entry["urls"][0]), entry.get("digest", "").removeprefix("sha256:")
     except (yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError, StopIteration):
         raise Unavailable(f"{mirror.mirrored(index)} does not list {chart.chart} {chart.version}") from None

@@ -46,7 +46,11 @@ def _needed_bytes(plan: Plan, host: str, artifacts: Mapping[str, Artifact], fact
     needed: Counter[PurePosixPath] = Counter()
     for change in (change for task in plan.tasks_on(host) for change in task.changes):
         fetched = (artifacts[digest] for digest in change.artifact_digests if digest in artifacts)
-        if size := sum(one.size for one in fetched if not (has_unknown_images and one.ref.kind is ArtifactKind.IMAGE)):
+        if size := sum(
+            artifact.size
+            for artifact in fetched
+            if not (has_unknown_images and artifact.ref.kind is ArtifactKind.IMAGE)
+        ):
             path = min(change.paths, default=PurePosixPath(DIRECTORY))
             needed[path] = max(needed[path], size)
     return needed

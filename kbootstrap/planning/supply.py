@@ -83,7 +83,7 @@ def fetch_cluster_artifacts(
                 pulls[node].add(str(image))
             else:
                 artifacts[node][ref.name if (ref := wanted[image]) else str(image)] = archive
-    missing = {name: missing_packages(cluster, cluster.host(name), seen) for name, seen in facts.items()}
+    missing = {name: missing_packages(cluster, cluster.host(name), host_facts) for name, host_facts in facts.items()}
     connections = {name: hosts.connections[name] for name in targets}
     packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit) if with_packages else {}
     return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls)

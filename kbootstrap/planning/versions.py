@@ -28,16 +28,16 @@ _COMMAND = re.compile(r"upgrade (\d+\.\d+\.\d+) -> (\d+\.\d+\.\d+)")
 
 def installed_versions(facts: Mapping[str, Facts]) -> skew.Installed:
     """Return, by host and component, the Kubernetes version that the component's `current` link points to."""
-    return {host: {part: found.linked for part, found in facts[VERSIONS].items()} for host, facts in facts.items()}
+    return {host: {part: version.linked for part, version in facts[VERSIONS].items()} for host, facts in facts.items()}
 
 
 def kubelet_versions(nodes: Iterable[NodeState]) -> dict[str, Version]:
     """Return the version that each node's kubelet last reported."""
-    found = {}
+    versions = {}
     for node in nodes:
         with suppress(ValueError):  # it has not reported yet, or is not one of kbootstrap's
-            found[node.name] = Version.parse(node.version)
-    return found
+            versions[node.name] = Version.parse(node.version)
+    return versions
 
 
 def absent_versions(
@@ -168,7 +168,7 @@ class Stage:
 
 def rollout_stages(versions: skew.Installed, batches: Iterable[tuple[Task, ...]], target: Version) -> list[Stage]:
     """Return a Stage, with the resulting Kubernetes versions, for each batch that switches a component's version."""
-    found = []
+    stages = []
     for batch in batches:
         moves = {task.host: parts for task in batch if (parts := _switched_components(task))}
         if not moves:
@@ -176,8 +176,8 @@ def rollout_stages(versions: skew.Installed, batches: Iterable[tuple[Task, ...]]
         for host, parts in moves.items():
             versions = skew.with_version(versions, [host], parts, target)
         parts = tuple(part for part in skew.VERSIONED_COMPONENTS if any(part in moved for moved in moves.values()))
-        found.append(Stage(batch[0].phase, tuple(moves), parts, versions, tuple(skew.violations(versions))))
-    return found
+        stages.append(Stage(batch[0].phase, tuple(moves), parts, versions, tuple(skew.violations(versions))))
+    return stages
 
 
 def _switched_components(task: Task) -> tuple[str, ...]:

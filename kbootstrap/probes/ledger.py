@@ -22,15 +22,15 @@ class Ledger:
 
     def compare(self, present: Collection[str], where: str) -> "ReadBack":
         """Compare the probes' writes with the object names `present` in the source `where`, such as `etcd on cp1`."""
-        found = frozenset(present)
+        names = frozenset(present)
         return ReadBack(
             where,
             acknowledged=len(self.acknowledged),
             failed=len(self.failed),
             unknown=len(self.unknown),
-            lost=tuple(sorted(self.acknowledged - found)),
-            unexpected=tuple(sorted(self.failed & found)),
-            unknown_present=len(self.unknown & found),
+            lost=tuple(sorted(self.acknowledged - names)),
+            unexpected=tuple(sorted(self.failed & names)),
+            unknown_present=len(self.unknown & names),
         )
 
     def unreadable(self, where: str, problem: str) -> "ReadBack":

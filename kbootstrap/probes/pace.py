@@ -52,7 +52,7 @@ class Jitter:
 
 def jitter(tracks: Sequence[Track], since: float, until: float) -> tuple[Jitter, ...]:
     """Return each probe's median, p99 and maximum latency for the responses between `since` and `until`."""
-    found = []
+    jitters = []
     for track in tracks:
         latencies = sorted(
             seconds
@@ -61,13 +61,13 @@ def jitter(tracks: Sequence[Track], since: float, until: float) -> tuple[Jitter,
         )
         median, p99 = percentile(latencies, 0.5), percentile(latencies, 0.99)
         if median is not None and p99 is not None:
-            found.append(Jitter(track.name, median, p99, latencies[-1]))
-    return tuple(found)
+            jitters.append(Jitter(track.name, median, p99, latencies[-1]))
+    return tuple(jitters)
 
 
-def find_slow_probe(found: Sequence[Jitter]) -> Jitter | None:
+def find_slow_probe(jitters: Sequence[Jitter]) -> Jitter | None:
     """Return the slowest probe if its p99 latency exceeds BUSY_SECONDS, which means that the hosts are too busy."""
-    slowest = max(found, key=lambda one: one.p99, default=None)
+    slowest = max(jitters, key=lambda probe: probe.p99, default=None)
     return slowest if slowest is not None and slowest.p99 > BUSY_SECONDS else None
 
 
@@ -141,11 +141,11 @@ def typical_latency(samples: Samples, since: float, rate: float) -> float:
 
     Infinite if `rate` was not sustained: a request failed or was slow, or the prober is backing off.
     """
-    found = jitter(samples.tracks, since, math.inf)
+    jitters = jitter(samples.tracks, since, math.inf)
     failed = any(failure.began >= since for track in samples.tracks for failure in track.failures)
-    if not found or failed or find_slow_probe(found) or samples.lowest_limit(math.inf) < rate:
+    if not jitters or failed or find_slow_probe(jitters) or samples.lowest_limit(math.inf) < rate:
         return math.inf
-    return fmean(one.median for one in found)
+    return fmean(probe.median for probe in jitters)
 
 
 def describe_overload(slowest: Jitter) -> str:
@@ -163,6 +163,6 @@ def local_load() -> str:
     return f"; this machine has a load average of {load:.1f} on {cpus} CPUs" if load > OVERLOADED * cpus else ""
 
 
-def was_delayed(seen: Observation) -> bool:
+def was_delayed(observation: Observation) -> bool:
     """Whether this machine was so busy that it skipped more than UNSENT_SHARE of the probes' requests."""
-    return seen.account.unsent > UNSENT_SHARE * sum(track.requests for track in seen.samples.tracks)
+    return observation.account.unsent > UNSENT_SHARE * sum(track.requests for track in observation.samples.tracks)

@@ -128,7 +128,9 @@ class Recording:
 
     def pod_tracks(self) -> list[Track]:
         """Return the requests from pods so far, which `samples` does not include."""
-        return relayed_tracks((one.samples() for one in self.from_pods), self.began, self._ended or time.monotonic())
+        return relayed_tracks(
+            (recording.samples() for recording in self.from_pods), self.began, self._ended or time.monotonic()
+        )
 
     def begin(self, file: Path, limit: float, send_limit: Callable[[float], None]) -> None:
         """Record that the prober has started, sends up to `limit` requests a second per probe, and writes to `file`."""

@@ -121,10 +121,10 @@ def sample_lines(samples: Samples) -> Iterator[str]:
         for failure in track.failures:
             outcome = Outcome(failure.reason, moved.get(failure.serial, ""), failure.maybe_executed)
             yield sample_line(number, failure.serial, failure.began, failure.seconds, outcome)
-    seen = [(at, name) for name, at in samples.seen.items()]
+    sightings = [(at, name) for name, at in samples.seen.items()]
     for kind, events in (
         (REPLICAS, samples.replica_counts),
-        (SEEN, seen),
+        (SEEN, sightings),
         (CUT, samples.interruptions),
         (LIMIT, samples.limits),
     ):
@@ -141,13 +141,13 @@ def relayed_tracks(runs: Iterable[Samples], since: float, until: float) -> list[
         tracks = {track.name: track for track in run.tracks}
         relay = tracks.pop(RELAY)
         alive = max(relay.began, default=0.0)
-        gaps = [(one.began, one.began + one.seconds) for one in relay.failures if one.began < alive]
+        gaps = [(gap.began, gap.began + gap.seconds) for gap in relay.failures if gap.began < alive]
         for name, track in tracks.items():
             requests = [(began, seconds, "") for began, seconds in zip(track.began, track.seconds, strict=True)]
-            for one in track.failures:
-                ended = one.began + one.seconds
-                if ended <= alive and not any(start <= ended and one.began <= end for start, end in gaps):
-                    requests.append((one.began, one.seconds, one.reason))
+            for failure in track.failures:
+                ended = failure.began + failure.seconds
+                if ended <= alive and not any(start <= ended and failure.began <= end for start, end in gaps):
+                    requests.append((failure.began, failure.seconds, failure.reason))
             whole = joined.setdefault(name, Track(name))
             for began, seconds, error in sorted(requests):
                 if since <= began <= until:

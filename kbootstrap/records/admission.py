@@ -41,16 +41,18 @@ def admit(unfinished: Sequence[Unfinished], request: Request, resumed: str = "")
 
     `resumed` is the run that `kbootstrap resume` continues. The newest operation can always be continued.
     """
-    if resumed and all(one.run != resumed for one in unfinished):
+    if resumed and all(pending.run != resumed for pending in unfinished):
         hint = Advice("{} shows what is left", "status")
         raise PreflightFailed("another run has just taken over the operation", hint=hint, code="operation-taken-over")
-    taken = tuple(one for one in unfinished if _takes_over(request, one) or (resumed and one.run == resumed))
-    for one in reversed(unfinished):
-        if one in taken and one.kind == request.kind:
+    taken = tuple(
+        pending for pending in unfinished if _takes_over(request, pending) or (resumed and pending.run == resumed)
+    )
+    for operation in reversed(unfinished):
+        if operation in taken and operation.kind == request.kind:
             break  # it was admitted beside the older ones
-        if one not in taken and _blocks(one, request.kind):
+        if operation not in taken and _blocks(operation, request.kind):
             raise PreflightFailed(
-                f"{one.description}; `{request.kind}` must wait for it",
+                f"{operation.description}; `{request.kind}` must wait for it",
                 hint=way_on(unfinished),
                 code="operation-unfinished",
             )
@@ -81,14 +83,14 @@ def way_on(unfinished: Sequence[Unfinished]) -> Advice:
     return resume + Advice("; {} leaves the hosts as they are", "resume --abandon")
 
 
-def _blocks(one: Unfinished, kind: Kind) -> bool:
-    return kind in _BLOCKS.get(one.kind, ()) or (kind == Kind.DRILL and not one.paused)
+def _blocks(operation: Unfinished, kind: Kind) -> bool:
+    return kind in _BLOCKS.get(operation.kind, ()) or (kind == Kind.DRILL and not operation.paused)
 
 
-def _takes_over(request: Request, one: Unfinished) -> bool:
-    if request.kind == one.kind == Kind.RESTORE_OBJECTS:  # restores of different objects are independent
-        return request.arguments == one.arguments
-    if request.kind == one.kind == Kind.REGISTRY:  # so are `clean` and `restore`
-        return request.arguments[:2] == one.arguments[:2]
-    covers = not request.hosts or (bool(one.hosts) and {*one.hosts} <= {*request.hosts})
-    return covers and (one.kind == request.kind or one.kind in _TAKES_OVER.get(request.kind, ()))
+def _takes_over(request: Request, operation: Unfinished) -> bool:
+    if request.kind == operation.kind == Kind.RESTORE_OBJECTS:  # restores of different objects are independent
+        return request.arguments == operation.arguments
+    if request.kind == operation.kind == Kind.REGISTRY:  # so are `clean` and `restore`
+        return request.arguments[:2] == operation.arguments[:2]
+    covers = not request.hosts or (bool(operation.hosts) and {*operation.hosts} <= {*request.hosts})
+    return covers and (operation.kind == request.kind or operation.kind in _TAKES_OVER.get(request.kind, ()))

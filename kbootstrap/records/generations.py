@@ -84,7 +84,7 @@ class History(_Stored):
 
     def last_change_of(self, host: str) -> Generation | None:
         """Return the generation that last added, changed or removed a host."""
-        return next((one for one in reversed(self.generations) if host in one.hosts), None)
+        return next((generation for generation in reversed(self.generations) if host in generation.hosts), None)
 
 
 def summarize(cluster: Cluster) -> Summary:
@@ -106,7 +106,7 @@ def extended(history: History | None, summary: Summary, change: Generation, remo
     if old != summary:
         known = old.settings or summary.settings
         details = {
-            "number": max((one.number for one in generations), default=0) + 1,
+            "number": max((generation.number for generation in generations), default=0) + 1,
             "hosts": {name: old.hosts.get(name) for name in differing(old.hosts, summary.hosts)},
             "settings": {key: known.get(key) for key in differing(known, summary.settings)},
             "removed": tuple(name for name in removed if name in old.hosts and name not in summary.hosts),
@@ -153,12 +153,14 @@ def summarize_copy(facts: Facts) -> Summary | None:
 
 def _reconstruct(holders: Sequence[Facts]) -> History | None:
     """Make a history of the copy of the inventory, or else of /etc/hosts, and of the removals in the journals."""
-    current = next((found for read in (summarize_copy, _listed_hosts) for one in holders if (found := read(one))), None)
+    current = next(
+        (summary for read in (summarize_copy, _listed_hosts) for facts in holders if (summary := read(facts))), None
+    )
     if current is None:
         return None
     entries = {entry for facts in holders for entry in parse_entries(facts.get(_JOURNAL, ""))}
     first, removals = Generation(number=1), []
-    for entry in sorted((one for one in entries if one.outcome == "ok"), key=lambda one: one.at):
+    for entry in sorted((entry for entry in entries if entry.outcome == "ok"), key=lambda entry: entry.at):
         change = Generation(number=1, who=entry.who, at=entry.at, command=entry.command)
         if entry.command == Kind.UP:
             first = change

@@ -59,32 +59,34 @@ def inventory_problems(cluster: Cluster, facts: Mapping[str, Facts], request: Re
     if history is None:
         return []
     unfinished = unfinished_operations(facts)
-    subjects = [one.hosts for one in unfinished if one.kind == Kind.NODE_REMOVE]
+    subjects = [operation.hosts for operation in unfinished if operation.kind == Kind.NODE_REMOVE]
     subjects += [request.hosts] if request.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) else []
     summary = summarize(cluster)
-    found = compare(summary, history, facts, {name for names in subjects for name in names})
-    if not found:
+    comparison = compare(summary, history, facts, {name for names in subjects for name in names})
+    if not comparison:
         return []
-    recover = _recover_advice(cluster, facts, found)
-    problems = [*_lacking(cluster, history, found.lacking, request, recover)]
+    recover = _recover_advice(cluster, facts, comparison)
+    problems = [*_lacking(cluster, history, comparison.lacking, request, recover)]
     is_safe = request.kind not in _INSTALLING
-    for origin, names in grouped(found.removed, lambda name: _origin(history, name)).items():
+    for origin, names in grouped(comparison.removed, lambda name: _origin(history, name)).items():
         hint = recover + Advice(f"delete {named(names)} from the inventory; to add a host again: {{}}", "up --revert")
         message = f"lists {named(names)}, removed {origin}"
         problems.append(Problem.of("inventory", "inventory-removed-host", message, hint, warning=is_safe))
-    for name in found.hosts:
+    for name in comparison.hosts:
         now, then = history.current.hosts[name], summary.hosts[name]
         moves = now.address != then.address or (Role.ETCD in now.roles) != (Role.ETCD in then.roles)
         message = f"has earlier values for {name}, changed to `{_entry(name, now)}` {_origin(history, name)}"
         warning = is_safe or not moves or bool(unfinished)  # going back is the way to undo an unfinished move
         problems.append(Problem.of("inventory", "inventory-reverted", message, recover + _REVERT, warning=warning))
-    origins = {key: one.origin for one in history.generations for key in one.settings}
-    for origin, keys in grouped(found.settings, origins.__getitem__).items():
+    origins = {key: generation.origin for generation in history.generations for key in generation.settings}
+    for origin, keys in grouped(comparison.settings, origins.__getitem__).items():
         message = f"has earlier values for {named(keys)}, changed {origin}"
         text = "if that is not intended, update it: see `kbootstrap manual operations cluster-identity`"
         problems.append(Problem.of("inventory", "inventory-reverted", message, text, warning=True))
     if not layout_of(cluster).supports("up"):
-        return [replace(one, hint="update it, if the cluster has not changed", warning=True) for one in problems]
+        return [
+            replace(problem, hint="update it, if the cluster has not changed", warning=True) for problem in problems
+        ]
     return problems
 
 
@@ -95,13 +97,17 @@ def compare(summary: Summary, history: History, facts: Mapping[str, Facts], igno
     view = next(filter(None, (facts.get(ApiState(), None) for facts in facts.values())), None)
     nodes = {*now.unrestored, *(node.name for node in view.nodes)} if view else {*names}
     absent = {name: now.hosts[name] for name in names if name not in summary.hosts}
-    lacking = {name: one for name, one in absent.items() if name in nodes or not _is_node(one)}
+    lacking = {name: member for name, member in absent.items() if name in nodes or not _is_node(member)}
     removed = [name for name in names if name not in now.hosts and _was_removed(history, name, summary.hosts[name])]
     edited = [name for name in names if name not in absent and name not in removed]
-    is_earlier = all(n in now.hosts and any(one.hosts.get(n) == summary.hosts[n] for one in past) for n in edited)
+    is_earlier = all(
+        n in now.hosts and any(generation.hosts.get(n) == summary.hosts[n] for generation in past) for n in edited
+    )
     unshared = tuple(f"hosts.{name}." for name in summary.hosts.keys() ^ now.hosts.keys())
     keys = [key for key in differing(summary.settings, now.settings) if not key.startswith(unshared)]
-    settings = [key for key in keys if any(one.settings.get(key, "") == summary.settings.get(key) for one in past)]
+    settings = [
+        key for key in keys if any(generation.settings.get(key, "") == summary.settings.get(key) for generation in past)
+    ]
     return Comparison(lacking, removed, edited if is_earlier else (), settings)
 
 
@@ -114,7 +120,8 @@ def _was_removed(history: History, name: str, listed: Member) -> bool:
     change = history.last_change_of(name)
     former = change.hosts[name] if change and name in change.removed else None
     return former is not None and (
-        not (former.address and former.roles) or listed in (one.hosts.get(name) for one in history.generations)
+        not (former.address and former.roles)
+        or listed in (generation.hosts.get(name) for generation in history.generations)
     )
 
 
@@ -127,7 +134,7 @@ def _lacking(
     origins: dict[str, str] = {}
     for change in history.generations:
         origins |= {name: f"added {change.origin}" for name, former in change.hosts.items() if former is None}
-    listed = "".join(f" in the inventory applied {one.origin}" for one in history.generations[:1])
+    listed = "".join(f" in the inventory applied {generation.origin}" for generation in history.generations[:1])
     for origin, names in grouped(hosts, lambda name: origins.get(name, f"listed{listed}")).items():
         is_newer = names[0] in origins or not history.serial
         is_needed = is_whole_up or any(hosts[name].roles != (Role.WORKER,) and name in origins for name in names)
@@ -152,11 +159,11 @@ def _entry(name: str, member: Member) -> str:
     return f"{name}: {{address: {member.address}, roles: [{', '.join(member.roles) or '...'}]}}"
 
 
-def _recover_advice(cluster: Cluster, facts: Mapping[str, Facts], found: Comparison) -> str:
+def _recover_advice(cluster: Cluster, facts: Mapping[str, Facts], comparison: Comparison) -> str:
     """Return the beginning of a hint, with the command that fetches a better copy; empty if no host has one."""
     for name in newest_first(facts):
         copy = summarize_copy(facts[name])
-        if copy and copy.hosts.keys() >= found.lacking.keys() and copy.hosts.keys().isdisjoint(found.removed):
+        if copy and copy.hosts.keys() >= comparison.lacking.keys() and copy.hosts.keys().isdisjoint(comparison.removed):
             return Advice("{} replaces it with the hosts' copy; or ", recover_command(cluster.host(name)))
     return ""
 

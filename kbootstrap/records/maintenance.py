@@ -22,8 +22,8 @@ from kbootstrap.transport.parallel import on_all
 
 def read_record(cluster: Cluster, connections: Mapping[str, Connection]) -> MaintenanceRecord:
     """Return the record. Raises PreflightFailed if all its copies are damaged."""
-    seen = gather_facts_over(cluster, _holders(cluster, connections), lambda _host: (MAINTENANCE,)).seen
-    return readable_record(seen)
+    facts = gather_facts_over(cluster, _holders(cluster, connections), lambda _host: (MAINTENANCE,)).seen
+    return readable_record(facts)
 
 
 def readable_record(facts: Mapping[str, Facts]) -> MaintenanceRecord:
@@ -68,8 +68,8 @@ def _write(cluster: Cluster, connections: Mapping[str, Connection], record: Main
 
 def require_in_service(facts: Mapping[str, Facts], names: Collection[str]) -> None:
     """Raise PreflightFailed if one of these hosts is in maintenance, as after a drain that held the lock."""
-    if found := [entry for entry in newest_record(facts.values()).hosts if entry.host in names]:
-        raise maintenance_error(found)
+    if entries := [entry for entry in newest_record(facts.values()).hosts if entry.host in names]:
+        raise maintenance_error(entries)
 
 
 def maintenance_error(entries: Sequence[Maintenance]) -> PreflightFailed:

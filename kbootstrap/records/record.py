@@ -76,9 +76,9 @@ def parse_record(facts: Facts) -> OperationRecord | None:
     return None
 
 
-def current_record(seen: Iterable[Facts]) -> OperationRecord | None:
+def current_record(host_facts: Iterable[Facts]) -> OperationRecord | None:
     """Return the newest copy; None if no host has one. Copies that are all damaged stand for an unknown operation."""
-    copies = [parse_record(facts) for facts in seen if facts.get(RECORD, ABSENT) != ABSENT]
+    copies = [parse_record(facts) for facts in host_facts if facts.get(RECORD, ABSENT) != ABSENT]
     unknown = OperationRecord(serial=0, operations=(Unfinished(kind=Kind.UNKNOWN),))
     return max(filter(None, copies), key=lambda record: record.serial, default=unknown) if copies else None
 

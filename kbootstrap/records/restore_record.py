@@ -75,8 +75,8 @@ def read_record(facts: Facts, path: PurePosixPath) -> RestoreRecord | None:
     return None
 
 
-def last_restore(seen: Collection[Facts], path: PurePosixPath) -> RestoreRecord | None:
+def last_restore(host_facts: Collection[Facts], path: PurePosixPath) -> RestoreRecord | None:
     """Return the newest record at a path, unless a later restore has finished: abandoned hosts keep older records."""
-    done = max((one.began for facts in seen if (one := read_record(facts, DONE))), default="")
-    records = (one for facts in seen if (one := read_record(facts, path)) and one.began >= done)
-    return max(records, key=lambda one: (one.began, one.undoing), default=None)
+    done = max((record.began for facts in host_facts if (record := read_record(facts, DONE))), default="")
+    records = (record for facts in host_facts if (record := read_record(facts, path)) and record.began >= done)
+    return max(records, key=lambda copy: (copy.began, copy.undoing), default=None)

@@ -35,16 +35,16 @@ def unfinished_operations(facts: Mapping[str, Facts]) -> tuple[Unfinished, ...]:
     """Return the operations that have begun and not ended, in the reverse of the order in which to resume them."""
     holders = [facts for facts in facts.values() if RECORD in facts]
     record = current_record(holders)
-    found = [*(record.operations if record else _from_journal(holders))]
-    for one in committed_operations(facts):
-        if not any(is_same_work(one, other) for other in found):
-            found.insert(len(found) if one.kind in RESTORES else 0, one)
-    return tuple(found)
+    operations = [*(record.operations if record else _from_journal(holders))]
+    for operation in committed_operations(facts):
+        if not any(is_same_work(operation, other) for other in operations):
+            operations.insert(len(operations) if operation.kind in RESTORES else 0, operation)
+    return tuple(operations)
 
 
-def is_same_work(one: Unfinished, other: Unfinished) -> bool:
+def is_same_work(operation: Unfinished, other: Unfinished) -> bool:
     """Whether two operations work on the same state of the hosts."""
-    return one.kind == other.kind or {one.kind, other.kind} <= RESTORES
+    return operation.kind == other.kind or {operation.kind, other.kind} <= RESTORES
 
 
 def committed_operations(facts: Mapping[str, Facts]) -> Iterator[Unfinished]:

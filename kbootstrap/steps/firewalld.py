@@ -112,7 +112,7 @@ def _policy(name: str, openings: Collection[Opening]) -> str:
 
 
 def _rich_rules(name: str, openings: Collection[Opening]) -> frozenset[str]:
-    return frozenset(" ".join((_rule(one), *_elements(one))) for one in openings if one.chain == name)
+    return frozenset(" ".join((_rule(opening), *_elements(opening))) for opening in openings if opening.chain == name)
 
 
 def _rule(opening: Opening) -> str:

@@ -49,7 +49,9 @@ class Family:
 IPV4, IPV6 = _FAMILIES = Family(4, ""), Family(6, "6")
 _MARKER = "kbootstrap"
 
-FACTS: tuple[Fact[Any], ...] = tuple(fact for one in _FAMILIES for fact in (PathState(one.file), UfwLoaded(one.infix)))
+FACTS: tuple[Fact[Any], ...] = tuple(
+    fact for family in _FAMILIES for fact in (PathState(family.file), UfwLoaded(family.infix))
+)
 NO_BLOCKS = tuple(Block(family.file, _MARKER, "") for family in _FAMILIES)
 UNLOAD = "\n".join(family.unload for family in _FAMILIES)
 
@@ -66,7 +68,7 @@ def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Openin
         now, jumps = facts[UfwLoaded(family.infix)], [f"-A {jump}" for jump in family.jumps]
         yield Block(family.file, _MARKER, _table([*rules, *jumps]) if rules else "").diff(facts, frozenset())
         if not rules:
-            if now or (now is not None and any(one.source.version == family.version for one in loaded or ())):
+            if now or (now is not None and any(opening.source.version == family.version for opening in loaded or ())):
                 yield Change(f"remove the IPv{family.version} rules from ufw", family.unload, "")
         elif now is not None and (loaded is not None or now != {*rules, *jumps}):
             run = family.iptables

@@ -113,8 +113,8 @@ def hydrophone_arguments(cluster: Cluster, selection: Selection) -> Sequence[str
     )
 
 
-def _repels(found: Iterable[Taint]) -> bool:
-    return any(taint.effect != "PreferNoSchedule" for taint in found)
+def _repels(taints: Iterable[Taint]) -> bool:
+    return any(taint.effect != "PreferNoSchedule" for taint in taints)
 
 
 def _left_out(cluster: Cluster) -> Iterator[str]:

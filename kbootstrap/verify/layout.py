@@ -203,11 +203,13 @@ def ports(cluster: Cluster, host: Host) -> tuple[Port, ...]:
 
 
 def _registry_addresses(cluster: Cluster, host: Host) -> set[str]:
-    found = {str(host.address)} if has_registry(cluster, host) else set()
+    addresses = {str(host.address)} if has_registry(cluster, host) else set()
     if cluster.settings.registry.on and has_proxy(cluster, host):
-        found |= {"127.0.0.1"}
-        found |= {str(vip) for vip in cluster.api_vips} if holds_vip(cluster, host) and cluster.lvs is None else set()
-    return found
+        addresses |= {"127.0.0.1"}
+        addresses |= (
+            {str(vip) for vip in cluster.api_vips} if holds_vip(cluster, host) and cluster.lvs is None else set()
+        )
+    return addresses
 
 
 def _api_addresses(cluster: Cluster, host: Host) -> set[str]:

@@ -166,7 +166,10 @@ def verify(
     for name, error in pool.lost.copy().items():  # a command of a killed session may still be under way
         collect(failed(name, "ssh", "the host stays reachable until all tests have ended", Reason.of(error)))
     left_out = scope.left_out
-    if any((one.subject, one.suite, one.verdict) == (LIVE, "image", OutcomeStatus.SKIPPED) for one in outcomes):
+    if any(
+        (outcome.subject, outcome.suite, outcome.verdict) == (LIVE, "image", OutcomeStatus.SKIPPED)
+        for outcome in outcomes
+    ):
         left_out += ("Live checks are skipped: their image is unavailable. `kbootstrap verify` shows why.",)
     return Report(cluster.name, _sort_outcomes(cluster, outcomes), time.monotonic() - began, left_out)
 

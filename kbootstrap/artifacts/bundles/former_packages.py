@@ -39,7 +39,7 @@ def unpack_former_packages(contents: BundleManifest, cache: Cache, emit: Sink) -
         return
     catalogue = load_catalogue()
     release = catalogue.release(catalogue.newest())
-    items = [(arch, one) for arch in contents.architectures for one in _of_oldest_release(contents, arch)]
+    items = [(arch, item) for arch in contents.architectures for item in _of_oldest_release(contents, arch)]
     for arch, item in items:
         pinned = release.ref(_BINARIES[item.name])
         key, version = bundled_key(pinned.name, pinned.version, arch), _UPSTREAM_VERSION.search(item.version)

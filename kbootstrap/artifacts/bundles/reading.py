@@ -85,7 +85,7 @@ class Bundle:
                 with file.open("wb") as written:
                     shutil.copyfileobj(content, written, 1 << 20)
                 if item.keys:
-                    key, *more = (*item.keys, *(one for one, _ in self._bundled_keys(item)))
+                    key, *more = (*item.keys, *(bundled for bundled, _ in self._bundled_keys(item)))
                     ref = ArtifactRef(item.name, item.version, ArtifactKind(item.kind))
                     cache.add(key, ref, file, reference=item.reference, made_from=item.made_from, more_keys=more)
                 else:

@@ -37,8 +37,8 @@ def verify_signature(listing: bytes, signature: bytes, trusted: Sequence[str] = 
         common: list[str | Path] = ["-n", NAMESPACE, "-s", file]
         damaged = "its signature does not match its contents: the bundle was modified or is damaged"
         output = _run(["check-novalidate", *common], damaged, listing)
-        found = _KEY.search(output)
-        fingerprint = found["fingerprint"] if found else "an unknown key"
+        match = _KEY.search(output)
+        fingerprint = match["fingerprint"] if match else "an unknown key"
         if trusted:
             signers = directory / "signers"
             signers.write_text("".join(f"{_SIGNER} {key}\n" for key in trusted))

@@ -72,7 +72,7 @@ class Apt:
         self.refresh()
         self.status.write_text(self.dpkg_status(installed) if status is None else status, encoding="utf-8")
         output = self._run("apt-get", "install", "--simulate", "--yes", "--no-install-recommends", *names)
-        return [Deb(found["name"], found["version"], found["arch"]) for found in _INSTALL.finditer(output)]
+        return [Deb(match["name"], match["version"], match["arch"]) for match in _INSTALL.finditer(output)]
 
     def refresh(self, *options: str) -> None:
         """Update the package lists."""

@@ -56,9 +56,9 @@ def fetch_packages(
     """
     query = json.dumps([sorted(names), release, arch, sorted(installed.items()), status])
     result_file = cache.root / "packages" / f"{hashlib.sha256(query.encode()).hexdigest()}.json"
-    found = _cached_result(result_file, cache, release)
-    if found is not None and time.time() - result_file.stat().st_mtime < _MAX_AGE:
-        return found
+    cached = _cached_result(result_file, cache, release)
+    if cached is not None and time.time() - result_file.stat().st_mtime < _MAX_AGE:
+        return cached
     with private_apts(release, arch, cache, emit, environment or {}, offline=offline) as (candidates, work):
         failures: list[ArtifactError] = []
         for apt in candidates:  # use the first one that has all packages
@@ -70,11 +70,11 @@ def fetch_packages(
                 if not apt.third_party:  # the next one fails too, unless a third party was the cause
                     failures.append(error)
         else:
-            if found is None:
+            if cached is None:
                 failures[0].hint = f"{failures[0].hint}; or load a bundle, or install on the hosts: {' '.join(names)}"
                 raise failures[0]
             emit(Note(f"{failures[0]}; using the packages that were found before", level="warning"))
-            return found
+            return cached
         result_file.parent.mkdir(exist_ok=True)
         (work / "result").write_text(json.dumps(to_value(debs)))
         (work / "result").replace(result_file)
@@ -107,22 +107,22 @@ def _cached_result(result_file: Path, cache: Cache, release: str) -> PackageSet 
     """Return the packages that an earlier `fetch_packages` resolved, or None unless all are still in the cache."""
     with suppress(FileNotFoundError, ValueError, TypeError):
         debs = [from_value(Deb, fields) for fields in json.loads(result_file.read_bytes())]
-        found = cache.find({_ref(deb): [_key(deb, release)] for deb in debs})
-        if len(found) == len(debs):
-            return PackageSet(tuple(found.values()))
+        artifacts = cache.find({_ref(deb): [_key(deb, release)] for deb in debs})
+        if len(artifacts) == len(debs):
+            return PackageSet(tuple(artifacts.values()))
     return None
 
 
 def collect_debs(apt: Apt, debs: Sequence[Deb], cache: Cache, work: Path) -> PackageSet:
     """Get the packages' files from the cache, downloading the missing ones."""
-    found = cache.find({_ref(deb): [_key(deb, apt.suite)] for deb in debs})
-    missing = [deb for deb in debs if _ref(deb) not in found]
+    artifacts = cache.find({_ref(deb): [_key(deb, apt.suite)] for deb in debs})
+    missing = [deb for deb in debs if _ref(deb) not in artifacts]
     if missing:
         apt.download(missing, work)
     for deb in missing:
         made_from = f"this machine's package sources, for {apt.suite}"
-        found[_ref(deb)] = cache.add(_key(deb, apt.suite), _ref(deb), work / deb.file_name, made_from=made_from)
-    return PackageSet(tuple(found[_ref(deb)] for deb in debs))
+        artifacts[_ref(deb)] = cache.add(_key(deb, apt.suite), _ref(deb), work / deb.file_name, made_from=made_from)
+    return PackageSet(tuple(artifacts[_ref(deb)] for deb in debs))
 
 
 def _ref(deb: Deb) -> ArtifactRef:

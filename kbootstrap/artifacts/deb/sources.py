@@ -52,27 +52,29 @@ def distribution_sources(release: str, arch: str) -> str:
     """
     system = read_os_release()
     sources = [source for name, text in _read_files() for source in _parse(name, text)]
-    for_arch = [one for one in sources if arch in re.split(r"[,\s]+", one.options.get("architectures", arch))]
+    for_arch = [source for source in sources if arch in re.split(r"[,\s]+", source.options.get("architectures", arch))]
     releases = (release, system.get("VERSION_CODENAME", ""))
     choices = (
         *(_recognized(among, name) for name in (*releases, *_ALIASES) for among in (for_arch, sources)),
         # A private mirror may look like any other repository.
-        *([one for one in sources if one.release == name] for name in releases),
+        *([source for source in sources if source.release == name] for name in releases),
     )
-    chosen = next((choice for choice in choices if any(not one.pocket for one in choice)), [])
+    chosen = next((choice for choice in choices if any(not source.pocket for source in choice)), [])
     # Ubuntu has some of the hosts' packages only in universe.
     return _render(chosen, release, ("universe",) if system.get("ID") == "ubuntu" else ())
 
 
 def _recognized(sources: Sequence[_Source], release: str) -> list[_Source]:
     """Return the sources of a release that have the distribution's pockets, or its key, or else its usual path."""
-    with_pockets = {one.uri for one in sources if one.pocket}
+    with_pockets = {source.uri for source in sources if source.pocket}
 
     def is_archive(source: _Source) -> bool:
         key = source.options.get("signed-by")
         return bool(_ARCHIVE_KEYRING.search(key) if key else _ARCHIVE_URI.fullmatch(source.uri))
 
-    return [one for one in sources if one.release == release and (one.uri in with_pockets or is_archive(one))]
+    return [
+        source for source in sources if source.release == release and (source.uri in with_pockets or is_archive(source))
+    ]
 
 
 def _render(sources: Sequence[_Source], release: str, components: tuple[str, ...]) -> str:
@@ -82,10 +84,10 @@ def _render(sources: Sequence[_Source], release: str, components: tuple[str, ...
         first = merged.get((source.uri, source.pocket), source)
         merged[source.uri, source.pocket] = replace(first, components=(*first.components, *source.components))
     return "\n".join(
-        f"Types: deb\nURIs: {one.uri}\nSuites: {release}{f'-{one.pocket}' if one.pocket else ''}\n"
-        f"Components: {' '.join(dict.fromkeys((*one.components, *components)))}\n"
-        + "".join(f"{name.title()}: {one.options[name]}\n" for name in _TRUST_OPTIONS if name in one.options)
-        for one in merged.values()
+        f"Types: deb\nURIs: {source.uri}\nSuites: {release}{f'-{source.pocket}' if source.pocket else ''}\n"
+        f"Components: {' '.join(dict.fromkeys((*source.components, *components)))}\n"
+        + "".join(f"{name.title()}: {source.options[name]}\n" for name in _TRUST_OPTIONS if name in source.options)
+        for source in merged.values()
     )
 
 

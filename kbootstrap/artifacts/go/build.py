@@ -215,8 +215,8 @@ def _extract_from_package(recipe: DebianFile, job: ArtifactJob, work: Path, sett
     unpacked = work / "unpacked"
     release, (deb,) = _unpack_packages([recipe.package], unpacked, job, settings)
     (name,) = job.names
-    (found,) = unpacked.glob(f"**/{recipe.file}")  # below /usr in some releases
-    return ProvidedFiles({name: found}, f"{deb.name} {deb.version} of {release}")
+    (path,) = unpacked.glob(f"**/{recipe.file}")  # below /usr in some releases
+    return ProvidedFiles({name: path}, f"{deb.name} {deb.version} of {release}")
 
 
 def _unpack_packages(

@@ -73,10 +73,10 @@ class HttpClient:
         """The proxy to use for a host, if any."""
         if self.proxy is not None:
             return None if matches_no_proxy(host, (*_LOOPBACK, *self.no_proxy)) else self.proxy
-        found = urllib.request.getproxies()
-        if urllib.request.proxy_bypass(host) or matches_no_proxy(host, (*_LOOPBACK, *found.get("no", "").split(","))):
+        proxies = urllib.request.getproxies()
+        if urllib.request.proxy_bypass(host) or matches_no_proxy(host, (*_LOOPBACK, *proxies.get("no", "").split(","))):
             return None
-        return found.get(scheme)
+        return proxies.get(scheme)
 
 
 class _Connection(HTTPConnection):
@@ -181,8 +181,8 @@ def auth_from_url(address: SplitResult) -> str | None:
 def auth_from_netrc(host: str) -> str | None:
     """The Authorization header for a host's credentials in ~/.netrc, if any."""
     with suppress(OSError, netrc.NetrcParseError):
-        if found := netrc.netrc().authenticators(host):
-            return _basic(found[0], found[2])
+        if credentials := netrc.netrc().authenticators(host):
+            return _basic(credentials[0], credentials[2])
     return None
 
 

@@ -18,9 +18,9 @@ def find_digest(text: str, file: str) -> str | None:
     if text.lstrip().startswith("{"):
         return _github_digest(text, file)
     if _WEB_PAGE_ASSET in text:
-        found = re.search(rf'{_WEB_PAGE_ASSET}{re.escape(file)}"[^<>]* value="sha256:([0-9a-f]{{64}})"', text)
-        return found[1] if found else None
-    lines = [(found[0].lower(), line.split()) for line in text.splitlines() if (found := _SHA256.search(line))]
+        match = re.search(rf'{_WEB_PAGE_ASSET}{re.escape(file)}"[^<>]* value="sha256:([0-9a-f]{{64}})"', text)
+        return match[1] if match else None
+    lines = [(match[0].lower(), line.split()) for line in text.splitlines() if (match := _SHA256.search(line))]
     for digest, words in lines:
         if file in (PurePosixPath(word.strip(_AROUND_NAMES)).name for word in words):
             return digest

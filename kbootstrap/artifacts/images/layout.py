@@ -38,28 +38,30 @@ def cached_layouts(
 
     A multi-platform image is preferred, so that a run that reaches only some nodes does not push a narrower one.
     """
-    found = {name: _cached(name, tuple(Architecture), cache) or _cached(name, architectures, cache) for name in names}
-    missing = [str(name) for name, archive in found.items() if archive is None]
+    archives = {
+        name: _cached(name, tuple(Architecture), cache) or _cached(name, architectures, cache) for name in names
+    }
+    missing = [str(name) for name, archive in archives.items() if archive is None]
     if missing:
         options = " ".join(f"--arch {arch}" for arch in sorted(architectures))
         raise ArtifactError(
             f"these images are not in the cache: {', '.join(missing)}",
             hint=f"create the bundle with this inventory and `{options}`",
         )
-    return tuple(PublishedImage(name, _digest(archive.path), archive) for name, archive in found.items() if archive)
+    return tuple(PublishedImage(name, _digest(archive.path), archive) for name, archive in archives.items() if archive)
 
 
 def pull_layouts(
     names: Collection[ImageName], architectures: Collection[str], settings: SourceSettings, cache: Cache, crane: Path
 ) -> tuple[PublishedImage, ...]:
     """Return the images for exactly these architectures, pulling the uncached ones. Raises ArtifactError."""
-    found = []
+    images = []
     for name in names:
         lock_name = _cache_key(name, architectures).replace("/", "-")
         with cache.work_directory(lock_name, LOCK_SECONDS, lambda: None) as work:
             archive = _cached(name, architectures, cache) or _pull(name, architectures, settings, cache, crane, work)
-        found.append(PublishedImage(name, _digest(archive.path), archive))
-    return tuple(found)
+        images.append(PublishedImage(name, _digest(archive.path), archive))
+    return tuple(images)
 
 
 def _cached(name: ImageName, architectures: Collection[str], cache: Cache) -> Artifact | None:

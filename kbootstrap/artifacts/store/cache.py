@@ -45,18 +45,18 @@ class Cache:
         A file whose size or modification time has changed is hashed again, and removed if it is damaged.
         """
         entries = self._index.read()
-        found = {}
+        artifacts = {}
         for ref, keys in wanted.items():
             usable = (entries[key] for key in keys if key in entries and self._is_intact(key, entries[key]))
             if entry := next(usable, None):
-                found[ref] = self._artifact(entry)
-        return found
+                artifacts[ref] = self._artifact(entry)
+        return artifacts
 
     def find_digest(self, ref: ArtifactRef, sha256: str) -> Artifact | None:
         """Look up a file by its content, wherever it came from."""
         keys = [key for key, entry in self._index.read().items() if entry.sha256 == sha256]
-        found = self.find({ref: keys}).get(ref)
-        return found and replace(found, ref=ref)
+        artifact = self.find({ref: keys}).get(ref)
+        return artifact and replace(artifact, ref=ref)
 
     def path_of(self, sha256: str) -> Path:
         """The path that the file with this digest has, if it is cached."""

@@ -16,9 +16,11 @@ def several_clusters(
     snapshots: Collection[BackupCopy], segments: Collection[Segment], moment: Moment | None
 ) -> BackupUnusable | None:
     """Return an error if more than one cluster has a moment, or any backup if none is given."""
-    ordered = sorted(snapshots, key=lambda one: one.created)
-    heir = next((one.cluster_uid for one in ordered if one.cluster_uid and owns(one.cluster_uid, "")), "")
-    clusters, lines = grouped(ordered, lambda one: one.cluster_uid or heir), []
+    ordered = sorted(snapshots, key=lambda snapshot: snapshot.created)
+    heir = next(
+        (snapshot.cluster_uid for snapshot in ordered if snapshot.cluster_uid and owns(snapshot.cluster_uid, "")), ""
+    )
+    clusters, lines = grouped(ordered, lambda snapshot: snapshot.cluster_uid or heir), []
     for uid, own in clusters.items() if len(clusters) > 1 else ():
         index, newest = ChainIndex(own, segments), own[-1]
         chain = index.newest_chain() if moment is None else index.chain_to(moment)
@@ -44,9 +46,13 @@ def several_clusters(
 def concurrent_clusters(segments: Sequence[Segment], snapshots: Collection[BackupCopy]) -> BackupUnusable:
     """Return the error for several etcd clusters that have recorded changes under one name at the same time."""
     lines = []
-    for cluster_id, last in {one.cluster_id: one for one in sorted(segments, key=lambda one: one.until)}.items():
-        bases = (one for one in snapshots if one.cluster_id == cluster_id and one.revision <= last.last)
-        base = max(bases, key=lambda one: one.created, default=None)
+    for cluster_id, last in {
+        segment.cluster_id: segment for segment in sorted(segments, key=lambda segment: segment.until)
+    }.items():
+        bases = (
+            snapshot for snapshot in snapshots if snapshot.cluster_id == cluster_id and snapshot.revision <= last.last
+        )
+        base = max(bases, key=lambda snapshot: snapshot.created, default=None)
         arguments = f"{base.id} --to {last.last}" if base else "it has no snapshot"
         lines.append(f"etcd cluster {cluster_id} on {last.host}, until {describe_time(last.until)}: {arguments}")
     return BackupUnusable(

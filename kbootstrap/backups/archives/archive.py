@@ -140,7 +140,7 @@ def open_archive(
         except (tarfile.TarError, EOFError) as error:
             raise BackupDamaged(f"the backup's {KEYS} is not a tar archive: {error}") from None
         keys = _with_export(select_keys(members), extra_keys, listing.manifest.made)
-        markers = tuple(one for one in MARKERS if str(one.path.relative_to("/")) in members)
+        markers = tuple(marker for marker in MARKERS if str(marker.path.relative_to("/")) in members)
         layout = layout_in((unpacked / INVENTORY).read_text(encoding="utf-8", errors="replace"))
         markers = (KUBEADM_DEFAULTS, DNS_PORT) if layout.tool else markers
         yield Archive(listing.manifest, unpacked, keys, markers, layout)

@@ -36,7 +36,9 @@ class ChainSearch:
     def __init__(self, cluster: str, sources: Sequence[Source], directory: Path, emit: Sink) -> None:
         self._cluster, self._sources, self._directory, self._emit = cluster, sources, directory, emit
         self._faults: list[str] = []
-        self._sizes = on_all({source.name: source for source in sources}, lambda _name, one: self._list_segments(one))
+        self._sizes = on_all(
+            {source.name: source for source in sources}, lambda _name, source: self._list_segments(source)
+        )
         names = {name for sizes in self._sizes.values() for name in sizes}
         self._segments = {segment for segment in map(parse_segment, names) if segment}
         self._fetched: set[Segment] = set()
@@ -52,7 +54,9 @@ class ChainSearch:
         if backup_id not in (LATEST, *times):
             raise BackupMissing(f"there is no backup {backup_id}", hint="with --to, the backup can be left out")
         # Files are checked when they are fetched; a copy without doubts counts for all.
-        ordered = sorted((copy for _, copy in listed if backup_id in (LATEST, copy.id)), key=lambda one: not one.doubt)
+        ordered = sorted(
+            (copy for _, copy in listed if backup_id in (LATEST, copy.id)), key=lambda copy: not copy.doubt
+        )
         snapshots = {copy.id: replace(copy, complete=True, verified=None) for copy in ordered}
         if error := several_clusters(snapshots.values(), self._segments, moment):
             if ask:
@@ -145,7 +149,7 @@ class ChainSearch:
     ) -> BackupUnusable:
         """Return the error for a moment that cannot be restored, with the pieces at fault and the last good moment."""
         if isinstance(moment, int):
-            until = max((one.until for one in self._segments if one.last < moment), default=None)
+            until = max((segment.until for segment in self._segments if segment.last < moment), default=None)
         else:
             until = moment
         offers = [(time, f"pass {name} as the backup, without --to") for name, time in times.items()]

@@ -56,15 +56,19 @@ class ChainIndex:
     def chain_to(self, moment: Moment) -> Route | None:
         """Return the best chain that reaches a moment; None if there is none."""
         if isinstance(moment, int):
-            ends = [one for one in self._segments.values() if one.after <= moment <= one.last]
+            ends = [segment for segment in self._segments.values() if segment.after <= moment <= segment.last]
         else:  # a long segment is from a recorder that caught up, and has only the times of arrival
-            covering = (one for one in self._segments.values() if one.since - _SKEW <= moment <= one.until)
-            ends = sorted(covering, key=lambda one: (one.since > moment, one.until - one.since))
+            covering = (
+                segment for segment in self._segments.values() if segment.since - _SKEW <= moment <= segment.until
+            )
+            ends = sorted(covering, key=lambda segment: (segment.since > moment, segment.until - segment.since))
         return self._first_chain(ends, moment)
 
     def newest_chain(self, until: datetime | None = None) -> Route | None:
         """Return the chain that ends last, optionally no later than `until`; None if there is none."""
-        return self._first_chain([one for one in self._segments.values() if until is None or one.until <= until], None)
+        return self._first_chain(
+            [segment for segment in self._segments.values() if until is None or segment.until <= until], None
+        )
 
     def _first_chain(self, ends: Sequence[Segment], moment: Moment | None) -> Route | None:
         visited: set[str] = set()
@@ -84,23 +88,23 @@ class ChainIndex:
         """Return the segments that another etcd cluster recorded at the same time as the end of a chain."""
         since, until = chain.segments[-3:][0].since + _SKEW, chain.segments[-1].until - _SKEW
         return [
-            one
-            for one in self._segments.values()
+            segment
+            for segment in self._segments.values()
             # Only its last round counts: a recorder that has caught up did not run for the rest.
-            if one.cluster_id != chain.snapshot.cluster_id
-            and since < one.until
-            and max(one.since, one.until - _ROUND) < until
+            if segment.cluster_id != chain.snapshot.cluster_id
+            and since < segment.until
+            and max(segment.since, segment.until - _ROUND) < until
         ]
 
 
 def describe_gaps(segments: Collection[Segment], since: datetime) -> Iterator[str]:
     """Describe the periods that no chain has, from a time on."""
     chains = unbroken_chains(History((), [segment.name for segment in segments], lenient=True))
-    for one, following in zip(accumulate(chains, partial(max, key=_until)), chains[1:], strict=False):
-        if max(one.until, since - timedelta(minutes=1)) < following.since:
-            is_same = one.cluster_id == following.cluster_id and one.last < following.after
-            revisions = f" (revisions {one.last + 1} to {following.after})" if is_same else ""
-            period = f"{describe_time(one.until)} to {describe_time(following.since)}"
+    for previous, following in zip(accumulate(chains, partial(max, key=_until)), chains[1:], strict=False):
+        if max(previous.until, since - timedelta(minutes=1)) < following.since:
+            is_same = previous.cluster_id == following.cluster_id and previous.last < following.after
+            revisions = f" (revisions {previous.last + 1} to {following.after})" if is_same else ""
+            period = f"{describe_time(previous.until)} to {describe_time(following.since)}"
             yield f"the changes from {period}{revisions} are missing"
 
 

@@ -110,14 +110,14 @@ def _history(cluster: Cluster, selection: BackupSelection, revision: int, namesp
     deadline, target = time.monotonic() + cluster.settings.timeouts.scaled(SEARCH_SECONDS), revision
     with suppress(KbootstrapError):
         while time.monotonic() < deadline:
-            with find_backup(cluster, replace(selection, backup_id=LATEST, to=f"{REVISION}{target}"), ignore) as found:
+            with find_backup(cluster, replace(selection, backup_id=LATEST, to=f"{REVISION}{target}"), ignore) as backup:
                 writes = {
                     write.revision: write
-                    for segment in (found.chain.segments if found.chain else ())
-                    for at, event in read_events(segment, found.fetched.directory, selection.identity)
+                    for segment in (backup.chain.segments if backup.chain else ())
+                    for at, event in read_events(segment, backup.fetched.directory, selection.identity)
                     if (write := parse_write(at, event["kv"], namespace)) and write.revision <= revision
                 }
             yield from sorted(writes.values(), reverse=True)
-            base = found.fetched.listing
+            base = backup.fetched.listing
             yield Write(base.revision, base.made, "", "update")  # its age ends the search in a namespace without writes
             revision, target = min(writes, default=revision + 1) - 1, base.revision - 1

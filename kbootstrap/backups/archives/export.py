@@ -87,7 +87,7 @@ def _collect_members(cluster: Cluster, now: datetime, emit: Sink) -> dict[str, b
 def _keys(cluster: Cluster, connections: Mapping[str, Connection], now: datetime) -> dict[PurePosixPath, bytes]:
     """Read the cluster's keys. Raises PkiUnusable if an unreachable host may have keys that the others lack."""
     pki = gather_pki(
-        cluster, {name: one.facts for name, one in gather_initial_facts(cluster, connections).items()}, now
+        cluster, {name: gathered.facts for name, gathered in gather_initial_facts(cluster, connections).items()}, now
     )
     if pki is None:
         raise PreflightFailed(
@@ -99,8 +99,8 @@ def _keys(cluster: Cluster, connections: Mapping[str, Connection], now: datetime
 def _foreign_keys(connections: Mapping[str, Connection]) -> dict[PurePosixPath, bytes]:
     """Read the keys of a cluster that another tool manages, each from the first host that has it."""
     facts = [ClusterKey(path) for path in PKI_PATHS]
-    seen = on_all(connections, lambda _name, host: read_facts(host, facts))
-    return {fact.path: one[fact] for one in reversed(seen.values()) for fact in facts if one[fact]}
+    by_host = on_all(connections, lambda _name, host: read_facts(host, facts))
+    return {fact.path: values[fact] for values in reversed(by_host.values()) for fact in facts if values[fact]}
 
 
 def _write_private(path: Path, content: bytes) -> None:

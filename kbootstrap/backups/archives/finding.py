@@ -61,26 +61,28 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
     with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
         with reported_phase(emit, "fetch"):
             name = _name_in_backup(cluster, selection.backup_id, sources)
-            places, found = sources if name == cluster.name else _under_name(sources, name), None
+            places, fetched = sources if name == cluster.name else _under_name(sources, name), None
             if moment is not None or selection.backup_id == LATEST:
-                found = ChainSearch(name, places, directory, emit).fetch(selection.backup_id, moment, ask=selection.ask)
-            if found is None:
+                fetched = ChainSearch(name, places, directory, emit).fetch(
+                    selection.backup_id, moment, ask=selection.ask
+                )
+            if fetched is None:
                 source, backup_id = choose_backup(name, selection.backup_id, places, emit)
                 backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
             else:
-                backup = FoundBackup(*found, moment)
+                backup = FoundBackup(*fetched, moment)
         yield backup
 
 
 def _name_in_backup(cluster: Cluster, wanted: str, sources: Sequence[Source]) -> str:
     """Return the name that the cluster had in the wanted backup; for `latest`, the last name that has any."""
     for name in (cluster.name, *cluster.former_names) if cluster.former_names else ():
-        listed = (one for source in _under_name(sources, name) for one in list_complete(source, ignore))
-        if any(backup_time(name, one) for one in (listed if wanted == LATEST else [wanted])):
+        listed = (backup_id for source in _under_name(sources, name) for backup_id in list_complete(source, ignore))
+        if any(backup_time(name, backup_id) for backup_id in (listed if wanted == LATEST else [wanted])):
             return name
     return cluster.name
 
 
 def _under_name(sources: Sequence[Source], name: str) -> list[Source]:
     """Point the targets at the directory of a cluster name."""
-    return [one.of_cluster(name) if isinstance(one, TargetDirectory) else one for one in sources]
+    return [source.of_cluster(name) if isinstance(source, TargetDirectory) else source for source in sources]

@@ -96,11 +96,13 @@ def _parse_time(text: str, now: datetime) -> datetime | None:
     days = [_parse_day(match["day"] + (match["year"] or ""), today)] if match["day"] else [today - timedelta(1), today]
     # Around a change to or from summer time, the clock shows a time never or twice.
     candidates = {datetime.combine(day, clock.replace(fold=fold)).astimezone() for day in days for fold in (0, 1)}
-    shown = sorted(one for one in candidates if clock.tzinfo or (one.time() == clock and name in (None, one.tzname())))
+    shown = sorted(
+        moment for moment in candidates if clock.tzinfo or (moment.time() == clock and name in (None, moment.tzname()))
+    )
     if not shown:
         hint = "add the offset from UTC in place of a zone's name, as in 14:02:00+01:00"
         raise InvalidInput(f"--to: {text} does not exist in this machine's time zone", hint=hint)
-    past = [one for one in shown if one <= now]
+    past = [moment for moment in shown if moment <= now]
     if match["day"] and len(past) > 1:
         raise _ambiguous(text, *map(describe_time, past))
     return max(past, default=shown[0])

@@ -53,28 +53,28 @@ class OpenBackup:
 
 @contextmanager
 def decrypt_backup(
-    cluster: Cluster, found: FoundBackup, selection: BackupSelection, emit: Sink, *, cached: bool = True
+    cluster: Cluster, located: FoundBackup, selection: BackupSelection, emit: Sink, *, cached: bool = True
 ) -> Iterator[OpenBackup]:
     """Decrypt and verify a fetched backup for the duration of the context. Raises BackupUnusable.
 
     Without `cached`, the changes are read even if an earlier command has replayed them.
     """
-    fetched, identity = found.fetched, selection.identity
+    fetched, identity = located.fetched, selection.identity
     name = fetched.listing.cluster if fetched.listing.cluster in cluster.former_names else cluster.name
-    chain = found.chain
+    chain = located.chain
     if chain and selection.to and selection.backup_id == LATEST:
         refuse_time_of_day(selection.to, chain.snapshot.made, datetime.now(UTC))
     keys = read_exported_keys(selection.keys, identity, cluster.name, *cluster.former_names) if selection.keys else {}
     with ExitStack() as stack:
         with reported_phase(emit, "decrypt"):
             archive = stack.enter_context(open_archive(fetched.directory, fetched.listing.id, identity, name, keys))
-        backup = OpenBackup(archive, fetched.where, moment=found.moment)
+        backup = OpenBackup(archive, fetched.where, moment=located.moment)
         if chain:
-            pieces = (fetched.listing.file.sha256, *(one.name for one in chain.segments), str(found.moment))
+            pieces = (fetched.listing.file.sha256, *(segment.name for segment in chain.segments), str(located.moment))
             cache = CacheEntry(derive_key(identity, " ".join(pieces))) if cached else None
             with reported_phase(emit, "changes"):
                 changes = cache.load(backup.prepared) if cache else None
-                changes = changes or read_changes(chain, fetched.directory, identity, found.moment)
+                changes = changes or read_changes(chain, fetched.directory, identity, located.moment)
             backup = replace(backup, changes=changes, cache=cache)
         yield backup
 
@@ -82,5 +82,5 @@ def decrypt_backup(
 @contextmanager
 def open_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Iterator[OpenBackup]:
     """Fetch, decrypt and verify the selected backup. Raises InvalidInput or BackupUnusable."""
-    with find_backup(cluster, selection, emit) as found, decrypt_backup(cluster, found, selection, emit) as backup:
+    with find_backup(cluster, selection, emit) as located, decrypt_backup(cluster, located, selection, emit) as backup:
         yield backup

@@ -22,7 +22,9 @@ def stored_field(value: bytes, *path: int) -> bytes:
 def field(message: bytes, *path: int) -> bytes:
     """Return the bytes of a protobuf field, given its nested field numbers; empty if absent. Raises ValueError."""
     for number in path:
-        values = (value for found, value in _fields(message) if found == number and isinstance(value, bytes))
+        values = (
+            value for field_number, value in _fields(message) if field_number == number and isinstance(value, bytes)
+        )
         message = next(values, b"")
     return message
 

@@ -121,7 +121,7 @@ class TargetDirectory:
         """Copy files of recorded changes to a local directory, skipping missing ones."""
         # Both places: the target may have been filled with a copy of a host's directory.
         segments = filter(None, map(parse_segment, sizes))
-        files = {path: directory / one.name for one in segments for path in (one.path, one.name)}
+        files = {path: directory / segment.name for segment in segments for path in (segment.path, segment.name)}
         self._download(CHANGES, files, "its changes cannot be read")
 
     def concatenate(self, directory: str, pattern: str) -> str:
@@ -191,7 +191,9 @@ def target_sources(
     remote = {name: target for name, target in settings.targets.items() if target.type != "local"}
     needed = ("known_hosts",) if pruning else ("secrets", "known_hosts")
     if pruning:
-        remote = {name: one.with_account(one.prune_account) for name, one in remote.items() if one.prune_account}
+        remote = {
+            name: target.with_account(target.prune_account) for name, target in remote.items() if target.prune_account
+        }
     for name in [*remote]:
         if any(cluster.unusable_in("backup", "targets", name, key) for key in needed):
             emit(Note(f"the target {name} is not queried from here, because its files cannot be used", level="warning"))
@@ -207,8 +209,12 @@ def target_sources(
     with private_dir() as directory:
         config = directory / "rclone.conf"
         config.touch(mode=0o600)
-        keys = {name: known_hosts(cluster.name, name, one, emit) for name, one in remote.items() if one.has_host_key}
-        files = LocalFiles(cluster, [source.file for one in remote.values() for source in one.secrets.values()])
+        keys = {
+            name: known_hosts(cluster.name, name, target, emit)
+            for name, target in remote.items()
+            if target.has_host_key
+        }
+        files = LocalFiles(cluster, [source.file for target in remote.values() for source in target.secrets.values()])
         config.write_bytes(rclone_config(settings, files, {}) if remote else b"")
         yield tuple(
             TargetDirectory(

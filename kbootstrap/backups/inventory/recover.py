@@ -72,11 +72,11 @@ def from_backup(path: Path, identity: Path, emit: Sink) -> InventoryCopy:
 def _newest_first(directory: Path) -> list[Path]:
     """List the backups and key exports in a directory and its subdirectories, as a target has one for each cluster."""
     files = (*directory.glob("*.tar.age"), *directory.glob("*/*.tar.age"))
-    found = {file: match for file in files if (match := _ARCHIVE.fullmatch(file.name))}
-    if not found:
+    matches = {file: match for file in files if (match := _ARCHIVE.fullmatch(file.name))}
+    if not matches:
         raise BackupMissing(f"{directory} contains no backup", hint=_ARCHIVE_HINT)
-    files_by_time = sorted(found, key=lambda file: (found[file]["time"], file), reverse=True)
-    newest = {found[file]["cluster"]: file for file in reversed(files_by_time)}
+    files_by_time = sorted(matches, key=lambda file: (matches[file]["time"], file), reverse=True)
+    newest = {matches[file]["cluster"]: file for file in reversed(files_by_time)}
     if len(newest) > 1:
         raise BackupUnusable(
             f"{directory} contains backups of several clusters",
@@ -94,8 +94,10 @@ def _read_archive(file: Path, identity: Path) -> InventoryCopy:
         try:
             decrypt(file, directory / "plain.tar", identity)
             with tarfile.open(directory / "plain.tar", "r:") as archive:
-                small = (one for one in archive if one.isfile() and one.name in (INVENTORY, MANIFEST, METADATA))
-                members = {one.name: content.read() for one in small if (content := archive.extractfile(one))}
+                small = (
+                    member for member in archive if member.isfile() and member.name in (INVENTORY, MANIFEST, METADATA)
+                )
+                members = {member.name: content.read() for member in small if (content := archive.extractfile(member))}
             made = json.loads(members.get(MANIFEST) or members[METADATA])["made"]
             return InventoryCopy(members[INVENTORY], str(file), datetime.fromisoformat(made).astimezone(UTC))
         except BackupDamaged as error:

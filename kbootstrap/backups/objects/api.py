@@ -121,8 +121,11 @@ class ObjectApi(Client):
         The API versions of `like` are preferred. Aggregated APIs are left out: their objects are not in etcd.
         Roles and their bindings are read from all namespaces, because they may be for the accounts of another.
         """
-        found = [*self._builtin_resources(), *map(Resource.of_crd, self.paginate(COUNTED["customresourcedefinitions"]))]
-        listing = Listing({(resource.group, resource.kind): resource for resource in found if resource.versions})
+        resources = [
+            *self._builtin_resources(),
+            *map(Resource.of_crd, self.paginate(COUNTED["customresourcedefinitions"])),
+        ]
+        listing = Listing({(resource.group, resource.kind): resource for resource in resources if resource.versions})
 
         def read_kind(kind: Kind) -> None:
             resource = listing.resources[kind]

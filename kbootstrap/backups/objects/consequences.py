@@ -19,7 +19,10 @@ def describe_grant(item: Object) -> str:
         return ""
     if "roleRef" not in item:
         return "grants its permissions to all who are bound to it"
-    subjects = (str(Key("", one["kind"], one.get("namespace", ""), one["name"])) for one in item.get("subjects", ()))
+    subjects = (
+        str(Key("", subject["kind"], subject.get("namespace", ""), subject["name"]))
+        for subject in item.get("subjects", ())
+    )
     return f"grants {item['roleRef']['kind']} {item['roleRef']['name']} to {', '.join(subjects) or 'nobody'}"
 
 
@@ -72,4 +75,6 @@ def find_loss(manifest: Object, live: Listing) -> str:
 
 def _owns_storage(owner: Object, live: Listing) -> bool:
     storage = (item for key, item in live.objects.items() if key.group_kind in (CLAIM, STATEFUL_SET))
-    return any(one["uid"] == owner["metadata"]["uid"] for item in storage for one in kinds.owner_references(item))
+    return any(
+        reference["uid"] == owner["metadata"]["uid"] for item in storage for reference in kinds.owner_references(item)
+    )

@@ -35,16 +35,16 @@ def find_dependencies(keys: set[Key], backup: Listing) -> dict[Key, list[Key]]:
     for key in sorted(backup.objects.keys() - keys):
         for other in _attached_to(backup.objects[key], releases):
             attached[other].append(key)
-    found: dict[Key, list[Key]] = defaultdict(list)
+    users: dict[Key, list[Key]] = defaultdict(list)
     pending = sorted(key for key in keys if not kinds.is_revision(backup.objects[key]))
     while pending:
         user = pending.pop(0)
         for key in (*_references(backup.objects[user], user.namespace), *attached[user]):
             if key in backup.objects and key not in keys and not kinds.is_generated(backup.objects[key], {}):
-                if key not in found:
+                if key not in users:
                     pending.append(key)
-                found[key].append(user)
-    return dict(found)
+                users[key].append(user)
+    return dict(users)
 
 
 def is_opt_in(item: Object) -> bool:

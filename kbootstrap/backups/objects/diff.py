@@ -44,7 +44,7 @@ def diff_backup(
         with reported_phase(emit, "compare"):
             live = api.read(scope.namespaces or None, kinds.TRANSIENT, stored)
     require_namespaces(
-        [one for one in scope.namespaces if Key(*kinds.NAMESPACE, "", one) not in live.objects],
+        [name for name in scope.namespaces if Key(*kinds.NAMESPACE, "", name) not in live.objects],
         stored.objects,
         partial(find_deletion, cluster, selection, backup.revision, emit),
     )

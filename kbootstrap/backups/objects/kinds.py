@@ -116,7 +116,9 @@ def is_finished(item: Object) -> bool:
     status = item.get("status", {})
     if is_kind(item, JOB):
         conditions = status.get("conditions", ())
-        return any(one["type"] in ("Complete", "Failed") and one["status"] == "True" for one in conditions)
+        return any(
+            condition["type"] in ("Complete", "Failed") and condition["status"] == "True" for condition in conditions
+        )
     return is_kind(item, POD) and status.get("phase") in ("Succeeded", "Failed")
 
 

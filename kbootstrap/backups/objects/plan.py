@@ -211,12 +211,12 @@ class _Planner:
 
     def _prerequisites(self, keys: set[Key]) -> set[Key]:
         """Return the objects' namespaces and CRDs, and the volumes of claims that lack them."""
-        found = set()
+        required = set()
         for key in keys:
-            found |= {Key(*NAMESPACE, "", key.namespace), Key(*CRD, "", self.backup.resources[key.group_kind].name)}
+            required |= {Key(*NAMESPACE, "", key.namespace), Key(*CRD, "", self.backup.resources[key.group_kind].name)}
             if key.group_kind == CLAIM and self._lacks_volume(key):
-                found.add(_volume_of(self.backup.objects[key]))
-        return found & self.backup.objects.keys()
+                required.add(_volume_of(self.backup.objects[key]))
+        return required & self.backup.objects.keys()
 
     def _lacks_volume(self, claim: Key) -> bool:
         """Whether a claim is missing, or still waits for the volume that an earlier run could not restore."""

@@ -33,10 +33,13 @@ def await_workloads(api: ObjectApi, keys: Collection[Key] | None, seconds: float
         lambda: [(_count(item), item) for item in _read(api, keys)],
         seconds,
         POLL_SECONDS,
-        until=lambda states: all(one.ready == one.wanted for one, _ in states),
+        until=lambda states: all(workload.ready == workload.wanted for workload, _ in states),
         ignoring=(ApiError, Unreachable),
     )
-    return [one if one.ready == one.wanted else replace(one, reason=_why(api, item)) for one, item in states]
+    return [
+        workload if workload.ready == workload.wanted else replace(workload, reason=_why(api, item))
+        for workload, item in states
+    ]
 
 
 def _resource(kind: Kind) -> Resource:
@@ -58,7 +61,9 @@ def _read(api: ObjectApi, keys: Collection[Key] | None) -> Iterator[Object]:
 def _count(item: Object) -> Workload:
     key, spec, status = Key.of(item), item["spec"], item["status"]
     if key.group_kind == kinds.POD:
-        ready = any(one["type"] == "Ready" and one["status"] == "True" for one in status.get("conditions", ()))
+        ready = any(
+            condition["type"] == "Ready" and condition["status"] == "True" for condition in status.get("conditions", ())
+        )
         return Workload(key, int(ready), 1)
     if status.get("observedGeneration", 0) < item["metadata"]["generation"]:
         return Workload(key, 0, spec.get("replicas", 1))
@@ -82,7 +87,11 @@ def _obstacles(api: ObjectApi, item: Object) -> Iterator[str]:
         events.sort(key=lambda event: event.get("lastTimestamp") or "", reverse=True)
         return [event.get("message", "") for event in events]
 
-    yield from (one["message"] for one in item["status"].get("conditions", ()) if one["type"] == "ReplicaFailure")
+    yield from (
+        condition["message"]
+        for condition in item["status"].get("conditions", ())
+        if condition["type"] == "ReplicaFailure"
+    )
     pods = [item]
     if key.group_kind != kinds.POD:
         labels = ",".join(map("=".join, item["spec"]["template"]["metadata"].get("labels", {}).items()))
@@ -91,8 +100,8 @@ def _obstacles(api: ObjectApi, item: Object) -> Iterator[str]:
         if not (_count(pod).ready or kinds.is_finished(pod) or kinds.is_terminating(pod)):
             status = pod["status"]
             containers = (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ()))
-            waiting = (one["state"].get("waiting", {}).get("message") for one in containers)
-            conditions = (one.get("message") for one in status.get("conditions", ()))
+            waiting = (container["state"].get("waiting", {}).get("message") for container in containers)
+            conditions = (condition.get("message") for condition in status.get("conditions", ()))
             cause = next(filter(None, (*waiting, *warnings(pod), *conditions)), status["phase"])
             yield f"pod {pod['metadata']['name']}: {cause}"
     yield from warnings(item)

@@ -47,19 +47,19 @@ def select(scope: Scope, listing: Listing) -> set[Key]:
 
 def with_dependents(keys: set[Key], listing: Listing) -> set[Key]:
     """Add the objects that Kubernetes deletes with these: what they own, and what a namespace or a CRD contains."""
-    objects, found, added = listing.objects, set(keys), keys
+    objects, closure, added = listing.objects, set(keys), keys
     while added:
         uids = {objects[key]["metadata"]["uid"] for key in added}
         crds, namespaces = ({key.name for key in added if key.group_kind == kind} for kind in (CRD, NAMESPACE))
         added = {
             key
-            for key in objects.keys() - found
+            for key in objects.keys() - closure
             if key.namespace in namespaces
             or listing.resources[key.group_kind].name in crds
             or any(owner["uid"] in uids for owner in owner_references(objects[key]))
         }
-        found |= added
-    return found
+        closure |= added
+    return closure
 
 
 def select_for_restore(scope: Scope, backup: Listing, deletions: Deletions) -> set[Key]:

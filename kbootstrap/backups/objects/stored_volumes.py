@@ -26,7 +26,7 @@ def stored_volumes(etcd: EtcdClient) -> dict[LocalVolume, bool]:
     Only those of the local-path add-on have a path and a node.
     Raises CommandFailed, and ValueError if they are not stored as plain protobuf.
     """
-    found = {}
+    volumes = {}
     for _, value in etcd.get(_PREFIX, "--prefix").entries:
         name, namespace, claim, phase = (
             stored_field(value, *path).decode() for path in (_NAME, _CLAIM_NAMESPACE, _CLAIM_NAME, _PHASE)
@@ -36,13 +36,15 @@ def stored_volumes(etcd: EtcdClient) -> dict[LocalVolume, bool]:
             path = (stored_field(value, *_LOCAL_PATH) or stored_field(value, *_HOST_PATH)).decode()
             node = stored_field(value, *_NODE).decode()
         if claim:
-            found[LocalVolume(namespace, claim, frozenset(filter(None, [node])), name, path)] = phase != "Released"
-    return found
+            volumes[LocalVolume(namespace, claim, frozenset(filter(None, [node])), name, path)] = phase != "Released"
+    return volumes
 
 
 def volume_changes(stored: dict[LocalVolume, bool], live: Sequence[LocalVolume]) -> Iterator[str]:
     """Yield a warning for each PersistentVolumeClaim that got or lost its volume after the backup."""
-    before, now = ({(one.namespace, one.claim, one.name): one for one in volumes} for volumes in (stored, live))
+    before, now = (
+        {(volume.namespace, volume.claim, volume.name): volume for volume in volumes} for volumes in (stored, live)
+    )
     for volume in (now[key] for key in sorted(now.keys() - before.keys())):
         location = f" at {volume.path}" if volume.path else ""
         location += f" on {', '.join(sorted(volume.nodes))}" if volume.nodes else ""

@@ -150,6 +150,6 @@ def require_contents(etcd: EtcdClient, manifest: Manifest) -> bool:
         raise
     if expected.compact_revision is None or response.get("compact_revision", 0) != expected.compact_revision:
         return False
-    if (found := response.get("hash")) != expected.hash:
-        raise Unproven(f"the restored data does not match the manifest: hash is {found}, not {expected.hash}")
+    if (actual := response.get("hash")) != expected.hash:
+        raise Unproven(f"the restored data does not match the manifest: hash is {actual}, not {expected.hash}")
     return True

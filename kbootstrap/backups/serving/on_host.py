@@ -101,8 +101,8 @@ class HostScratch:
         return last_lines(self.connection.run(f"tail -n 40 {self.directory / name}.log").text)
 
     def ports(self, count: int) -> list[int]:
-        found = self.connection.run(f"bash -c {quote(_FREE_PORTS.replace('COUNT', str(count)))}").require()
-        return [int(word) for word in found.text.split()]
+        result = self.connection.run(f"bash -c {quote(_FREE_PORTS.replace('COUNT', str(count)))}").require()
+        return [int(word) for word in result.text.split()]
 
     def forward(self, port: int) -> int:
         with suppress(DialFailed):  # a tunnel would hide that sshd does not allow forwarding

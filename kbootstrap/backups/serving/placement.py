@@ -73,13 +73,13 @@ def binaries_for_host(cluster: Cluster, host: Connection, wanted: Sequence[Artif
 def _installed_binaries(host: Connection, wanted: Sequence[ArtifactRef]) -> dict[str, Path]:
     """Return the paths of the wanted binaries that a host has, unchanged since their delivery."""
     states = {
-        ref.name: DeliveredState(one.files(ref.version)[ref])
+        ref.name: DeliveredState(component.files(ref.version)[ref])
         for ref in wanted
-        for one in (ETCD, APISERVER)
-        if ref.name in one.names
+        for component in (ETCD, APISERVER)
+        if ref.name in component.names
     }
-    seen = read_facts(host, list(states.values()))
-    return {name: Path(fact.path) for name, fact in states.items() if seen[fact].sha256}
+    facts = read_facts(host, list(states.values()))
+    return {name: Path(fact.path) for name, fact in states.items() if facts[fact].sha256}
 
 
 def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink, may_build: bool) -> dict[str, Path]:
@@ -87,12 +87,12 @@ def _local_binaries(cluster: Cluster, wanted: Sequence[ArtifactRef], emit: Sink,
     system, arch = local_platform()
     unpublished = [ref for ref in wanted if jobs_for([ref], arch, system)[0].download is None]
     try:
-        found = fetch_local_binaries(with_artifact_settings(cluster, source="cache"), unpublished, emit)
+        binaries = fetch_local_binaries(with_artifact_settings(cluster, source="cache"), unpublished, emit)
     except ArtifactError:
         raise NotRunnableHere(f"{', '.join(map(str, unpublished))} is not published for {system}/{arch}") from None
     try:
         settings = replace(source_settings(cluster), may_build=may_build)
-        found |= get_local_binaries([ref for ref in wanted if ref not in found], settings, default_cache(), emit)
+        binaries |= get_local_binaries([ref for ref in wanted if ref not in binaries], settings, default_cache(), emit)
     except ArtifactError as error:
         raise NotRunnableHere(error.message) from error
-    return {ref.name: path for ref, path in found.items()}
+    return {ref.name: path for ref, path in binaries.items()}

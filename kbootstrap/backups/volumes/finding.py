@@ -43,19 +43,21 @@ class VolumeBackup:
         return f"{self.snapshot.size} as of {self.time:%Y-%m-%d %H:%M:%S} UTC, taken on {host}, from {self.target}"
 
 
-def fitting_backups(found: Sequence[VolumeBackup], at: datetime, selection: BackupSelection) -> Sequence[VolumeBackup]:
+def fitting_backups(
+    backups: Sequence[VolumeBackup], at: datetime, selection: BackupSelection
+) -> Sequence[VolumeBackup]:
     """Select the backups that are not too late for etcd's data as of `at`. Raises InvalidInput for `volumes_at`."""
     if selection.volumes_at is not None:
         until = _parse_time(selection.volumes_at)
-        return [one for one in found if one.time <= until]
-    earlier = [one for one in found if one.snapshot.time <= at]
+        return [backup for backup in backups if backup.time <= until]
+    earlier = [backup for backup in backups if backup.snapshot.time <= at]
     if selection.to is not None:  # what happened after it must not come back
         return earlier
     if selection.backup_id == LATEST:
-        return found
+        return backups
     # Without a record of its run, the first later backup fits if no earlier one is closer.
-    limit = min([_SAME_RUN, *(abs(one.time - at) for one in found)])
-    return [one for one in found if (one.snapshot.run or one.time - limit) <= at]
+    limit = min([_SAME_RUN, *(abs(backup.time - at) for backup in backups)])
+    return [backup for backup in backups if (backup.snapshot.run or backup.time - limit) <= at]
 
 
 def _parse_time(text: str) -> datetime:
@@ -92,17 +94,21 @@ class BackupFinder:
         Targets of type `local` are read on `host`. Raises CommandFailed if none fits, and something cannot be read;
         and WrongKey if the private key opens none.
         """
-        found, failures = self._list(volume, host)
-        fitting = fitting_backups(found, self.at, self.selection)
+        backups, failures = self._list(volume, host)
+        fitting = fitting_backups(backups, self.at, self.selection)
         if failures and not fitting:
             raise next(iter(failures.values()))
-        if not found:
+        if not backups:
             return None, f"there is none at {', '.join(self.targets)}"
-        best_first = sorted(fitting or found, key=lambda one: one.snapshot.time, reverse=bool(fitting))
+        best_first = sorted(fitting or backups, key=lambda candidate: candidate.snapshot.time, reverse=bool(fitting))
         usable = self._decryptable(best_first)
         nearest = usable[0]
-        copies = (one for one in usable if one.snapshot.run and one.snapshot.run == nearest.snapshot.run)
-        backup = min((nearest, *copies), key=lambda one: one.repository.is_damaged)
+        copies = (
+            candidate
+            for candidate in usable
+            if candidate.snapshot.run and candidate.snapshot.run == nearest.snapshot.run
+        )
+        backup = min((nearest, *copies), key=lambda copy: copy.repository.is_damaged)
         remarks = {
             "LATER than requested: there is no earlier backup": not fitting,
             "a closer one needs another private key": nearest is not best_first[0],
@@ -113,17 +119,19 @@ class BackupFinder:
 
     def _decryptable(self, backups: Sequence[VolumeBackup]) -> list[VolumeBackup]:
         failures = {}
-        for place, repository in {(one.target, one.repository.name): one.repository for one in backups}.items():
+        for place, repository in {
+            (backup.target, backup.repository.name): backup.repository for backup in backups
+        }.items():
             try:
                 repository.password(self.selection.identity)
             except BackupUnusable as error:
                 failures[place] = error
-        if usable := [one for one in backups if (one.target, one.repository.name) not in failures]:
+        if usable := [backup for backup in backups if (backup.target, backup.repository.name) not in failures]:
             return usable
         raise next(iter(failures.values()))
 
     def _list(self, volume: str, host: Connection | None) -> tuple[list[VolumeBackup], dict[str, CommandFailed]]:
-        found, damaged, pattern = [], {}, f"{volume}.*.json"
+        backups, damaged, pattern = [], {}, f"{volume}.*.json"
         for target, name in product(self.targets, (self.cluster.name, *self.cluster.former_names)):
             if target in self.unreadable:
                 continue
@@ -132,12 +140,12 @@ class BackupFinder:
             except CommandFailed as error:
                 self.unreadable[target] = error
                 continue
-            for one in (one for one in repositories if one.volume == volume):
-                found += [VolumeBackup(target, name, one, snapshot) for snapshot in one.snapshots]
+            for repository in (known for known in repositories if known.volume == volume):
+                backups += [VolumeBackup(target, name, repository, snapshot) for snapshot in repository.snapshots]
             if not valid:
                 message = f"backup target {target}: a file {name}/{SUBDIRECTORY}/{pattern} is damaged"
                 damaged[target] = CommandFailed(message, hint="delete that file, or use another target with --from")
-        return found, self.unreadable | damaged
+        return backups, self.unreadable | damaged
 
     def _read(self, target: str, name: str, pattern: str, host: Connection | None) -> str:
         settings = self.cluster.settings.backup.targets[target]

@@ -79,4 +79,6 @@ def parse_indexes(text: str) -> tuple[list[Repository], bool]:
             indexes.append(RepositoryIndex.model_validate_json(line))
         except ValidationError:
             valid = False
-    return [Repository(name, tuple(own)) for name, own in grouped(indexes, lambda one: one.repository).items()], valid
+    return [
+        Repository(name, tuple(own)) for name, own in grouped(indexes, lambda index: index.repository).items()
+    ], valid

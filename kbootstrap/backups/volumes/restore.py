@@ -65,10 +65,12 @@ def plan_volume_restores(
     """
     if node is not None and node not in (names := [host.name for host in cluster.nodes]):
         raise InvalidInput(f"{node} is not a node of the inventory", hint=f"the nodes are {', '.join(names)}")
-    ours = (one for one in persistent_volumes if PROVISIONER in (one["metadata"].get("annotations") or {}).items())
+    ours = (
+        volume for volume in persistent_volumes if PROVISIONER in (volume["metadata"].get("annotations") or {}).items()
+    )
     manifests = [_on_node(manifest, node) for manifest in ours]
     restores = plan_directories(cluster, connections, [*map(parse_volume, manifests)], at, selection)
-    return [replace(one, persistent_volume=manifest) for one, manifest in zip(restores, manifests, strict=True)]
+    return [replace(restore, persistent_volume=manifest) for restore, manifest in zip(restores, manifests, strict=True)]
 
 
 def _on_node(manifest: dict[str, Any], node: str | None) -> dict[str, Any]:
@@ -93,15 +95,15 @@ def plan_directories(
     Raises InvalidInput, CommandFailed if a backup may be at a target that cannot be read, and WrongKey.
     """
     restores = [_locate(cluster, connections, volume) for volume in volumes]
-    if all(one.exists for one in restores):
+    if all(restore.exists for restore in restores):
         return restores
     if not cluster.settings.backup.volumes:
-        return [replace(one, remark="the inventory does not set `backup: {volumes: true}`") for one in restores]
+        return [replace(restore, remark="the inventory does not set `backup: {volumes: true}`") for restore in restores]
     with backup_finder(cluster, at, selection) as finder:
-        for index, one in enumerate(restores):
-            if not one.exists:
-                backup, remark = finder.choose(one.volume.name, connections[one.host])
-                restores[index] = replace(one, backup=backup, remark=remark)
+        for index, planned in enumerate(restores):
+            if not planned.exists:
+                backup, remark = finder.choose(planned.volume.name, connections[planned.host])
+                restores[index] = replace(planned, backup=backup, remark=remark)
     return restores
 
 
@@ -116,8 +118,8 @@ def _locate(cluster: Cluster, connections: Mapping[str, Connection], volume: Loc
             hint="restore it onto another node with --node",
         )
     path = quote(volume.path)
-    found = connections[host].run(f"if [ -e {path} ] || [ -L {path} ]; then echo exists; fi")
-    return VolumeRestore(volume, host, exists=bool(found.require(f"{volume.path} cannot be examined").text))
+    result = connections[host].run(f"if [ -e {path} ] || [ -L {path} ]; then echo exists; fi")
+    return VolumeRestore(volume, host, exists=bool(result.require(f"{volume.path} cannot be examined").text))
 
 
 def restore_volumes(
@@ -151,7 +153,7 @@ def restore_volumes(
                 hint = f"repeat the restore; {OTHER_BACKUP}; to go on without the data, create the directory"
                 raise CommandFailed(message, host=host, output="\n".join(failures.values()), hint=hint)
 
-    on_all(grouped((one for one in restores if not one.exists), lambda one: one.host), restore_on)
+    on_all(grouped((restore for restore in restores if not restore.exists), lambda restore: restore.host), restore_on)
     return damage
 
 

@@ -42,22 +42,24 @@ def list_(
 
     cluster = options.load(inventory)
     with show_progress(Output(stderr=True), f"access list {cluster.name}"):
-        found = list_kubeconfigs(cluster)
-    records = found.unexpired()
-    unread = [host.name for host in cluster.control_planes if host.name not in found.on_hosts]
+        issued = list_kubeconfigs(cluster)
+    records = issued.unexpired()
+    unread = [host.name for host in cluster.control_planes if host.name not in issued.on_hosts]
     problems = [
         f"{record.user} is revoked, but still has permissions: run `kbootstrap access revoke {record.id}`"
         for record in records
-        if found.state(record) == "revoking"
+        if issued.state(record) == "revoking"
     ]
-    if found.bindings is None:
+    if issued.bindings is None:
         problems.append("the API does not respond, so the states are unconfirmed: see `kbootstrap status`")
     if json_:
-        listed = [{**to_value(one), "identity": one.identity, "state": found.state(one)} for one in records]
+        listed = [
+            {**to_value(record), "identity": record.identity, "state": issued.state(record)} for record in records
+        ]
         typer.echo(json.dumps({"kubeconfigs": listed, "problems": problems, "unread": unread}))
     else:
         console = Output()
-        show(found, console, wide=wide)
+        show(issued, console, wide=wide)
         for problem in problems:
             console.print(f"[red]✗[/] {escape(problem)}")
         if unread:
@@ -66,16 +68,16 @@ def list_(
     return CheckFailed.exit_code if problems else 0
 
 
-def show(found: "Records", console: Output, *, wide: bool = False) -> None:
+def show(issued: "Records", console: Output, *, wide: bool = False) -> None:
     """Print a table of the unexpired kubeconfigs."""
     table = Table("ID", "user", "access", "state", "expires (UTC)", Column("issued by", drop=1), wide=wide)
-    for record in found.unexpired():
+    for record in issued.unexpired():
         access = "administrator" if record.admin else ", ".join(record.groups) or "own bindings"
-        state = found.state(record)
+        state = issued.state(record)
         state = "irrevocable" if state == "valid" and not record.revocable else state
         expires = record.expires[:16].replace("T", " ")
         table.row(record.id, record.user, access, (state, STYLES.get(state, "")), expires, record.issued_by)
-    console.print(table if found.unexpired() else "No unexpired kubeconfigs are recorded.")
+    console.print(table if issued.unexpired() else "No unexpired kubeconfigs are recorded.")
 
 
 def revoke(

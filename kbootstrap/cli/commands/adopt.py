@@ -87,20 +87,22 @@ def _differences(adoption: "AdoptionSummary") -> Iterator[str]:
 
     if adoption.differences:
         yield "[bold]Settings that change[/] (~ changed, - dropped, + added); the inventory takes precedence:"
-    for (daemon, hosts), rows in sorted(grouped(adoption.differences, lambda one: (one.daemon, one.hosts)).items()):
+    for (daemon, hosts), rows in sorted(
+        grouped(adoption.differences, lambda difference: (difference.daemon, difference.hosts)).items()
+    ):
         yield f"[bold]{daemon}[/]{f' on {escape(named(hosts))}' if hosts else ''}"
-        for one in sorted(rows, key=lambda one: (one.before == ABSENT, one.after == ABSENT)):
-            sign = "+" if one.before == ABSENT else "-" if one.after == ABSENT else "~"
-            values = " -> ".join(value for value in (one.before, one.after) if value != ABSENT)
-            yield escape(f"  {sign} {one.setting}: {values}")
+        for row in sorted(rows, key=lambda difference: (difference.before == ABSENT, difference.after == ABSENT)):
+            sign = "+" if row.before == ABSENT else "-" if row.after == ABSENT else "~"
+            values = " -> ".join(value for value in (row.before, row.after) if value != ABSENT)
+            yield escape(f"  {sign} {row.setting}: {values}")
     if adoption.unmanaged:
         yield "[bold]Files that stay in use[/], but are not in the inventory, so new hosts lack them:"
-    for path, same in grouped(adoption.unmanaged, lambda one: one[1]).items():
+    for path, same in grouped(adoption.unmanaged, lambda entry: entry[1]).items():
         yield escape(f"  {path} on {named(host for host, _ in same)}")
 
 
 def _without_diffs(outcome: "Outcome[AdoptionSummary]") -> "Outcome[AdoptionSummary]":
     """Return the outcome without its diffs, which have some 700 lines for each host."""
     plan = outcome.plan
-    tasks = (replace(task, changes=tuple(replace(one, diff="") for one in task.changes)) for task in plan.tasks)
+    tasks = (replace(task, changes=tuple(replace(change, diff="") for change in task.changes)) for task in plan.tasks)
     return replace(outcome, plan=replace(plan, tasks=tuple(tasks)))

@@ -95,14 +95,16 @@ def fetch(
     if registry_mirror:
         settings = _with_registry_mirror(settings, registry_mirror)
     with show_progress(console, "artifacts fetch", json_lines=as_json) as emit:
-        found = _fetch(wanted, settings, emit)
+        artifacts = _fetch(wanted, settings, emit)
     if as_json:
-        console.print_json(json.dumps([_row(artifact) for artifact in found.values()]))
+        console.print_json(json.dumps([_row(artifact) for artifact in artifacts.values()]))
     else:
-        size = sum(artifact.size for artifact in found.values())
-        left = f"; {len(wanted) - len(found)} images are pulled by the hosts" if len(found) < len(wanted) else ""
+        size = sum(artifact.size for artifact in artifacts.values())
+        left = (
+            f"; {len(wanted) - len(artifacts)} images are pulled by the hosts" if len(artifacts) < len(wanted) else ""
+        )
         console.print(
-            f"Kubernetes {release.kubernetes}: {pluralize(len(found), 'artifact')}, "
+            f"Kubernetes {release.kubernetes}: {pluralize(len(artifacts), 'artifact')}, "
             f"{size / 1e6:,.0f} MB in the cache{left}"
         )
 
@@ -147,12 +149,12 @@ def _fetch(wanted: Sequence[ArtifactRef], settings: "SourceSettings", emit: Sink
     from kbootstrap.artifacts.store.cache import default_cache
 
     images = [ref for ref in wanted if ref.kind is ArtifactKind.IMAGE and settings.origin is Origin.RELEASE]
-    found = get_artifacts([ref for ref in wanted if ref not in images], settings, default_cache(), emit)
+    artifacts = get_artifacts([ref for ref in wanted if ref not in images], settings, default_cache(), emit)
     try:
-        found |= get_artifacts(images, replace(settings, may_build=False), default_cache(), emit)
+        artifacts |= get_artifacts(images, replace(settings, may_build=False), default_cache(), emit)
     except Unavailable as error:
         emit(Note(error.message, level="warning"))
-    return found
+    return artifacts
 
 
 def addresses(

@@ -94,16 +94,16 @@ def list_(
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
-        found = list_backups(cluster, emit)
+        overview = list_backups(cluster, emit)
     if json_:
-        point = found.recovery_point
-        typer.echo(json.dumps({**to_value(found), "recovery_point": point.id if point else None}, default=str))
+        point = overview.recovery_point
+        typer.echo(json.dumps({**to_value(overview), "recovery_point": point.id if point else None}, default=str))
     else:
-        show(found, Output(), wide=wide)
-    return 0 if found.recovery_point else CheckFailed.exit_code
+        show(overview, Output(), wide=wide)
+    return 0 if overview.recovery_point else CheckFailed.exit_code
 
 
-def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
+def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
     """Print a table of the backups, any failures, and the recovery point: the newest backup with a valid copy."""
     table = Table(
         "backup",
@@ -116,44 +116,46 @@ def show(found: "Overview", console: Output, *, wide: bool = False) -> None:
         Column("copies", drop=1, prose=True),
         wide=wide,
     )
-    for kept in found.backups:
-        table.row(*_backup_row(kept, found))
-    if found.backups:
+    for kept in overview.backups:
+        table.row(*_backup_row(kept, overview))
+    if overview.backups:
         console.print(table)
-    for kept in found.backups:
+    for kept in overview.backups:
         for place, reason in kept.damaged.items():
             console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: the copy on {escape(place)}: {escape(reason)}")
         if kept.doubt:
             console.print(f"[red]✗[/] [bold]{escape(kept.id)}[/]: {escape(kept.doubt)}")
-    for host, last in found.runs.items():
+    for host, last in overview.runs.items():
         if not last.ok:
             console.print(
                 f"[red]✗[/] [bold]{escape(host)}[/]: the last run ({escape(last.at)}) failed: {escape(last.error)}"
             )
-    for line in (*describe_windows(found, wide=wide), *_describe_origins(found), *describe_recorders(found)):
+    for line in (*describe_windows(overview, wide=wide), *_describe_origins(overview), *describe_recorders(overview)):
         console.print(line)
-    show_volumes(found, console, wide=wide)
-    console.print(_recovery_point(found))
+    show_volumes(overview, console, wide=wide)
+    console.print(_recovery_point(overview))
 
 
-def _describe_origins(found: "Overview") -> "Iterator[str]":
+def _describe_origins(overview: "Overview") -> "Iterator[str]":
     """Yield rich markup about backups that need a former private key, or that belong to another cluster."""
-    by_recipients = grouped((one for one in found.backups if one.recipients), lambda one: frozenset(one.recipients))
+    by_recipients = grouped(
+        (backup for backup in overview.backups if backup.recipients), lambda backup: frozenset(backup.recipients)
+    )
     for recipients, (newest, *_) in by_recipients.items():
         if recipients.isdisjoint(next(iter(by_recipients))):
             yield escape(f"Backups up to {newest.id} need the private key of {' or '.join(sorted(recipients))}.")
-    if others := found.other_clusters:
+    if others := overview.other_clusters:
         yield escape(
             f"Not listed or pruned: {pluralize(len(others), 'backup')} of another cluster with this name."
             f" The newest is {others[0].id}."
         )
 
 
-def _backup_row(kept: "StoredBackup", found: "Overview") -> tuple[Cell, ...]:
+def _backup_row(kept: "StoredBackup", overview: "Overview") -> tuple[Cell, ...]:
     rehearsed = kept.rehearsed
     return (
         kept.id,
-        format_duration((found.seen_at - kept.created).total_seconds()),
+        format_duration((overview.seen_at - kept.created).total_seconds()),
         f"{kept.bytes / 2**20:.1f} MiB",
         str(kept.revision),
         f"again {kept.verified}" if kept.verified else "when written" if kept.valid else ("no", "red"),
@@ -163,16 +165,16 @@ def _backup_row(kept: "StoredBackup", found: "Overview") -> tuple[Cell, ...]:
     )
 
 
-def _recovery_point(found: "Overview") -> str:
-    point = found.recovery_point
+def _recovery_point(overview: "Overview") -> str:
+    point = overview.recovery_point
     if point is None:
         return "[bold red]There is no valid backup: nothing can be recovered.[/]"
     at, revision, changes = point.created, point.revision, ""
-    if found.windows and found.windows[0].until > at:
-        at, revision, changes = found.windows[0].until, found.windows[0].last_revision, " and the changes since"
-    behind = f", {found.revision - revision} revisions ago" if found.revision else ""
+    if overview.windows and overview.windows[0].until > at:
+        at, revision, changes = overview.windows[0].until, overview.windows[0].last_revision, " and the changes since"
+    behind = f", {overview.revision - revision} revisions ago" if overview.revision else ""
     proven = "" if point.proven else " To test it: kbootstrap backup rehearse"
-    old = format_duration((found.seen_at - at).total_seconds())
+    old = format_duration((overview.seen_at - at).total_seconds())
     return f"Recovery point now: [bold]{escape(point.id)}[/]{changes}, {old} ago{behind}.{proven}"
 
 
@@ -190,20 +192,20 @@ def verify(
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
-        found = verify_backups(cluster, None if all_ else backup, emit)
+        verdicts = verify_backups(cluster, None if all_ else backup, emit)
     if json_:
-        typer.echo(json.dumps(to_value(found)))
+        typer.echo(json.dumps(to_value(verdicts)))
     else:
-        show_copies(found, Output())
-    if not found:
+        show_copies(verdicts, Output())
+    if not verdicts:
         raise InvalidInput(f"no copy of {backup} was found", hint=Advice("{} shows the backup IDs", "backup list"))
-    return 0 if all(verdict.ok for verdict in found) else CheckFailed.exit_code
+    return 0 if all(verdict.ok for verdict in verdicts) else CheckFailed.exit_code
 
 
-def show_copies(found: "Sequence[CopyCheck]", console: Output) -> None:
+def show_copies(verdicts: "Sequence[CopyCheck]", console: Output) -> None:
     """Print a table with the verification result of each backup copy."""
     table = Table("", "location", "backup", Column("result", prose=True))
-    for verdict in found:
+    for verdict in verdicts:
         mark = ("✓", "green") if verdict.ok else ("✗", "red")
         table.row(mark, verdict.location, verdict.id, verdict.reason or "intact")
     console.print(table)
@@ -269,10 +271,10 @@ def schedule(
     console.print(table)
 
 
-def show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
+def show_volumes(overview: "Overview", console: Output, *, wide: bool) -> None:
     """Print a table of the volumes in each host's last volume backup, and the warnings and failures."""
     table = Table("", "volume of claim", Column("host", drop=1), "restorable from", "last good backup", wide=wide)
-    volumes = [(host, volume) for host, run in found.volumes.items() for volume in run.volumes]
+    volumes = [(host, volume) for host, run in overview.volumes.items() for volume in run.volumes]
     for host, volume in volumes:
         mark = ("✗", "red") if volume.error else ("✓", "green")
         table.row(
@@ -282,6 +284,6 @@ def show_volumes(found: "Overview", console: Output, *, wide: bool) -> None:
         console.print(table)
     for volume in (volume for _, volume in volumes if volume.warning):
         console.print(f"[yellow]![/] {escape(f'{volume.namespace}/{volume.claim}: {volume.warning}')}")
-    for host, run in found.volumes.items():
+    for host, run in overview.volumes.items():
         for failure in run.failures:
             console.print(f"[red]✗[/] [bold]{escape(host)}[/]: the last volume backup failed: {escape(failure)}")

@@ -105,13 +105,15 @@ def diff(
         selection = BackupSelection(key, backup, origin, targets, keys, to)
         moment, differences, unreadable = diff_backup(cluster, selection, scope, emit)
     if json_:
-        values = [{**_key_value(one.key), "change": one.change, "diff": one.diff} for one in differences]
+        values = [{**_key_value(entry.key), "change": entry.change, "diff": entry.diff} for entry in differences]
         typer.echo(json.dumps({"backup": moment, "differences": values, "unreadable": unreadable}))
     else:
         console = Output()
-        for one in differences:
-            console.print(f"{one.change} {one.key}", style=_CHANGE_STYLES[one.change], markup=False)
-            for line in one.diff.splitlines():
+        for difference in differences:
+            console.print(
+                f"{difference.change} {difference.key}", style=_CHANGE_STYLES[difference.change], markup=False
+            )
+            for line in difference.diff.splitlines():
                 console.print(f"    {line}", style=DIFF_STYLES.get(line[:1]), markup=False)
         for problem in unreadable:
             console.print(f"not compared: {problem}", style="yellow", markup=False)
@@ -159,18 +161,23 @@ def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
     if screen.json_ or not workloads:
         return
     table = Table("workload", "ready", Column("note", prose=True))
-    for one in sorted(workloads, key=lambda one: bool(one.reason)):
-        table.row(str(one.key), (f"{one.ready}/{one.wanted}", "red" if one.reason else "green"), one.reason)
+    for workload in sorted(workloads, key=lambda workload: bool(workload.reason)):
+        table.row(
+            str(workload.key),
+            (f"{workload.ready}/{workload.wanted}", "red" if workload.reason else "green"),
+            workload.reason,
+        )
     screen.console.print(table)
     screen.print(
-        f"[bold]{sum(not one.reason for one in workloads)} of {pluralize(len(workloads), 'workload')} ready.[/]"
+        f"[bold]{sum(not state.reason for state in workloads)} of {pluralize(len(workloads), 'workload')} ready.[/]"
     )
 
 
 def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
     """Return the state of workloads as a JSON value."""
     return [
-        {**_key_value(one.key), "ready": one.ready, "wanted": one.wanted, "reason": one.reason} for one in workloads
+        {**_key_value(workload.key), "ready": workload.ready, "wanted": workload.wanted, "reason": workload.reason}
+        for workload in workloads
     ]
 
 

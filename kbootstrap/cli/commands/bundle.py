@@ -108,10 +108,10 @@ def verify(bundle: File, signer: Signer = None) -> None:
 
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle verify {bundle}") as emit:
-        found = open_verified(bundle, trusted, emit)
-        found.check(emit)
-    signed = "signed" if found.signature else "not signed"
-    files = pluralize(len(found.contents.items), "file")
+        opened = open_verified(bundle, trusted, emit)
+        opened.check(emit)
+    signed = "signed" if opened.signature else "not signed"
+    files = pluralize(len(opened.contents.items), "file")
     Output().print(f"{bundle}: {files}, all intact; {signed}.", markup=False)
 
 

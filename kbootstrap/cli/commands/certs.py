@@ -64,12 +64,12 @@ def check(
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):
-        found = check_certificates(cluster, days)
+        report = check_certificates(cluster, days)
     if json_:
-        typer.echo(json.dumps({"good": not found.faulty, **to_value(found)}, default=str))
+        typer.echo(json.dumps({"good": not report.faulty, **to_value(report)}, default=str))
     else:
-        show_certificates(found, Output(), wide=wide)
-    return CheckFailed.exit_code if found.faulty else Unreachable.exit_code if found.unread else 0
+        show_certificates(report, Output(), wide=wide)
+    return CheckFailed.exit_code if report.faulty else Unreachable.exit_code if report.unread else 0
 
 
 def renew(
@@ -146,7 +146,7 @@ def schedule(
         scheduled.record_renewal(cluster, who=host)
 
 
-def show_certificates(found: "Certificates", console: Output, *, wide: bool = False) -> None:
+def show_certificates(report: "Certificates", console: Output, *, wide: bool = False) -> None:
     """Print the certificates, with next steps for those that need attention."""
     table = Table(
         "",
@@ -157,17 +157,17 @@ def show_certificates(found: "Certificates", console: Output, *, wide: bool = Fa
         Column("issuer", drop=2),
         wide=wide,
     )
-    for entry in found.listed:
+    for entry in report.listed:
         symbol = ("✗", "red") if entry.faults else ("✓", "green")
         days = "?" if entry.days_left is None else str(entry.days_left)
         table.row(symbol, entry.host, days, str(entry.path), entry.purpose, entry.issuer)
     console.print(table)
-    for host, unread in found.unread.items():
+    for host, unread in report.unread.items():
         console.print(f"[red]✗[/] {escape(host)}: {escape(unread.reason)}")
-    for certificate in found.faulty:
+    for certificate in report.faulty:
         console.print(
             f"[red]✗[/] {escape(certificate.host)}: {certificate.path}: {escape('; '.join(certificate.faults))}"
         )
         console.print(f"    [dim]next: {escape(certificate.advice)}[/]")
-    need = "needs" if len(found.faulty) == 1 else "need"
-    console.print(f"{pluralize(len(found.listed), 'certificate')}, {len(found.faulty)} {need} attention.")
+    need = "needs" if len(report.faulty) == 1 else "need"
+    console.print(f"{pluralize(len(report.listed), 'certificate')}, {len(report.faulty)} {need} attention.")

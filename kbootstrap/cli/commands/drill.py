@@ -238,4 +238,4 @@ def _run_verify(cluster: "Cluster", emit: Sink) -> "Report":
 
 
 def _failures(report: "Report") -> list[str]:
-    return [f"{one.subject}: {one.suite}: {one.title}" for one in report.failures]
+    return [f"{failure.subject}: {failure.suite}: {failure.title}" for failure in report.failures]

@@ -117,11 +117,11 @@ def history(
 
     rates = fault_rates(faults or [])
     results = store.load_all(store.drills_dir(options.load(inventory, foreign=True).name))
-    found = [one for one in histories(results) if not drill or one.drill in drill]
+    selected = [history for history in histories(results) if not drill or history.drill in drill]
     if json_:
-        typer.echo(json.dumps(as_value(found, rates)))
-    elif found:
-        Output().print(terminal(found, rates, wide=wide))
+        typer.echo(json.dumps(as_value(selected, rates)))
+    elif selected:
+        Output().print(terminal(selected, rates, wide=wide))
     else:
         typer.echo("No drill results on this machine. Run kbootstrap drill run, or drill suite.")
 

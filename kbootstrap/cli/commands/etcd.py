@@ -40,19 +40,19 @@ def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: opti
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):
-        found = read_status(cluster)
-    problems, quota = etcd_problems(found, cluster.settings), quota_bytes(cluster)
+        status = read_status(cluster)
+    problems, quota = etcd_problems(status, cluster.settings), quota_bytes(cluster)
     if json_:
         value = {
             "healthy": not problems,
             "problems": problems_value(problems, "status"),
-            "members": found.members,
-            "disks": found.disks,
+            "members": status.members,
+            "disks": status.disks,
         }
         typer.echo(json.dumps({**to_value(value), "quota_bytes": quota}))
     else:
         console = Output()
-        show_members(found, quota, console)
+        show_members(status, quota, console)
         show_problems(problems, console)
     return CheckFailed.exit_code if problems else 0
 
@@ -99,12 +99,12 @@ def _maintain(cluster: "Cluster", screen: Screen, *, compact: bool, defrag: bool
     return screen.report(screen.operate(f"{wanted.command} {cluster.name}", cluster, wanted))
 
 
-def show_members(found: "Status", quota: int | None, console: Output) -> None:
+def show_members(status: "Status", quota: int | None, console: Output) -> None:
     """Print a line for each etcd member. `quota` is in bytes, or None if it is unknown."""
     sizes = (Column(title, right=True) for title in ("size", "unused", "of quota", "free disk"))
     table = Table("host", "role", Column("version", drop=1), Column("revision", right=True, drop=2), *sizes)
-    for host, member in found.members.items():
-        disk = found.disks.get(host)
+    for host, member in status.members.items():
+        disk = status.disks.get(host)
         free = _mib(disk.free_bytes) if disk and disk.mount else "?"
         if member is None:
             table.row(host, ("no response", "red"), "?", "?", "?", "?", "?", free)

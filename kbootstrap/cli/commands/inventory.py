@@ -270,5 +270,5 @@ def discover(
         raise
     option = "" if inventory in (options.DEFAULT_INVENTORY, options.STDIO) else f" -i {shlex.quote(str(inventory))}"
     hosts, members = pluralize(len(cluster.hosts), "host"), pluralize(len(cluster.etcd_members), "etcd member")
-    found = f"{cluster.name}: Kubernetes {cluster.kubernetes} by {layout_of(cluster).tool}, {hosts}, {members}"
-    Output(stderr=to_stdout).print(f"{found}\nnext: kbootstrap status{option}", markup=False)
+    summary = f"{cluster.name}: Kubernetes {cluster.kubernetes} by {layout_of(cluster).tool}, {hosts}, {members}"
+    Output(stderr=to_stdout).print(f"{summary}\nnext: kbootstrap status{option}", markup=False)

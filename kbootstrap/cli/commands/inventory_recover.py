@@ -150,13 +150,13 @@ def read_existing(path: Path) -> bytes | None:
 
 def _print_references(console: Output, references: Sequence["Reference"], inventory: Path) -> None:
     table = Table("needs", "state", Column("for", prose=True))
-    for one in references:
-        name = f"${one.name}" if one.kind == "variable" else one.name
-        keys = one.keys[0] + (f" and {len(one.keys) - 1} more" if one.keys[1:] else "")
-        state = ("present", "green") if one.present else ("missing", "red")
-        table.row(name, state, keys if one.present else f"{keys}: {one.copy}")
+    for reference in references:
+        name = f"${reference.name}" if reference.kind == "variable" else reference.name
+        keys = reference.keys[0] + (f" and {len(reference.keys) - 1} more" if reference.keys[1:] else "")
+        state = ("present", "green") if reference.present else ("missing", "red")
+        table.row(name, state, keys if reference.present else f"{keys}: {reference.copy}")
     console.print(table if references else "It refers to no files or environment variables.")
-    first = "" if all(one.present for one in references) else "provide what is missing, then run "
+    first = "" if all(entry.present for entry in references) else "provide what is missing, then run "
     option = "" if inventory in (options.DEFAULT_INVENTORY, options.STDIO) else f" -i {shlex.quote(str(inventory))}"
     console.print(f"next: {first}kbootstrap plan{option}; it shows no changes if this copy is current", markup=False)
 

@@ -23,17 +23,17 @@ def register(app: typer.Typer) -> None:
 
 def pages() -> dict[str, Path]:
     """Return the pages by name. A page has its directory in its name only if a how-to guide has the same."""
-    root, found = directory("docs"), dict[str, Path]()
+    root, paths = directory("docs"), dict[str, Path]()
     for path in sorted(root.rglob("*.md"), key=lambda path: (path.parent.name != "how-to", path)):
-        found[f"{path.parent.name}/{path.stem}" if path.stem in found else path.stem] = path
-    return found
+        paths[f"{path.parent.name}/{path.stem}" if path.stem in paths else path.stem] = path
+    return paths
 
 
 def sections(text: str) -> Iterator[tuple[str, str]]:
     """Yield each heading's anchor, and the text up to the next heading of its level or above."""
     headings = [match for match in _HEADING.finditer(text) if match["level"]]
     for number, heading in enumerate(headings, 1):
-        end = next((one.start() for one in headings[number:] if one["level"] <= heading["level"]), len(text))
+        end = next((later.start() for later in headings[number:] if later["level"] <= heading["level"]), len(text))
         yield re.sub(r"[^\w\- ]", "", heading["title"].lower()).replace(" ", "-"), text[heading.start() : end]
 
 
@@ -53,10 +53,10 @@ def manual(
         return
     file, _, anchor = page.partition("#")  # as in the links between the pages
     name = file.removesuffix(".md").removeprefix("../")
-    if (found := known.get(name) or known.get(Path(name).name)) is None:
-        similar = "".join(f"did you mean {one}? " for one in get_close_matches(name, known, 1))
+    if (page_path := known.get(name) or known.get(Path(name).name)) is None:
+        similar = "".join(f"did you mean {match}? " for match in get_close_matches(name, known, 1))
         raise InvalidInput(f"the manual has no page {name}", hint=f"{similar}`kbootstrap manual` lists the pages")
-    text = found.read_text(encoding="utf-8")
+    text = page_path.read_text(encoding="utf-8")
     if wanted := (section or anchor).lower().replace(" ", "-"):
         parts = dict(reversed([*sections(text)]))
         if wanted not in parts:

@@ -36,9 +36,9 @@ def plan(
 
     cluster = source.apply_to(options.load(inventory, strict=True))
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
-    found = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), request)).plan
-    show_plan(found, Output(), diffs=True)
-    return CHANGES_PENDING if found.changes else 0
+    planned = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), request)).plan
+    show_plan(planned, Output(), diffs=True)
+    return CHANGES_PENDING if planned.changes else 0
 
 
 def run(

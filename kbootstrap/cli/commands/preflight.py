@@ -60,7 +60,9 @@ def show(report: "PreflightReport", console: Output, *, wide: bool = False) -> N
         Column("memory", drop=2, right=True),
         wide=wide,
     )
-    groups = grouped(report.hosts, lambda one: (_result_cell(one), _machine_cells(one)) if brief else one.host)
+    groups = grouped(
+        report.hosts, lambda result: (_result_cell(result), _machine_cells(result)) if brief else result.host
+    )
     for first, *others in groups.values():
         table.row(
             f"{first.host} and {len(others)} more" if others else first.host,

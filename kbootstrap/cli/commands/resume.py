@@ -86,16 +86,16 @@ def resume(
     return code
 
 
-def _show_result(found: "Sequence[Unfinished]", screen: Screen) -> int:
+def _show_result(unfinished: "Sequence[Unfinished]", screen: Screen) -> int:
     if screen.json_:
-        typer.echo(json.dumps({"event": "Finished", "abandoned": found[-1].arguments if found else None}))
-    elif not found:
+        typer.echo(json.dumps({"event": "Finished", "abandoned": unfinished[-1].arguments if unfinished else None}))
+    elif not unfinished:
         screen.print("No operation is unfinished.")
     elif screen.dry_run:
         screen.print("It would be abandoned. Dry run: nothing was changed.")
     else:
         screen.print(escape("Abandoned. `kbootstrap status` shows what it has left behind."))
-    return CHANGES_PENDING if found and screen.dry_run else 0
+    return CHANGES_PENDING if unfinished and screen.dry_run else 0
 
 
 def _run(

@@ -47,7 +47,7 @@ OnFailure = Annotated[
 
 def one_schedule(*spellings: str | None, off: bool) -> tuple[str | None, bool]:
     """Return the schedule that was given, if any, and whether to remove the timer instead. Raises InvalidInput."""
-    given = [one for one in (*spellings, OFF if off else None) if one is not None]
+    given = [spelling for spelling in (*spellings, OFF if off else None) if spelling is not None]
     if given[1:]:
         raise InvalidInput(f"specify only one schedule, not {' and '.join(map(repr, given))}")
     when = next(iter(given), None)

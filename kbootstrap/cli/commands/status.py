@@ -50,38 +50,38 @@ def status(
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"status {cluster.name}"):
-        found = read_status(cluster)
-    problems, weak = diagnose(found, cluster.settings), weak_points(found, cluster.settings)
-    weak += claims_without_backup(found, cluster.settings)
-    drilled = _newest_drills(found)
+        report = read_status(cluster)
+    problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
+    weak += claims_without_backup(report, cluster.settings)
+    drilled = _newest_drills(report)
     if json_:
         value = {
             "healthy": not problems,
-            "unfinished": to_value(found.unfinished[::-1]),
+            "unfinished": to_value(report.unfinished[::-1]),
             "problems": problems_value(problems, "status"),
             "weak_points": problems_value(weak, "status"),
-            "status": to_value(found),
+            "status": to_value(report),
             "drills": [_drill_value(result) for result in drilled],
-            "recovery_point": _recovery_point(found),
+            "recovery_point": _recovery_point(report),
         }
         typer.echo(json.dumps(value, default=str))
     else:
         console = Output()
-        show_status(found, console, drilled, wide=wide)
+        show_status(report, console, drilled, wide=wide)
         show_problems(
             problems
-            if wide or not status_summary.is_large(found)
-            else status_summary.merge_problems(problems, status_summary.all_hosts(found)),
+            if wide or not status_summary.is_large(report)
+            else status_summary.merge_problems(problems, status_summary.all_hosts(report)),
             console,
         )
         show_weak_points("weak points:", weak, console)
     return CheckFailed.exit_code if problems else 0
 
 
-def _newest_drills(found: "Status") -> "Sequence[DrillResult]":
+def _newest_drills(status: "Status") -> "Sequence[DrillResult]":
     from kbootstrap.records.local_state import own_drills_dir
 
-    directory = own_drills_dir(found.identity)
+    directory = own_drills_dir(status.identity)
     if not directory.is_dir():
         return ()
     from kbootstrap.drills.results.store import load_latest
@@ -89,28 +89,30 @@ def _newest_drills(found: "Status") -> "Sequence[DrillResult]":
     return load_latest(directory)
 
 
-def show_status(found: "Status", console: Output, drilled: "Sequence[DrillResult]" = (), *, wide: bool = False) -> None:
+def show_status(
+    status: "Status", console: Output, drilled: "Sequence[DrillResult]" = (), *, wide: bool = False
+) -> None:
     """Print the cluster's status. `drilled` holds the latest drill results stored on this machine.
 
     Large clusters get a line per host only if `wide` is set.
     """
-    brief = status_summary.is_large(found) and not wide
-    tool = f", managed by {found.foreign.tool}" if found.foreign else ""
-    console.print(f"[bold]{escape(found.cluster)}[/]  Kubernetes {escape(found.version)}{tool}")
+    brief = status_summary.is_large(status) and not wide
+    tool = f", managed by {status.foreign.tool}" if status.foreign else ""
+    console.print(f"[bold]{escape(status.cluster)}[/]  Kubernetes {escape(status.version)}{tool}")
     for title, lines in (
-        ("unfinished", _unfinished(found)),
-        ("endpoint", _endpoint(found, brief=brief)),
-        ("etcd", _etcd(found)),
-        ("control plane", _control_plane(found, brief=brief)),
-        ("nodes", _nodes(found, brief=brief)),
-        ("add-ons", _addons(found)),
-        ("charts", _charts(found)),
-        ("certificates", _certificates(found)),
-        ("OS updates", _updates(found)),
-        ("backups", _backups(found)),
-        ("drills", _drills(found, drilled)),
-        ("last run", _last_run(found)),
-        ("unreachable", status_summary.unreachable(found) if brief else _unreachable(found)),
+        ("unfinished", _unfinished(status)),
+        ("endpoint", _endpoint(status, brief=brief)),
+        ("etcd", _etcd(status)),
+        ("control plane", _control_plane(status, brief=brief)),
+        ("nodes", _nodes(status, brief=brief)),
+        ("add-ons", _addons(status)),
+        ("charts", _charts(status)),
+        ("certificates", _certificates(status)),
+        ("OS updates", _updates(status)),
+        ("backups", _backups(status)),
+        ("drills", _drills(status, drilled)),
+        ("last run", _last_run(status)),
+        ("unreachable", status_summary.unreachable(status) if brief else _unreachable(status)),
     ):
         titles = chain([title], repeat(""))
         for line in lines:
@@ -150,16 +152,16 @@ def _show_list(heading: str, mark: str, problems: list[Problem], console: Output
         console.print(f"    [dim]next: {escape(problem.hint or '')}[/]")
 
 
-def _unfinished(found: "Status") -> Iterator[str]:
-    for one in reversed(found.unfinished):
-        mark = "[yellow]in progress[/]:" if found.lock and found.lock.run == one.run else BAD
-        yield f"{mark} {escape(one.description)}"
+def _unfinished(status: "Status") -> Iterator[str]:
+    for operation in reversed(status.unfinished):
+        mark = "[yellow]in progress[/]:" if status.lock and status.lock.run == operation.run else BAD
+        yield f"{mark} {escape(operation.description)}"
 
 
-def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
-    endpoint = found.endpoint
+def _endpoint(status: "Status", *, brief: bool) -> Iterator[str]:
+    endpoint = status.endpoint
     total = len(endpoint.responded) + len(endpoint.failed)
-    if not found.hosts_read:
+    if not status.hosts_read:
         yield f"{UNKNOWN} {escape(endpoint.address)}: no host can be queried"
     elif endpoint.seconds is None:
         yield f"{BAD} {escape(endpoint.address)} responds to none of {total} hosts"
@@ -167,27 +169,27 @@ def _endpoint(found: "Status", *, brief: bool) -> Iterator[str]:
         ratio = f"{len(endpoint.responded)} of {total} hosts"
         mark = BAD if endpoint.failed else GOOD
         yield f"{mark} {escape(endpoint.address)} responds to {ratio} in {endpoint.seconds * 1000:.0f} ms"
-    for vip, holders in {found.vip: found.vip_holders, **found.other_vips}.items() if found.vip else ():
-        mark = GOOD if len(holders) == 1 else UNKNOWN if found.unreachable and not holders else BAD
+    for vip, holders in {status.vip: status.vip_holders, **status.other_vips}.items() if status.vip else ():
+        mark = GOOD if len(holders) == 1 else UNKNOWN if status.unreachable and not holders else BAD
         yield f"{mark} VIP {escape(vip)} on {escape(', '.join(holders)) or 'none of the reachable hosts'}"
-    for director in found.forwarding:
+    for director in status.forwarding:
         table = director.server
         servers = ", ".join(f"{server.address} ({server.weight})" for server in table.servers) if table else ""
         how = f"{table.scheduler}, {table.servers[0].method}" if table and table.servers else "no real server"
         line = f"{director.host} forwards {director.address} ({how}) to {servers or 'no backend'}"
         yield f"{GOOD if servers else BAD} {escape(line)}"
-    for server in found.unused_apiservers:
+    for server in status.unused_apiservers:
         proxies = named(server.hosts) if brief else ", ".join(server.hosts)
         line = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
         yield f"{UNKNOWN} {escape(line)}"
 
 
-def _etcd(found: "Status") -> Iterator[str]:
-    width = _width(found.members)
-    newest = max((member.raft_index for member in found.members.values() if member), default=0)
-    for host, member in found.members.items():
+def _etcd(status: "Status") -> Iterator[str]:
+    width = _width(status.members)
+    newest = max((member.raft_index for member in status.members.values() if member), default=0)
+    for host, member in status.members.items():
         if member is None:
-            unreachable = host in found.unreachable
+            unreachable = host in status.unreachable
             reason = "the host is unreachable" if unreachable else "the member does not respond"
             yield f"{UNKNOWN if unreachable else BAD} {escape(host):<{width}} unknown: {reason}"
             continue
@@ -198,10 +200,10 @@ def _etcd(found: "Status") -> Iterator[str]:
         yield f"{GOOD} {escape(host):<{width}} {role:<7} {size}, {lag} entries behind, {escape(member.version)}{alarms}"
 
 
-def _control_plane(found: "Status", *, brief: bool) -> Iterator[str]:
+def _control_plane(status: "Status", *, brief: bool) -> Iterator[str]:
     """Yield a status line per control-plane component. With `brief`, healthy non-leaders are counted, not named."""
-    for unit in dict.fromkeys(part.unit for part in found.daemons):
-        parts = [part for part in found.daemons if part.unit == unit]
+    for unit in dict.fromkeys(part.unit for part in status.daemons):
+        parts = [part for part in status.daemons if part.unit == unit]
         shown = [part for part in parts if not brief or part.is_leader or _symbol(part) != GOOD]
         others = [f"{GOOD} {pluralize(len(parts) - len(shown), 'host')}"] if len(shown) < len(parts) else []
         listed = (f"{_symbol(part)} {escape(part.host)}{' (leader)' if part.is_leader else ''}" for part in shown)
@@ -212,35 +214,35 @@ def _symbol(part: "DaemonStatus") -> str:
     return UNKNOWN if part.health is None else GOOD if part.active == "active" and part.health.ok else BAD
 
 
-def _unreachable(found: "Status") -> Iterator[str]:
-    return (f"{BAD} {escape(host)}: {escape(unread.reason)}" for host, unread in found.unreachable.items())
+def _unreachable(status: "Status") -> Iterator[str]:
+    return (f"{BAD} {escape(host)}: {escape(unread.reason)}" for host, unread in status.unreachable.items())
 
 
-def _nodes(found: "Status", *, brief: bool) -> Iterator[str]:
-    if found.api is None:
+def _nodes(status: "Status", *, brief: bool) -> Iterator[str]:
+    if status.api is None:
         yield f"{UNKNOWN} unknown: the API returned no node list"
         return
-    width = _width([*(node.name for node in found.api.nodes), *found.missing_nodes])
-    ready = sum(node.ready == "True" for node in found.api.nodes)
+    width = _width([*(node.name for node in status.api.nodes), *status.missing_nodes])
+    ready = sum(node.ready == "True" for node in status.api.nodes)
     more = " (--wide lists each node)" if brief else ""
-    yield f"{GOOD if ready == len(found.api.nodes) else BAD} {ready} of {len(found.api.nodes)} Ready{more}"
+    yield f"{GOOD if ready == len(status.api.nodes) else BAD} {ready} of {len(status.api.nodes)} Ready{more}"
     if brief:
-        yield from status_summary.nodes(found, found.api.nodes)
+        yield from status_summary.nodes(status, status.api.nodes)
         return
-    for node in found.api.nodes:
-        days = (found.seen_at - node.created).days
-        mark, state = status_summary.node_state(found, node)
+    for node in status.api.nodes:
+        days = (status.seen_at - node.created).days
+        mark, state = status_summary.node_state(status, node)
         more = "" if node.schedulable else ", cordoned"
         yield f"{mark} {escape(node.name):<{width}} {state:<8} {escape(node.version)}, {days} d{more}"
-    for name in found.missing_nodes:
+    for name in status.missing_nodes:
         yield f"{BAD} {escape(name):<{width}} missing"
 
 
-def _addons(found: "Status") -> Iterator[str]:
+def _addons(status: "Status") -> Iterator[str]:
     from kbootstrap.model.sections.addons import is_service
 
-    for name, pods in found.addons.items():
-        if found.api is None:
+    for name, pods in status.addons.items():
+        if status.api is None:
             yield f"{UNKNOWN} {escape(name)}: unknown"
         elif pods is None:
             yield f"{BAD} {escape(name)}: missing"
@@ -250,32 +252,32 @@ def _addons(found: "Status") -> Iterator[str]:
             yield f"{mark} {escape(name)}: {pods.ready} of {pods.wanted} {what}"
 
 
-def _charts(found: "Status") -> Iterator[str]:
-    for name, state in found.charts.items():
-        mark = UNKNOWN if found.api is None else GOOD if state == "deployed" else BAD
-        yield f"{mark} {escape(name)}: {'unknown' if found.api is None else state or 'missing'}"
+def _charts(status: "Status") -> Iterator[str]:
+    for name, state in status.charts.items():
+        mark = UNKNOWN if status.api is None else GOOD if state == "deployed" else BAD
+        yield f"{mark} {escape(name)}: {'unknown' if status.api is None else state or 'missing'}"
 
 
-def _certificates(found: "Status") -> Iterator[str]:
-    known = [(expiry, host) for host, expiry in found.certificates.items() if expiry is not None]
+def _certificates(status: "Status") -> Iterator[str]:
+    known = [(expiry, host) for host, expiry in status.certificates.items() if expiry is not None]
     if not known:
         yield f"{UNKNOWN} unknown: none could be read"
         return
-    if early := [name for name, due in found.due_certificates.items() if due.not_before > found.seen_at]:
+    if early := [name for name, due in status.due_certificates.items() if due.not_before > status.seen_at]:
         yield f"{BAD} not yet valid on {escape(', '.join(early))}"
     first, host = min(known, key=lambda pair: pair[0].not_after)
-    yield escape(f"{first.days_left(found.seen_at)} days left: {first.path} on {host} is the first to expire")
-    if last := found.renewal:
+    yield escape(f"{first.days_left(status.seen_at)} days left: {first.path} on {host} is the first to expire")
+    if last := status.renewal:
         yield escape(f"renewed on a schedule ({last.who}, last seen {last.at:%Y-%m-%d %H:%M} UTC)")
-    if found.renewal_timers:
+    if status.renewal_timers:
         yield "renewed by a timer on each host"
 
 
-def _updates(found: "Status") -> Iterator[str]:
+def _updates(status: "Status") -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
-    findings = [finding for host, updates in found.updates.items() for finding in _update_findings(host, updates)]
+    findings = [finding for host, updates in status.updates.items() for finding in _update_findings(host, updates)]
     findings += [
-        ("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in found.reboot_reasons
+        ("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in status.reboot_reasons
     ]
     for what, same in grouped(findings, itemgetter(0)).items():
         yield escape(f"{what}: {named(host for _, host in same)}")
@@ -299,35 +301,37 @@ def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]
         yield "! held back (`kbootstrap patch --dry-run`)", f"{host} ({len(updates.held)})"
 
 
-def _backups(found: "Status") -> Iterator[str]:
-    if found.backups is None:
+def _backups(status: "Status") -> Iterator[str]:
+    if status.backups is None:
         yield "disabled: the inventory has no backup recipients"
         return
-    point = found.backups.recovery_point
+    point = status.backups.recovery_point
     if point is None:
-        yield f"{UNKNOWN if found.unreachable else BAD} no valid backup is known"
+        yield f"{UNKNOWN if status.unreachable else BAD} no valid backup is known"
     else:
         proven = "proven" if point.proven else "unproven"
-        old = format_duration((found.seen_at - point.created).total_seconds())
-        late = ", [red]overdue[/]" if found.backups.overdue else ""
-        mark = BAD if found.backups.overdue else GOOD
+        old = format_duration((status.seen_at - point.created).total_seconds())
+        late = ", [red]overdue[/]" if status.backups.overdue else ""
+        mark = BAD if status.backups.overdue else GOOD
         yield f"{mark} last good {old} ago: {escape(point.id)} on {escape(', '.join(point.valid))} ({proven}){late}"
-    for host, last in found.backups.runs.items():
+    for host, last in status.backups.runs.items():
         if not last.ok:
             yield f"{BAD} {escape(host):<10} the last backup failed"
-    if runs := found.backups.volumes.values():
+    if runs := status.backups.volumes.values():
         volumes = [volume for run in runs for volume in run.volumes]
-        mark, good = BAD if any(run.failures for run in runs) else GOOD, sum(not one.error for one in volumes)
+        mark, good = BAD if any(run.failures for run in runs) else GOOD, sum(not volume.error for volume in volumes)
         yield f"{mark} {good} of {len(volumes)} volumes backed up in the nodes' last runs"
-    if found.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
-        since = min(one.since for one in found.backups.windows if one.until >= found.backups.windows[0].since)
-        yield f"{GOOD} any moment from {describe_period(since, found.backups.windows[0].until)}"
-    yield from describe_recorders(found.backups)
+    if status.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
+        since = min(
+            window.since for window in status.backups.windows if window.until >= status.backups.windows[0].since
+        )
+        yield f"{GOOD} any moment from {describe_period(since, status.backups.windows[0].until)}"
+    yield from describe_recorders(status.backups)
 
 
-def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
-    for host, mark in found.drills.items():
-        if found.lock is not None and found.lock.run == mark.run:
+def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
+    for host, mark in status.drills.items():
+        if status.lock is not None and status.lock.run == mark.run:
             yield f"[yellow]in progress[/]: {escape(mark.drill)} on {escape(host)} since {escape(mark.since)}"
             continue
         reverted = (
@@ -336,13 +340,13 @@ def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
             else "the fault is not reverted yet"
         )
         yield f"{BAD} {escape(host):<10} {escape(mark.drill)} by {escape(mark.who)} was cut short: {escape(reverted)}"
-    elsewhere = [*_remote_drills(found, drilled)]
+    elsewhere = [*_remote_drills(status, drilled)]
     yield from elsewhere
     if not drilled:
         if not elsewhere:
             yield "no results"
         return
-    old = format_duration((found.seen_at - drilled[-1].began).total_seconds())
+    old = format_duration((status.seen_at - drilled[-1].began).total_seconds())
     failed = [result for result in drilled if result.verdict != "passed"]
     passed = len(drilled) - len(failed)
     yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(drilled[0].run)}"
@@ -351,7 +355,7 @@ def _drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
         yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if reason else '')}"
 
 
-def _remote_drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
+def _remote_drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
     """Yield a line for each drill in the hosts' journals that is newer than the results stored on this machine.
 
     Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
@@ -360,21 +364,21 @@ def _remote_drills(found: "Status", drilled: "Sequence[DrillResult]") -> Iterato
 
     known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
     ours = {result.run for result in drilled}
-    for run in found.last_drills:
+    for run in status.last_drills:
         if run.at <= known or run.run in ours or run.outcome == CUT_SHORT:
             continue
-        old = format_duration((found.seen_at - datetime.fromisoformat(run.at)).total_seconds())
+        old = format_duration((status.seen_at - datetime.fromisoformat(run.at)).total_seconds())
         passed = run.outcome == "ok"
         ended = "passed" if passed else run.outcome
         what = f"{run.drill} {ended}, {old} ago by {run.who}"
         yield f"{GOOD if passed else BAD} {escape(': '.join(filter(None, (what, run.error))))}"
 
 
-def _recovery_point(found: "Status") -> dict[str, object] | None:
+def _recovery_point(status: "Status") -> dict[str, object] | None:
     """Return the last good backup shown in the status, as a JSON value."""
-    if found.backups is None or (point := found.backups.recovery_point) is None:
+    if status.backups is None or (point := status.backups.recovery_point) is None:
         return None
-    return {"id": point.id, "made": point.created, "proven": point.proven, "overdue": found.backups.overdue}
+    return {"id": point.id, "made": point.created, "proven": point.proven, "overdue": status.backups.overdue}
 
 
 def _drill_value(result: "DrillResult") -> dict[str, object]:
@@ -387,13 +391,13 @@ def _drill_value(result: "DrillResult") -> dict[str, object]:
     }
 
 
-def _last_run(found: "Status") -> Iterator[str]:
-    if found.lock is not None:
-        yield f"[yellow]in progress[/]: {escape(f'{found.lock.command} by {found.lock.who} since {found.lock.since}')}"
-    elif (run := found.last_run) is not None:
+def _last_run(status: "Status") -> Iterator[str]:
+    if (lock := status.lock) is not None:
+        yield f"[yellow]in progress[/]: {escape(f'{lock.command} by {lock.who} since {lock.since}')}"
+    elif (run := status.last_run) is not None:
         yield escape(f"{run.command} by {run.who}, {run.at}: {run.outcome}, {pluralize(run.changes, 'change')}")
     else:
-        yield "none recorded" if found.hosts_read else f"{UNKNOWN} unknown: no host can be queried"
+        yield "none recorded" if status.hosts_read else f"{UNKNOWN} unknown: no host can be queried"
 
 
 def _width(names: Iterable[str]) -> int:

@@ -17,44 +17,44 @@ if TYPE_CHECKING:
     from kbootstrap.health.status.status import Status
 
 
-def is_large(found: "Status") -> bool:
+def is_large(status: "Status") -> bool:
     """Whether the cluster has too many hosts for `status` to show a line for each."""
-    return len(all_hosts(found)) > MOST_LINES
+    return len(all_hosts(status)) > MOST_LINES
 
 
-def all_hosts(found: "Status") -> set[str]:
+def all_hosts(status: "Status") -> set[str]:
     """Return the hosts of the inventory, and the nodes that are not in it."""
-    return {*found.hosts, *found.foreign_nodes}
+    return {*status.hosts, *status.foreign_nodes}
 
 
-def node_state(found: "Status", node: "NodeState") -> tuple[str, str]:
+def node_state(status: "Status", node: "NodeState") -> tuple[str, str]:
     """Return a node's status symbol and its state as one word."""
     state = "Ready" if node.ready == "True" else "NotReady" if node.ready == "False" else "Unknown"
-    return UNKNOWN if node.name in found.unreachable else GOOD if node.ready == "True" else BAD, state
+    return UNKNOWN if node.name in status.unreachable else GOOD if node.ready == "True" else BAD, state
 
 
-def nodes(found: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
+def nodes(status: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
     """Yield one line per role and version for healthy nodes, and one line per state for the rest."""
-    control_planes = {part.host for part in found.daemons}
+    control_planes = {part.host for part in status.daemons}
     healthy: Counter[tuple[str, str]] = Counter()
     others: dict[tuple[str, str], list[str]] = {}
     for node in known:
-        symbol, state = node_state(found, node)
+        symbol, state = node_state(status, node)
         if symbol == GOOD and node.schedulable:
             healthy["control-plane node" if node.name in control_planes else "worker", node.version] += 1
         else:
             others.setdefault((symbol, state if node.schedulable else f"{state}, cordoned"), []).append(node.name)
     for (role, version), count in healthy.items():
         yield f"{GOOD} {pluralize(count, role)} Ready, {escape(version)}"
-    if found.missing_nodes:
-        others[BAD, "missing"] = list(found.missing_nodes)
+    if status.missing_nodes:
+        others[BAD, "missing"] = list(status.missing_nodes)
     for (symbol, state), names in others.items():
         yield f"{symbol} {state}: {escape(named(names))}"
 
 
-def unreachable(found: "Status") -> Iterator[str]:
+def unreachable(status: "Status") -> Iterator[str]:
     """Yield the unreachable hosts, one line per reason."""
-    for reason, names in grouped(found.unreachable, lambda host: found.unreachable[host].reason).items():
+    for reason, names in grouped(status.unreachable, lambda host: status.unreachable[host].reason).items():
         yield f"{BAD} {escape(named(names))}: {escape(reason)}"
 
 

@@ -59,14 +59,16 @@ def support_bundle(
         new_archive(path, overwrite=force) as files,
         show_progress(Output(stderr=True), f"support-bundle {cluster.name}"),
     ):
-        found = collect_diagnostics(cluster, limit or (), int(duration[1]) * _SECONDS[duration[2]])
-        files.update({**found.files, **_status_files(cluster, found.status), "versions.txt": f"{versions()}\n"})
+        diagnostics = collect_diagnostics(cluster, limit or (), int(duration[1]) * _SECONDS[duration[2]])
+        files.update(
+            {**diagnostics.files, **_status_files(cluster, diagnostics.status), "versions.txt": f"{versions()}\n"}
+        )
     size = path.stat().st_size
     if json_:
-        typer.echo(json.dumps({"file": str(path), "bytes": size, "errors": found.errors}))
+        typer.echo(json.dumps({"file": str(path), "bytes": size, "errors": diagnostics.errors}))
         return
     console = Output()
-    for host, error in found.errors.items():
+    for host, error in diagnostics.errors.items():
         console.print(f"{BAD} {escape(host)}: {escape(error)}")
     console.print(f"Wrote {path} ({size / 2**20:.1f} MiB). Review it before you share it.", markup=False)
 

@@ -54,15 +54,17 @@ def plan(
 
     cluster = source.apply_to(options.load(inventory))
     playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
-    found = plan_operation(cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), playbook)).plan
-    saved = to_saved_plan(cluster, found)
+    planned = plan_operation(
+        cluster, Converge(Request(Kind.UP, renamed_from=rename_from, reverts=revert), playbook)
+    ).plan
+    saved = to_saved_plan(cluster, planned)
     if out is not None:
         options.write(out, saved.to_json() + "\n")
     if json_:
-        typer.echo(json.dumps(plan_value(found)))
+        typer.echo(json.dumps(plan_value(planned)))
     else:
-        show_plan(found, Output(), diffs=diffs)
-    return CHANGES_PENDING if found.changes else 0
+        show_plan(planned, Output(), diffs=diffs)
+    return CHANGES_PENDING if planned.changes else 0
 
 
 def up(

@@ -192,7 +192,7 @@ def _show_left_behind(rollout: "Rollout", console: Output) -> None:
 
 
 def _report(
-    cluster: "Cluster", rollout: "Rollout", run_id: str, seen: "Observation", failure: KbootstrapError | None
+    cluster: "Cluster", rollout: "Rollout", run_id: str, observation: "Observation", failure: KbootstrapError | None
 ) -> "Report":
     from kbootstrap.probes.reports.report import Report
 
@@ -207,7 +207,7 @@ def _report(
         ("run", run_id),
         ("outcome", str(failure) if failure else "done"),
     )
-    return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, seen)
+    return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, observation)
 
 
 def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
@@ -283,11 +283,11 @@ def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
     )
     table = Table("after", "hosts", *parts, wide=wide)
     for stage in rollout.stages:
-        seen = {
+        versions = {
             part: sorted({str(parts[part]) for parts in stage.installed.values() if part in parts})
             for part in VERSIONED_COMPONENTS
         }
-        table.row(stage.phase, ", ".join(stage.hosts), *(" ".join(seen[part]) for part in VERSIONED_COMPONENTS))
+        table.row(stage.phase, ", ".join(stage.hosts), *(" ".join(versions[part]) for part in VERSIONED_COMPONENTS))
     return table
 
 

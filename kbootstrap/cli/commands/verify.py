@@ -79,7 +79,7 @@ def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
     if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
         reason = f"without {', '.join(skipped)}"
     elif (run.cluster.kept_versions and not layout_of(cluster).tool) or any(
-        one.kind == Kind.UPGRADE and one not in run.taken_over for one in run.unfinished
+        operation.kind == Kind.UPGRADE and operation not in run.taken_over for operation in run.unfinished
     ):
         reason = "before the upgrade has finished"
     else:

@@ -225,8 +225,8 @@ def record_duration(name: str, seconds: float) -> None:
 def _recorded(file: Path) -> Mapping[str, list[float]]:
     """Read the recorded durations. Cached, because the progress display asks several times per second."""
     with suppress(OSError, ValueError, AttributeError, TypeError):
-        found = json.loads(file.read_text(encoding="utf-8"))
-        return {str(name): [float(one) for one in seconds] for name, seconds in found.items()}
+        durations = json.loads(file.read_text(encoding="utf-8"))
+        return {str(name): [float(duration) for duration in seconds] for name, seconds in durations.items()}
     return {}
 
 

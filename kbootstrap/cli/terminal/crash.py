@@ -73,9 +73,9 @@ def versions() -> str:
 def _report(error: BaseException, arguments: Sequence[str]) -> Iterator[str]:
     yield versions()
     yield f"command: {' '.join(['kbootstrap', *masked(arguments)])}"
-    for one in _chain(error):
-        yield f"\n{_describe(one)}"
-        yield from (_format_frame(frame) for frame in traceback.extract_tb(one.__traceback__))
+    for exception in _chain(error):
+        yield f"\n{_describe(exception)}"
+        yield from (_format_frame(frame) for frame in traceback.extract_tb(exception.__traceback__))
 
 
 def masked(arguments: Sequence[str]) -> Iterator[str]:
@@ -96,8 +96,8 @@ def _dependencies() -> Iterator[str]:
         wanted = metadata.requires("kbootstrap") or []
     except metadata.PackageNotFoundError:
         wanted = []
-    for one in sorted(wanted):
-        name = re.split(r"[^\w.-]", one, maxsplit=1)[0]
+    for requirement in sorted(wanted):
+        name = re.split(r"[^\w.-]", requirement, maxsplit=1)[0]
         with suppress(metadata.PackageNotFoundError):
             yield f"{name} {metadata.version(name)}"
 

@@ -138,7 +138,7 @@ def _after_charts(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]]) -
 
 def _addon_objects(ctx: HostContext, known: ObjectOrigins) -> dict[str, tuple[Object, ...]]:
     """Render each add-on's objects. Raises InvalidInput for an unreadable one, since skipping it would delete it."""
-    found = {}
+    objects = {}
     for addon in enabled_addons(ctx.cluster.settings.addons):
         reading = ManifestReader(known)
         for file, text in addon_files.manifests(ctx, addon).items():
@@ -146,8 +146,8 @@ def _addon_objects(ctx: HostContext, known: ObjectOrigins) -> dict[str, tuple[Ob
         if reading.problems:
             raise InvalidInput(f"the add-on {addon.name} cannot be rendered", reading.problems)
         if reading.objects:
-            found[addon.name] = tuple(reading.objects)
-    return found
+            objects[addon.name] = tuple(reading.objects)
+    return objects
 
 
 def _problems(ctx: HostContext, known: ObjectOrigins) -> Iterator[Problem]:
@@ -186,9 +186,9 @@ def outdated_crds(ctx: HostContext) -> Iterator[Problem]:
     needed = max((api for since, api in _REQUIRED.items() if since <= (traefik.major, traefik.minor)), default=(0, 0))
     for name, objects in ctx.manifests.items():
         for metadata in (item["metadata"] for item in objects if item["metadata"]["name"] == _CRD):
-            found = re.match(r"v(\d+)\.(\d+)", (metadata.get("annotations") or {}).get(_BUNDLE_VERSION, ""))
-            if found and (int(found[1]), int(found[2])) < needed:
+            match = re.match(r"v(\d+)\.(\d+)", (metadata.get("annotations") or {}).get(_BUNDLE_VERSION, ""))
+            if match and (int(match[1]), int(match[2])) < needed:
                 yield Problem(
-                    f"manifests.{name}: Traefik {traefik} cannot work with the CRDs of Gateway API {found[0]}",
+                    f"manifests.{name}: Traefik {traefik} cannot work with the CRDs of Gateway API {match[0]}",
                     hint="use standard-install.yaml of Gateway API v{}.{} or later".format(*needed),
                 )

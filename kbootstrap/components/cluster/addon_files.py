@@ -23,37 +23,37 @@ _PREFER_WORKERS = {
 }
 
 
-def manifests(ctx: HostContext, one: EnabledAddon) -> Mapping[str, str]:
+def manifests(ctx: HostContext, addon: EnabledAddon) -> Mapping[str, str]:
     """The rendered manifests of an add-on, by template name."""
-    names = (name for name in template_names(directory(DIRECTORY) / one.addon.name) if name != VALUES)
+    names = (name for name in template_names(directory(DIRECTORY) / addon.addon.name) if name != VALUES)
     proxy = ctx.http_proxy.environment if ctx.http_proxy else {}
     return {
-        name: _render(name, ctx.cluster, one, ctx.release, files=ctx.files, secrets=ctx.secrets, proxy=proxy)
+        name: _render(name, ctx.cluster, addon, ctx.release, files=ctx.files, secrets=ctx.secrets, proxy=proxy)
         for name in names
     }
 
 
 def charts(cluster: Cluster, release: ReleaseSet, *, fast_failover: bool = False) -> Mapping[str, Chart]:
     """The charts of the cluster's add-ons, by release name."""
-    found = {}
-    for one in enabled_addons(cluster.settings.addons):
-        if (chart := one.chart) is not None:
+    by_name = {}
+    for addon in enabled_addons(cluster.settings.addons):
+        if (chart := addon.chart) is not None:
             values = yaml.load(
-                _render(VALUES, cluster, one, release, fast_failover=fast_failover), Loader=yaml.CSafeLoader
+                _render(VALUES, cluster, addon, release, fast_failover=fast_failover), Loader=yaml.CSafeLoader
             )
-            found[one.name] = chart.model_copy(update={"values": deep_merge(values, chart.values)})
-    return found
+            by_name[addon.name] = chart.model_copy(update={"values": deep_merge(values, chart.values)})
+    return by_name
 
 
-def _render(template: str, cluster: Cluster, one: EnabledAddon, release: ReleaseSet, **more: object) -> str:
+def _render(template: str, cluster: Cluster, addon: EnabledAddon, release: ReleaseSet, **more: object) -> str:
     return render_in(
-        directory(DIRECTORY) / one.addon.name,
+        directory(DIRECTORY) / addon.addon.name,
         template,
-        name=one.name,
-        namespace=one.addon.namespace,
-        settings=one.settings,
-        replicas=replicas(one.settings, len(cluster.nodes)),
-        images={image: release.image_reference(image) for image in one.addon.images},
+        name=addon.name,
+        namespace=addon.addon.namespace,
+        settings=addon.settings,
+        replicas=replicas(addon.settings, len(cluster.nodes)),
+        images={image: release.image_reference(image) for image in addon.addon.images},
         cluster=cluster,
         ingress_namespaces=sorted(
             {each.addon.namespace for each in enabled_addons(cluster.settings.addons) if each.addon.ingress}

@@ -61,7 +61,7 @@ def update_loss(live: Object, wanted: Object, before: Object | None = None) -> s
     key, now = ObjectKey.of(live), live.get("spec") or {}
     if key[:2] == STATEFUL_SET:
         earlier, spec = ((item or {}).get("spec") or {} for item in (before, wanted))
-        policy = _merge(*(one.get("persistentVolumeClaimRetentionPolicy") or {} for one in (now, earlier, spec)))
+        policy = _merge(*(source.get("persistentVolumeClaimRetentionPolicy") or {} for source in (now, earlier, spec)))
         old, new = _ordinals(now), _ordinals(_merge(now, earlier, spec))
         if policy.get("whenScaled") == "Delete" and (lost := [f"{key.name}-{n}" for n in old if n not in new]):
             change = f"scale {key} from {len(old)} to {len(new)}" if old.start == new.start else f"renumber {key}"

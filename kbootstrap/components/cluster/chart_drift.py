@@ -47,11 +47,11 @@ class ReleaseDrift(FollowUpStep):
             return Change(f"check the release {key}", f"tell {quote(problem)}", fingerprint(problem), problem)
         lookup = Lookup(facts, key.namespace)
         repairs = [repair for item in objects if (repair := self._repair(lookup, item))]
-        live = [found for item in objects if (found := lookup.live(item))]
+        live = [current for item in objects if (current := lookup.live(item))]
         change = self._change(repairs, live)
         if change is None or not change.losses:
             return change
-        return replace(change, fallback=self._change([one for one in repairs if not one.loss], live))
+        return replace(change, fallback=self._change([repair for repair in repairs if not repair.loss], live))
 
     @property
     def _stored(self) -> StoredRevisions:
@@ -83,16 +83,16 @@ class ReleaseDrift(FollowUpStep):
     def _change(self, repairs: Sequence[DriftRepair], live: Sequence[Object]) -> Change | None:
         if not repairs:
             return None
-        restarts = token_refreshes({one.key for one in repairs if one.is_missing}, live)
-        diff = "\n".join((*(one.diff for one in repairs), *(one.diff for one in restarts)))
-        apply = apply_with_webhooks([one.body for one in repairs if one.body], MANAGER)
+        restarts = token_refreshes({repair.key for repair in repairs if repair.is_missing}, live)
+        diff = "\n".join((*(action.diff for action in repairs), *(action.diff for action in restarts)))
+        apply = apply_with_webhooks([repair.body for repair in repairs if repair.body], MANAGER)
         return Change(
             title=f"repair the drift of the release {self.revision.key}",
-            script="\n".join((*(one.script for one in restarts), *apply, *report_unrepairable(repairs))),
+            script="\n".join((*(restart.script for restart in restarts), *apply, *report_unrepairable(repairs))),
             fingerprint=fingerprint("release-drift", self.revision.secret, diff),
             diff=diff,
             extra_seconds=WEBHOOK_SECONDS,
-            losses=tuple(one.loss for one in repairs if one.loss),
+            losses=tuple(repair.loss for repair in repairs if repair.loss),
         )
 
 

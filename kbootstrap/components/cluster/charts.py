@@ -90,8 +90,12 @@ def release_steps(ctx: HostContext, *, of_pod_network: bool) -> list[Step]:
     """Return the steps for the pod network's release, or for all others. Helm is delivered with the first of them."""
     name = ctx.cluster.settings.network.cni_entry
     due = {step.key: step for step in ctx.charts if isinstance(step, Release | Uninstall)}
-    own = {key for key in (*due, *(one.key for one in deployed_revisions(ctx))) if key.name == name}
-    drift = (one for one in deployed_revisions(ctx) if one.key not in due and (one.key in own) is of_pod_network)
+    own = {key for key in (*due, *(revision.key for revision in deployed_revisions(ctx))) if key.name == name}
+    drift = (
+        revision
+        for revision in deployed_revisions(ctx)
+        if revision.key not in due and (revision.key in own) is of_pod_network
+    )
     steps = [step for key, step in due.items() if (key in own) is of_pod_network]
     needs_helm = steps and (of_pod_network or own.isdisjoint(due))
     return [*map(ReleaseDrift, drift), *(HELM.install(ctx) if needs_helm else ()), *steps]
@@ -100,7 +104,7 @@ def release_steps(ctx: HostContext, *, of_pod_network: bool) -> list[Step]:
 def deployed_revisions(ctx: HostContext) -> list[Revision]:
     """The deployed revisions of the Helm releases that kbootstrap has installed."""
     known = latest_revisions(known_releases({ctx.host.name: ctx.facts})).values()
-    return [one for one in known if one.entry and one.status == DEPLOYED]
+    return [revision for revision in known if revision.entry and revision.status == DEPLOYED]
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,8 +206,8 @@ class Release(FollowUpStep):
         A chart that uses Helm's `lookup` function may render differently in the cluster than it did for the plan.
         """
         expected = (item for key, item in self.after.items() if key[:2] in HOLDS_DATA and key in self.before)
-        found = (lookup.live(item) for item in expected if not _is_kept(item))
-        return [ObjectKey.of(live) for live in found if live and not _is_kept(live)]
+        objects = (lookup.live(item) for item in expected if not _is_kept(item))
+        return [ObjectKey.of(live) for live in objects if live and not _is_kept(live)]
 
     def _differences(self) -> Iterator[str]:
         for key, item in self.after.items():
@@ -274,7 +278,9 @@ class Uninstall(FollowUpStep):
         ]
         losses += ["delete its objects, which could not be read"] if self.before is None else []
         reused = {
-            Lookup(lookup.seen, one.key.namespace).path(item) for one in self.successors for item in one.after.values()
+            Lookup(lookup.seen, release.key.namespace).path(item)
+            for release in self.successors
+            for item in release.after.values()
         }
         return Change(
             title="; ".join((f"uninstall {self.key}", *losses)),

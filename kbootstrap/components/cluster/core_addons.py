@@ -173,8 +173,8 @@ class RetiredCas:
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         cas = {"client-ca-file": self.pki.kubernetes, "requestheader-client-ca-file": self.pki.front_proxy}
         response = facts[_CONFIG_MAP]
-        found = "".join((response.body.get("data") or {}).get(key, "") for key in cas)
-        if response.status == HTTPStatus.OK and not self.pki.rotation.is_retired(found.encode()):
+        bundle = "".join((response.body.get("data") or {}).get(key, "") for key in cas)
+        if response.status == HTTPStatus.OK and not self.pki.rotation.is_retired(bundle.encode()):
             return None
         patch = json.dumps({"data": {key: ca.certificate.decode(errors="replace") for key, ca in cas.items()}})
         target = f"--namespace=kube-system configmap/{_NAME}"

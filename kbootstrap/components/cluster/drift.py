@@ -60,13 +60,13 @@ def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Dr
 def immutable_fields(response: Response) -> list[str]:
     """The immutable fields for which the API rejected an update."""
     causes = (response.body.get("details") or {}).get("causes") or ()
-    refused = (one for one in causes if any(words in one.get("message", "") for words in _IMMUTABLE))
-    return [*dict.fromkeys(one["field"] for one in refused if one.get("field"))]
+    refused = (cause for cause in causes if any(words in cause.get("message", "") for words in _IMMUTABLE))
+    return [*dict.fromkeys(cause["field"] for cause in refused if cause.get("field"))]
 
 
 def report_unrepairable(repairs: Sequence[DriftRepair]) -> Iterator[str]:
     """Shell that reports the drift that cannot be repaired."""
-    return (f"tell {quote(one.diff)}" for one in repairs if one.body is None)
+    return (f"tell {quote(repair.diff)}" for repair in repairs if repair.body is None)
 
 
 def is_expiring_job(item: Object) -> bool:
@@ -102,6 +102,6 @@ def _secret_loss(live: Object, body: Object) -> str | None:
 def _message(response: Response) -> str:
     """The reason for a failed response. Omits validation messages, which echo values that may be secret."""
     causes = (response.body.get("details") or {}).get("causes") or ()
-    if fields := [one["field"] for one in causes if one.get("field")]:
+    if fields := [cause["field"] for cause in causes if cause.get("field")]:
         return f"invalid: {', '.join(fields)}"
     return " ".join(str(response.body.get("message", "no response")).split())[:_MESSAGE_LENGTH]

@@ -185,10 +185,12 @@ class InventoryObjects(FollowUpStep):
         change = self._change(facts, updates, removals)
         if change is None or not change.losses:
             return change
-        safe = [one for one in updates if not one.loss], [one for one in removals if not one.loss]
+        safe = [action for action in updates if not action.loss], [action for action in removals if not action.loss]
         # What is not deleted now stays on record, so that the next plan lists it again.
-        pending = grouped((one for one in removals if one.loss), lambda one: one.entry)
-        records = [LastApplied(entry, tuple(one.item for one in reversed(ones))) for entry, ones in pending.items()]
+        pending = grouped((removal for removal in removals if removal.loss), lambda removal: removal.entry)
+        records = [
+            LastApplied(entry, tuple(removal.item for removal in reversed(ones))) for entry, ones in pending.items()
+        ]
         return replace(change, fallback=self._change(facts, *safe, records))
 
     @cached_property
@@ -212,8 +214,8 @@ class InventoryObjects(FollowUpStep):
 
     def _updates(self, lookup: Lookup) -> list[_Update]:
         before = _recorded(lookup.seen)
-        found = (self._update(lookup, key, before[key][1] if key in before else None) for key in self._labeled)
-        return [one for one in found if one]
+        updates = (self._update(lookup, key, before[key][1] if key in before else None) for key in self._labeled)
+        return [update for update in updates if update]
 
     def _update(self, lookup: Lookup, key: ObjectKey, before: Object | None) -> _Update | None:
         (entry, original), item = self._wanted[key], self._labeled[key]
@@ -252,13 +254,13 @@ class InventoryObjects(FollowUpStep):
 
     def _removals(self, lookup: Lookup) -> list[_Removal]:
         """The objects to prune, in deletion order; not those annotated as kept or stripped of kbootstrap's label."""
-        dropped = [one for one in self._dropped(lookup.seen) if not _is_kept(one.item)]
+        dropped = [removal for removal in self._dropped(lookup.seen) if not _is_kept(removal.item)]
         # A cluster-scoped object is the same object, whatever namespace its manifest names.
         wanted = {lookup.path(item) for _, item in self._wanted.values()} - {None} if dropped else set()
         return [
-            replace(one, loss=deletion_loss(lookup, one.item))
-            for one in sorted(dropped, key=_deletion_order)
-            if lookup.path(one.item) not in wanted and not _is_unlabeled(lookup, one.item)
+            replace(removal, loss=deletion_loss(lookup, removal.item))
+            for removal in sorted(dropped, key=_deletion_order)
+            if lookup.path(removal.item) not in wanted and not _is_unlabeled(lookup, removal.item)
         ]
 
     def _dropped(self, facts: Facts) -> list[_Removal]:
@@ -277,10 +279,11 @@ class InventoryObjects(FollowUpStep):
         live = {key: existing[key] for key in jobs if key in existing}
         started = (jobs[key] for key, job in live.items() if digest_of(job) == digest_of(self._labeled[key]))
         records = {
-            one.name: one for one in (*(LastApplied(*entry) for entry in self.entries.items()), *pending, *started)
+            record.name: record
+            for record in (*(LastApplied(*entry) for entry in self.entries.items()), *pending, *started)
         }
-        current = {*records, *(one.name for one in jobs.values())}
-        return [one for name, one in records.items() if name not in stored], [*sorted(stored.keys() - current)]
+        current = {*records, *(record.name for record in jobs.values())}
+        return [record for name, record in records.items() if name not in stored], [*sorted(stored.keys() - current)]
 
     def _change(
         self,
@@ -292,32 +295,34 @@ class InventoryObjects(FollowUpStep):
         new, old = self._records(facts, pending)
         if not (updates or removals or new or old):
             return None
-        kept = [one.key for one in self._dropped(facts) if _is_kept(one.item)]
-        deletions = [one.key for one in removals]
+        kept = [removal.key for removal in self._dropped(facts) if _is_kept(removal.item)]
+        deletions = [removal.key for removal in removals]
         originals = (fingerprint_text(item) for _, item in self._wanted.values())
-        drifted = (one.diff for one in updates if one.is_drift)
-        restarts = token_refreshes({one.key for one in updates if one.is_missing}, facts[self._live_objects].values())
-        diffs = (*(one.diff for one in updates), *(one.diff for one in restarts))
+        drifted = (update.diff for update in updates if update.is_drift)
+        restarts = token_refreshes(
+            {update.key for update in updates if update.is_missing}, facts[self._live_objects].values()
+        )
+        diffs = (*(action.diff for action in updates), *(action.diff for action in restarts))
         return Change(
             title=_title(updates, removals, kept),
-            script="\n".join((*(one.script for one in restarts), *_script(new, updates, deletions, old))),
+            script="\n".join((*(restart.script for restart in restarts), *_script(new, updates, deletions, old))),
             fingerprint=fingerprint("inventory-objects", *originals, *sorted(deletions), *drifted),
             diff="\n".join((*diffs, *map(describe_deletion, deletions), *map(_retention_line, kept))),
             extra_seconds=WEBHOOK_SECONDS,
-            losses=tuple(filter(None, (*(one.loss for one in updates), *(one.loss for one in removals)))),
+            losses=tuple(filter(None, (*(action.loss for action in updates), *(action.loss for action in removals)))),
         )
 
 
 def _recorded(facts: Facts) -> dict[ObjectKey, tuple[str, Object]]:
     """Each object in the last-applied records, with the name of its inventory entry."""
-    records = (one for one in _stored_records(facts).values() if one.entry != STARTED_JOBS)
-    return {ObjectKey.of(item): (one.entry, item) for one in records for item in one.objects}
+    records = (record for record in _stored_records(facts).values() if record.entry != STARTED_JOBS)
+    return {ObjectKey.of(item): (record.entry, item) for record in records for item in record.objects}
 
 
 def _live(existing: Mapping[ObjectKey, Object], key: ObjectKey) -> Object | None:
     """Find the object `key` in `existing`, ignoring the key's namespace if it is cluster-scoped, as the API does."""
-    found = existing.get(key) or existing.get(key._replace(namespace=""))
-    return found if key in existing or (found and "namespace" not in found["metadata"]) else None
+    live = existing.get(key) or existing.get(key._replace(namespace=""))
+    return live if key in existing or (live and "namespace" not in live["metadata"]) else None
 
 
 def _deletion_order(removal: _Removal) -> tuple[bool, bool]:
@@ -350,21 +355,21 @@ def _script(
 ) -> Iterator[str]:
     """Shell that applies and deletes objects. Deletions go first to free ports, but namespaces, CRDs, volumes last."""
     yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in deletions if key[:2] not in HOLDS_DATA)
-    due = {one.key: one.body for one in updates if one.body and not one.record}
+    due = {change.key: change.body for change in updates if change.body and not change.record}
     yield from apply_objects(
-        [*(one.secret() for one in records), *(due[key] for key in due if key[:2] in _PREREQUISITES)]
+        [*(record.secret() for record in records), *(due[key] for key in due if key[:2] in _PREREQUISITES)]
     )
     kinds = [f"crd/{key.name}" for key in due if key[:2] == CRD]
     if kinds:
         limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
         yield with_retries(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
     yield from apply_with_webhooks([item for key, item in due.items() if key[:2] not in _PREREQUISITES])
-    for one in updates:
-        if one.body and one.record:
-            yield from _start_job_once(one.body, one.record)
-        elif one.body is None and one.is_drift:
-            yield f"tell {quote(one.diff)}"
-    if failures := [one.diff for one in updates if one.body is None and not one.is_drift]:
+    for update in updates:
+        if update.body and update.record:
+            yield from _start_job_once(update.body, update.record)
+        elif update.body is None and update.is_drift:
+            yield f"tell {quote(update.diff)}"
+    if failures := [change.diff for change in updates if change.body is None and not change.is_drift]:
         yield f"printf '%s\\n' {' '.join(map(quote, failures))} >&2; exit 1"
     # Delete a claim before its volume, whose deletion waits for it.
     last = sorted(
@@ -387,13 +392,13 @@ def _start_job_once(job: Object, record: LastApplied) -> Iterator[str]:
 
 def _title(updates: Sequence[_Update], removals: Sequence[_Removal], kept: Sequence[ObjectKey]) -> str:
     """The plan's summary line for the inventory's objects: what is applied, permanently lost, and kept."""
-    applied = ", ".join(sorted({one.entry for one in updates if not one.is_drift}))
-    drifted = ", ".join(sorted({one.entry for one in updates if one.is_drift}))
+    applied = ", ".join(sorted({update.entry for update in updates if not update.is_drift}))
+    drifted = ", ".join(sorted({update.entry for update in updates if update.is_drift}))
     parts = [
         f"apply {applied}" if applied else "",
         f"repair the drift of {drifted}" if drifted else "",
-        "delete objects removed from the inventory" if not all(one.loss for one in removals) else "",
-        *(one.loss for one in removals),
+        "delete objects removed from the inventory" if not all(removal.loss for removal in removals) else "",
+        *(removal.loss for removal in removals),
         *(_retention_line(key) for key in kept if key[:2] in HOLDS_DATA),
     ]
     return "; ".join(filter(None, parts)) or "record which objects belong to the inventory"

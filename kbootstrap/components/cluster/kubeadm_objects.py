@@ -34,7 +34,7 @@ class KubeadmWorkloads(CommandFact[dict[str, bool]]):
     )
 
     def value(self, output: bytes) -> dict[str, bool]:
-        return {one["kind"].removesuffix("List"): bool(items(one)) for one in parse_responses(output)}
+        return {response["kind"].removesuffix("List"): bool(items(response)) for response in parse_responses(output)}
 
 
 @dataclass(frozen=True, slots=True)

@@ -109,11 +109,11 @@ class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Mapping[ObjectKey, Object]]:
-        found: dict[ObjectKey, Object] = {}
+        objects: dict[ObjectKey, Object] = {}
         for response in parse_responses(output):
             kind = {"apiVersion": response["apiVersion"], "kind": response["kind"].removesuffix("List")}
-            found |= {ObjectKey.of(item): item for item in ({**kind, **one} for one in items(response))}
-        return dict.fromkeys(facts, found)
+            objects |= {ObjectKey.of(item): item for item in ({**kind, **entry} for entry in items(response))}
+        return dict.fromkeys(facts, objects)
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,10 +155,10 @@ class Manifests(FollowUpStep):
         stale = [key for key in _saved_keys(facts[PathState(self.file.path)].content) if key not in wanted]
         restarts = token_refreshes(wanted - existing.keys(), existing.values())
         apply = (
-            *(one.script for one in restarts),
-            *apply_objects([*outdated, *(one.body for one in repairs if one.body)]),
+            *(restart.script for restart in restarts),
+            *apply_objects([*outdated, *(repair.body for repair in repairs if repair.body)]),
         )
-        drifted = (one.diff for one in repairs)
+        drifted = (repair.diff for repair in repairs)
         return Change(
             title=f"apply {self.name}" if outdated or written else f"repair the drift of {self.name}",
             # The file is written after the deletions: it tells the next run what an interrupted one left.
@@ -177,8 +177,8 @@ class Manifests(FollowUpStep):
                         f"{'change' if ObjectKey.of(item) in existing else 'create'} {ObjectKey.of(item)}"
                         for item in outdated
                     ),
-                    *(one.diff for one in repairs),
-                    *(one.diff for one in restarts),
+                    *(repair.diff for repair in repairs),
+                    *(restart.diff for restart in restarts),
                     *(f"delete {key}" for key in stale),
                     *([written.diff] if written else []),
                 ]

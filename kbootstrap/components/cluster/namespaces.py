@@ -22,7 +22,7 @@ from kbootstrap.steps.step import Change, Paths, fingerprint, quote
 def named_namespaces(ctx: HostContext) -> frozenset[str]:
     """The namespaces that the inventory names for its Helm charts (including add-ons') and its `manifests`."""
     settings = ctx.cluster.settings
-    of_addons = (one.addon.namespace for one in enabled_addons(settings.addons) if one.addon.chart)
+    of_addons = (addon.addon.namespace for addon in enabled_addons(settings.addons) if addon.addon.chart)
     of_charts = (chart.namespace for chart in settings.charts.values())
     of_manifests = (source.namespace for source in settings.manifests.values())
     return frozenset(filter(None, (*of_addons, *of_charts, *of_manifests)))

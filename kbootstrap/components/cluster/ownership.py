@@ -38,8 +38,8 @@ def is_intact(wanted: Object, live: Object, manager: str) -> bool:
 
 def _owned(live: Object, manager: str) -> Fields:
     entries = live["metadata"].get("managedFields") or ()
-    applied = (one for one in entries if (one.get("manager"), one.get("operation")) == (manager, "Apply"))
-    return next((one.get("fieldsV1") or {} for one in applied), {})
+    applied = (entry for entry in entries if (entry.get("manager"), entry.get("operation")) == (manager, "Apply"))
+    return next((entry.get("fieldsV1") or {} for entry in applied), {})
 
 
 def _is_intact(wanted: object, live: object, owned: Fields | None) -> bool:
@@ -53,9 +53,11 @@ def _is_intact(wanted: object, live: object, owned: Fields | None) -> bool:
         there = live if isinstance(live, dict) else {}
         return all(_is_intact(value, there.get(key), owned.get(f"f:{key}")) for key, value in wanted.items())
     if isinstance(wanted, list) and owned:
-        by_key = {_key_of(one, owned): one for one in live} if isinstance(live, list) else {}
-        keys = [_key_of(one, owned) for one in wanted]
-        return all(key and _is_intact(one, by_key.get(key), owned[key]) for key, one in zip(keys, wanted, strict=True))
+        by_key = {_key_of(item, owned): item for item in live} if isinstance(live, list) else {}
+        keys = [_key_of(item, owned) for item in wanted]
+        return all(
+            key and _is_intact(item, by_key.get(key), owned[key]) for key, item in zip(keys, wanted, strict=True)
+        )
     return True
 
 

@@ -37,7 +37,7 @@ class RefusedNodes(ApiList[frozenset[str]]):
 
 def refuse_script(names: Collection[str]) -> str:
     """Return shell code that denies these hosts' kubelets a Node and a new certificate."""
-    return "\n".join(apply_objects([one for policy in map(_policy, names) for one in (policy, binding(policy))]))
+    return "\n".join(apply_objects([item for policy in map(_policy, names) for item in (policy, binding(policy))]))
 
 
 def admit_script(name: str) -> str:

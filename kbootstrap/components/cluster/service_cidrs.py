@@ -82,8 +82,8 @@ def service_cidrs(ctx: HostContext) -> list[Step]:
     return [Command(f"assign Service addresses from {cidr}", functions + script, unless="false")]
 
 
-def is_migrated(cluster: Cluster, seen: ServiceCidrs) -> bool:
+def is_migrated(cluster: Cluster, state: ServiceCidrs) -> bool:
     """Whether the API and DNS Services have moved to the new Service CIDR, or no former Service CIDR is left."""
-    ours = {one.cidr: one.moved_from for one in seen.cidrs if one.managed and not one.terminating}
+    ours = {entry.cidr: entry.moved_from for entry in state.cidrs if entry.managed and not entry.terminating}
     cidr, *former = map(str, cluster.service_ranges)
     return ours == ({cidr: ",".join(former)} if former else {})

@@ -26,9 +26,9 @@ _VOLUMES = (
 
 def admission_policies(cluster: Cluster) -> Iterator[Object]:
     """The ValidatingAdmissionPolicies and bindings for tenants' NetworkPolicies, RoleBindings, Services and pods."""
-    for one in (_object_policy(cluster), _pod_policy(cluster)):
-        yield one
-        yield binding(one)
+    for admission in (_object_policy(cluster), _pod_policy(cluster)):
+        yield admission
+        yield binding(admission)
 
 
 def _object_policy(cluster: Cluster) -> Object:
@@ -70,8 +70,12 @@ def _reserved_ports(cluster: Cluster) -> list[int]:
         for setting in addon.settings.values()
         if setting.type == "node_port" and isinstance(setting.default, int)
     }
-    used = {one.node_port for one in settings.applications.values()}
-    used |= {port for one in settings.ingress_controllers.values() for port in (one.node_port, one.tls_node_port)}
+    used = {application.node_port for application in settings.applications.values()}
+    used |= {
+        port
+        for controller in settings.ingress_controllers.values()
+        for port in (controller.node_port, controller.tls_node_port)
+    }
     return sorted((defaults - used) | {port for *_, port in node_ports(settings.addons)})
 
 

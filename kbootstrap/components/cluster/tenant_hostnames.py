@@ -50,8 +50,8 @@ def hostname_policies(cluster: Cluster, manifests: Collection[Object]) -> Iterat
 def _assignment_policy(cluster: Cluster) -> Object:
     """The admission policy that enforces the hostnames assigned to tenants, and denies routes without a hostname."""
     tenants = cluster.settings.tenants
-    reserved = [*(name for one in tenants.values() for name in one.hostnames), *_service_names(cluster, "*")]
-    restricted = [name for name, one in tenants.items() if one.hostnames]
+    reserved = [*(name for tenant in tenants.values() for name in tenant.hostnames), *_service_names(cluster, "*")]
+    restricted = [name for name, tenant in tenants.items() if tenant.hostnames]
     catch_all = (
         "request.kind.kind == 'Ingress' && !(dyn(object).spec.?ingressClassName.orValue('') in variables.private)"
         " && (has(dyn(object).spec.defaultBackend)"
@@ -97,13 +97,13 @@ def _first_use_policies(cluster: Cluster, api: str, kind: str, owners: Mapping[s
     yield _kept(first_use) if stays else first_use
     for namespace, owner in owners.items():
         others = [{"key": LABEL, "operator": "NotIn", "values": [owner]}] if owner else []
-        one = binding(
+        policy_binding = binding(
             first_use,
             f".{namespace}",
             paramRef={"namespace": namespace, "selector": {}, "parameterNotFoundAction": "Allow"},
             matchResources={"namespaceSelector": {"matchExpressions": others} if others else {}},
         )
-        yield _kept(one) if stays and namespace == "kube-system" else one
+        yield _kept(policy_binding) if stays and namespace == "kube-system" else policy_binding
 
 
 def _kept(item: Object) -> Object:
@@ -112,8 +112,8 @@ def _kept(item: Object) -> Object:
 
 def _forbid_name(test: str, reason: str) -> Mapping[str, str]:
     """A validation that denies a hostname `name` not assigned to the tenant if it passes `test`. Arguments are CEL."""
-    found = f"variables.others.filter(name, {test})"
-    return {"expression": f"size({found}) == 0", "messageExpression": f"string({found}[0]) + {reason}"}
+    denied = f"variables.others.filter(name, {test})"
+    return {"expression": f"size({denied}) == 0", "messageExpression": f"string({denied}[0]) + {reason}"}
 
 
 def _variables(cluster: Cluster) -> list[Mapping[str, str]]:
@@ -122,8 +122,11 @@ def _variables(cluster: Cluster) -> list[Mapping[str, str]]:
     `others` are the hostnames in the requested object that are not assigned to the tenant.
     """
     given = {
-        name: [*one.hostnames, *(pattern for ns in one.namespaces for pattern in _service_names(cluster, f"*.{ns}"))]
-        for name, one in cluster.settings.tenants.items()
+        name: [
+            *tenant.hostnames,
+            *(pattern for ns in tenant.namespaces for pattern in _service_names(cluster, f"*.{ns}")),
+        ]
+        for name, tenant in cluster.settings.tenants.items()
     }
     others = f"{_NAMES.format('object')}.filter(name, !variables.given.exists(own, {_COVERS.format('own', 'name')}))"
     expressions = {
@@ -145,7 +148,9 @@ def _service_names(cluster: Cluster, prefix: str) -> list[str]:
 
 def _private_classes(cluster: Cluster) -> dict[str, list[str]]:
     """For each tenant, the IngressClasses whose controllers serve only that tenant's namespaces."""
-    served = {one.name: set(getattr(one.settings, "namespaces", ())) for one in enabled_addons(cluster.settings.addons)}
+    served = {
+        addon.name: set(getattr(addon.settings, "namespaces", ())) for addon in enabled_addons(cluster.settings.addons)
+    }
     return {
         name: [key for key, namespaces in served.items() if namespaces and namespaces <= tenant.namespaces.keys()]
         for name, tenant in cluster.settings.tenants.items()
@@ -155,9 +160,9 @@ def _private_classes(cluster: Cluster) -> dict[str, list[str]]:
 def _namespaces(cluster: Cluster, manifests: Collection[Object]) -> dict[str, str | None]:
     """The namespaces that may hold Ingresses or Gateway API routes, each with its tenant's name or None."""
     settings = cluster.settings
-    known = {"default", "kube-system", *(one.addon.namespace for one in enabled_addons(settings.addons))}
+    known = {"default", "kube-system", *(addon.addon.namespace for addon in enabled_addons(settings.addons))}
     known |= {chart.namespace for chart in settings.charts.values()}
     known |= {item["metadata"]["name"] for item in manifests if item["kind"] == "Namespace"}
     known |= {item["metadata"].get("namespace") for item in manifests if item["kind"] in ("Ingress", *_ROUTES)} - {None}
-    owners = {namespace: name for name, one in settings.tenants.items() for namespace in one.namespaces}
+    owners = {namespace: name for name, tenant in settings.tenants.items() for namespace in tenant.namespaces}
     return {**dict.fromkeys(sorted(known)), **owners}

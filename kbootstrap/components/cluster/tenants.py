@@ -87,8 +87,8 @@ def _egress_spec(cluster: Cluster, tenant: str) -> Mapping[str, Any]:
     """
     network, addons = cluster.settings.network, cluster.settings.addons
     no_tenant = {"key": TENANT, "operator": "DoesNotExist"}
-    of_addons = sorted({"kube-system", *(one.addon.namespace for one in enabled_addons(addons))})
-    names = [one.name for one in enabled_addons(addons)]
+    of_addons = sorted({"kube-system", *(addon.addon.namespace for addon in enabled_addons(addons))})
+    names = [addon.name for addon in enabled_addons(addons)]
     peers = [
         {"namespaceSelector": {"matchLabels": {TENANT: tenant}}},
         {"namespaceSelector": {"matchExpressions": [no_tenant, _expression(_NAMESPACE_NAME, "NotIn", of_addons)]}},
@@ -128,10 +128,10 @@ def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
         *_outside_pods(network),
         *({"ipBlock": {"cidr": f"{subnet.network_address}/31"}} for subnet in subnets),
     ]
-    for one in enabled_addons(cluster.settings.addons):
-        if one.addon.private:
-            spec = {"podSelector": {"matchLabels": {PART_OF: one.name}}, "ingress": [{"from": peers}]}
-            yield _object("networking.k8s.io/v1", "NetworkPolicy", f"{NAME}-tenants", one.addon.namespace, spec=spec)
+    for addon in enabled_addons(cluster.settings.addons):
+        if addon.addon.private:
+            spec = {"podSelector": {"matchLabels": {PART_OF: addon.name}}, "ingress": [{"from": peers}]}
+            yield _object("networking.k8s.io/v1", "NetworkPolicy", f"{NAME}-tenants", addon.addon.namespace, spec=spec)
 
 
 def _pods(namespaces: list[str], operator: str, addons: list[str]) -> Mapping[str, Any]:

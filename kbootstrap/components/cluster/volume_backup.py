@@ -74,7 +74,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
     return Config(
         host=host.name,
         hosts=tuple(node.name for node in cluster.nodes if backs_up_volumes(cluster, node)),
-        control_planes=tuple(one.name for one in cluster.control_planes) if host.is_control_plane else (),
+        control_planes=tuple(node.name for node in cluster.control_planes) if host.is_control_plane else (),
         recipients=wanted.recipients,
         keep={**wanted.keep.periods, "orphan_days": orphan_days(wanted.keep), "window_hours": window},
         targets=target_configs(wanted, f"{cluster.name}/{SUBDIRECTORY}", RCLONE, KNOWN_HOSTS, COPY_SECONDS),

@@ -168,9 +168,9 @@ def _config_files(ctx: HostContext) -> list[File]:
 
 def _issuer_certificates(ctx: HostContext) -> dict[str, bytes]:
     return {
-        name: certificates_only(ctx.content(issuer_ca(name), "authentication", one.ca_file))
-        for name, one in ctx.cluster.settings.authentication.issuers.items()
-        if one.ca_file
+        name: certificates_only(ctx.content(issuer_ca(name), "authentication", issuer.ca_file))
+        for name, issuer in ctx.cluster.settings.authentication.issuers.items()
+        if issuer.ca_file
     }
 
 

@@ -130,7 +130,7 @@ def edge(ctx: HostContext) -> list[Step]:
         connections=min(MAX_CONNECTIONS, limit // 2),
         module=ctx.distro.nginx_stream_module,
         user=ctx.distro.nginx_user,
-        sorted_timeout=2 * max(one.timeout_seconds for one in applications.values()),
+        sorted_timeout=2 * max(application.timeout_seconds for application in applications.values()),
     )
     service = http_service("What clients outside reach of the cluster's applications", CONFIG, RUNTIME, limit)
     certificates = [file for files in served.values() for file in files]
@@ -191,11 +191,15 @@ def _server_name(name: str) -> str:
 
 def _certificates(ctx: HostContext) -> dict[str, list[File]]:
     """The certificate files of each application. One whose files are neither usable nor installed is left out."""
-    found = {}
-    for name, one in ctx.cluster.settings.applications.items():
+    files = {}
+    for name, application in ctx.cluster.settings.applications.items():
         with suppress(UnusableFiles):
-            found[name] = _certificate(ctx, name, (one.certificate, one.key)) if one.certificate and one.key else []
-    return found
+            files[name] = (
+                _certificate(ctx, name, (application.certificate, application.key))
+                if application.certificate and application.key
+                else []
+            )
+    return files
 
 
 def _certificate(ctx: HostContext, name: str, sources: tuple[Path, Path]) -> list[File]:

@@ -215,7 +215,7 @@ def _instances(ctx: HostContext) -> Iterator[VrrpInstance]:
     balancer = cluster.settings.load_balancer
     step = min(PRIORITY_STEP, TOP_PRIORITY // len(holders))
     wanted = [] if cluster.settings.endpoint.vip is None else [("endpoint", balancer.preferred)]
-    wanted += [(name, one.preferred) for name, one in balancer.instances.items()]
+    wanted += [(name, instance.preferred) for name, instance in balancer.instances.items()]
     wanted += [(f"former_{int(vip):08x}", balancer.preferred) for vip in cluster.settings.endpoint.former_vips]
     for number, (vip, identifier, (name, preferred)) in enumerate(
         zip(cluster.vips, cluster.router_ids, wanted, strict=True)
@@ -238,18 +238,18 @@ def interface_in_subnet(identity: HostIdentity, host: Host, vip: IPv4Address) ->
 
     The VIP itself, which a holder has as a /32, is no subnet.
     """
-    found = [
+    interfaces = [
         interface
         for interface in identity.interfaces
         if any(vip in address.network and address.ip != vip for address in interface.addresses)
     ]
     own = identity.interface_of(host.address)
-    return own if own in found else next(iter(found), None)
+    return own if own in interfaces else next(iter(interfaces), None)
 
 
 def _device(ctx: HostContext, vip: IPv4Address) -> str:
-    found = interface_in_subnet(ctx.facts[Identity()], ctx.host, vip)
-    return ctx.cluster.settings.keepalived.interface or (found.name if found else _interface(ctx))
+    interface = interface_in_subnet(ctx.facts[Identity()], ctx.host, vip)
+    return ctx.cluster.settings.keepalived.interface or (interface.name if interface else _interface(ctx))
 
 
 def _interface(ctx: HostContext) -> str:

@@ -47,7 +47,7 @@ class IpvsTable:
             return None  # keepalived is about to create it
         if not touched.isdisjoint((keepalived.CONFIG, unit_path(keepalived.UNIT))):
             return self._restart_if_missing()
-        now = next((one for one in facts[VirtualServers()] if one.address == self.wanted.address), None)
+        now = next((server for server in facts[VirtualServers()] if server.address == self.wanted.address), None)
         if now is None or (now.scheduler, now.persistence) != (self.wanted.scheduler, self.wanted.persistence):
             shown = "nothing" if now is None else f"{now.scheduler}, persistence {now.persistence} s"
             return Change(
@@ -61,8 +61,8 @@ class IpvsTable:
 
     def _restart_if_missing(self) -> Change:
         """Restart keepalived if a reload adds no virtual server, as happens if it was started with only VRRP."""
-        found = f"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '"
-        wait = f"for try in 1 2 3 4 5; do ! {found} || exit 0; sleep 0.2; done"
+        exists = f"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '"
+        wait = f"for try in 1 2 3 4 5; do ! {exists} || exit 0; sleep 0.2; done"
         return Change(
             title=f"ensure that IPVS forwards {self.wanted.address}",
             script=f"{wait}\nsystemctl restart {keepalived.UNIT}",

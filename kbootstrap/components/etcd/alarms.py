@@ -90,17 +90,17 @@ def corrupt_members(
     responding, current = _statuses(cluster, facts), members(cluster, facts)
     statuses = {member.host: responding.get(member.host) for member in current}
     hosts = {name: connections[name] for name, status in statuses.items() if status}
-    found = (
+    diverged = (
         diverged_hosts(statuses, on_all(hosts, lambda _name, host: read_facts(host, (HASH,))[HASH]))
         if current
         else None
     )
-    if found is None:
+    if diverged is None:
         return None
     alarms = (alarm for status in responding.values() for alarm in status.active_alarms)
     named = {alarm.member for alarm in alarms if alarm.kind is AlarmKind.CORRUPT}
     # A restarted member fails etcd's initial corruption check, so it has no hash to compare.
-    return (*found, *(member.host for member in current if member.id in named and member.host not in responding))
+    return (*diverged, *(member.host for member in current if member.id in named and member.host not in responding))
 
 
 def divergence_problem(hosts: Collection[str]) -> Problem:

@@ -204,7 +204,7 @@ def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
         recipients=str(RECIPIENTS),
         inventory=str(INVENTORY),
         identity=str(IDENTITY),
-        keys=[str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(one.path for one in MARKERS))],
+        keys=[str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(marker.path for marker in MARKERS))],
         key_digests=str(KEY_DIGESTS),
         sealed_digest=str(SEALED_DIGEST),
         encryption=str(paths.ENCRYPTION_CONFIG),

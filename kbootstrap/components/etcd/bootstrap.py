@@ -105,8 +105,8 @@ def _require_no_cluster(
     ]
     for name, facts in facts_by_host.items():
         has_data = facts[HAS_DATA] and not cluster.host(name).is_etcd
-        if found := (*([f"{etcd.DATA}/member"] if has_data else []), *facts[IN_USE]):
-            problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(found)})"))
+        if remnants := (*([f"{etcd.DATA}/member"] if has_data else []), *facts[IN_USE]):
+            problems.append(Problem(f"{name}: has been part of a cluster ({', '.join(remnants)})"))
     if problems:
         raise PreflightFailed(
             f"{', '.join(sorted(empty))} would start a new, empty etcd, but a cluster may exist",

@@ -35,7 +35,7 @@ def member_setups(cluster: Cluster, connections: Mapping[str, Connection]) -> di
     hosts = {host.name: host for host in cluster.etcd_members}
     if not layout_of(cluster).tool:
         owner, etcdutl = f"{etcd.USER}:{etcd.USER}", ETCD.path("etcdutl")
-        return {name: MemberSetup(name, etcd.peer_url(one), etcd.DATA, owner, etcdutl) for name, one in hosts.items()}
+        return {name: MemberSetup(name, etcd.peer_url(host), etcd.DATA, owner, etcdutl) for name, host in hosts.items()}
     connected = {name: connections[name] for name in hosts if name in connections}
     configs = on_all(connected, lambda _name, host: read_facts(host, (ETCD_CONFIG,))[ETCD_CONFIG])
     return {name: _configured(host, configs.get(name) or DaemonConfig({})) for name, host in hosts.items()}
@@ -53,4 +53,4 @@ def _configured(host: Host, config: DaemonConfig) -> MemberSetup:
 
 def initial_cluster(members: Mapping[str, MemberSetup]) -> str:
     """Return etcd's `--initial-cluster` for these members."""
-    return ",".join(f"{one.name}={url}" for one in members.values() for url in one.peer_urls.split(","))
+    return ",".join(f"{member.name}={url}" for member in members.values() for url in member.peer_urls.split(","))

@@ -51,7 +51,11 @@ def etcd_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, Facts]
 def member_list(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[ListedMember, ...]:
     """Return etcd's member list; empty without a quorum."""
     return current_list(
-        cluster, {name: (one[STATUS], one[MEMBER_LIST]) for name, one in etcd_facts(cluster, facts).items()}
+        cluster,
+        {
+            name: (host_facts[STATUS], host_facts[MEMBER_LIST])
+            for name, host_facts in etcd_facts(cluster, facts).items()
+        },
     )
 
 
@@ -65,7 +69,7 @@ def current_list(
     """
     ids = {etcd.peer_url(cluster.host(name)): status.cluster for name, (status, _) in views.items() if status}
     lists = [listed for _, listed in views.values() if listed]
-    return min(lists, key=lambda one: len({ids[url] for x in one for url in x.peer_urls if url in ids}), default=())
+    return min(lists, key=lambda view: len({ids[url] for x in view for url in x.peer_urls if url in ids}), default=())
 
 
 def members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Member, ...]:
@@ -108,25 +112,25 @@ def query_members(cluster: Cluster, connections: Mapping[str, Connection]) -> tu
 def read_members(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[str, Facts]:
     """Read MEMBER_FACTS from the connected etcd hosts; also from the others if one has a member or none is listed."""
     hosts = {host.name: connections[host.name] for host in cluster.etcd_members if host.name in connections}
-    seen = on_all(hosts, lambda _name, host: read_facts(host, MEMBER_FACTS))
-    others = {name: connection for name, connection in connections.items() if name not in seen}
-    found = members(cluster, seen)
-    if not found or any(member.host in others for member in found):
-        seen |= on_all(others, lambda _name, host: read_facts(host, MEMBER_FACTS))
-    return seen
+    facts = on_all(hosts, lambda _name, host: read_facts(host, MEMBER_FACTS))
+    others = {name: connection for name, connection in connections.items() if name not in facts}
+    current = members(cluster, facts)
+    if not current or any(member.host in others for member in current):
+        facts |= on_all(others, lambda _name, host: read_facts(host, MEMBER_FACTS))
+    return facts
 
 
 def require_members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Member, ...]:
     """Return etcd's members from facts that were already read. Raises CheckFailed if there is no quorum."""
-    found = members(cluster, facts)
-    if not found:
+    current = members(cluster, facts)
+    if not current:
         raise CheckFailed(
             "no etcd member returned the member list: there is no quorum",
             hint=f"start stopped members with `systemctl start {etcd.UNIT}`; "
             + Advice("{} shows what else is wrong with them; if they are permanently lost: {}", "status", "recover"),
             code="etcd-no-quorum",
         )
-    return found
+    return current
 
 
 def remove_members(

@@ -131,5 +131,5 @@ def voters_and_unknown(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[li
 def _describe_unknown(cluster: Cluster, unknown: Collection[Member], facts: Mapping[str, Facts]) -> dict[str, str]:
     """Map each name that the inventory lacks to what it is in the cluster: "an etcd member", "a node" or both."""
     nodes = {node.name for node in api_nodes(cluster, facts)} - {host.name for host in cluster.nodes}
-    found = {member.host: "an etcd member" for member in unknown}
-    return found | {name: f"{found[name]} and a node" if name in found else "a node" for name in sorted(nodes)}
+    roles = {member.host: "an etcd member" for member in unknown}
+    return roles | {name: f"{roles[name]} and a node" if name in roles else "a node" for name in sorted(nodes)}

@@ -42,7 +42,7 @@ def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 def data_path_faults(
     cluster: Cluster, facts_by_host: Mapping[str, Facts], nodes: Sequence[NodeState] | None
 ) -> dict[str, tuple[RepairableProblem, ...]]:
-    """The pod networking faults of each node in `facts_by_host`. `nodes` are the API's Nodes; None if it did not respond."""
+    """The pod networking faults of each node that was read. `nodes` are the API's Nodes; None if it did not respond."""
     by_name = {node.name: node for node in nodes or ()}
     leased = (node for node in nodes or () if node.has_flannel_lease)
     routable = {str(cidr): node.name for node in leased for cidr in (node.pod_cidr, node.pod_cidr6) if cidr}

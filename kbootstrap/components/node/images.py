@@ -167,7 +167,7 @@ class UnpinUnusedImages:
             return None
         return Change(
             title=f"unpin {', '.join(others)}",
-            script="\n".join(f"{CTR} images label {shlex.quote(one)} {PINNED_LABEL}= >/dev/null" for one in others),
+            script="\n".join(f"{CTR} images label {shlex.quote(image)} {PINNED_LABEL}= >/dev/null" for image in others),
             fingerprint=fingerprint("no other images", *others),
         )
 
@@ -190,11 +190,15 @@ def images(ctx: HostContext) -> list[Step]:
     host lists them.
     """
     names = (*NODE_IMAGES, *of_addons(ctx.cluster.settings.addons))
-    found = {ctx.release.image_reference(name): ctx.artifacts.get(name) for name in names}
-    by_reference = {one.reference: one for one in ctx.artifacts.values()}
-    found |= {reference: by_reference.get(reference) for reference in ctx.chart_images or ()}
-    unpin = UnpinUnusedImages(frozenset(reference.rpartition(":")[0] for reference in found))
+    artifacts = {ctx.release.image_reference(name): ctx.artifacts.get(name) for name in names}
+    by_reference = {artifact.reference: artifact for artifact in ctx.artifacts.values()}
+    artifacts |= {reference: by_reference.get(reference) for reference in ctx.chart_images or ()}
+    unpin = UnpinUnusedImages(frozenset(reference.rpartition(":")[0] for reference in artifacts))
     return [
-        *(ImportedImage(one, reference) for reference, one in found.items() if one or reference in ctx.pulls),
+        *(
+            ImportedImage(artifact, reference)
+            for reference, artifact in artifacts.items()
+            if artifact or reference in ctx.pulls
+        ),
         *([] if ctx.chart_images is None else [unpin]),
     ]

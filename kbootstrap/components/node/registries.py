@@ -103,7 +103,7 @@ def registries(ctx: HostContext) -> list[Step]:
     own, wanted = own_servers(ctx.cluster, ctx.host), ctx.settings.containerd.registries
     if own:
         # An entry for the cluster's own registry is for Helm on the control machine: nodes have their own access.
-        others = {name: one for name, one in wanted.items() if name != ctx.cluster.registry_address}
+        others = {name: entry for name, entry in wanted.items() if name != ctx.cluster.registry_address}
         wanted = {DEFAULT_ENTRY: Registry(), **others}
     steps = [step for name, registry in wanted.items() for step in _registry(name, registry, wanted, ctx, own)]
     steps += _own_registry(ctx.cluster.registry_address, own)
@@ -168,7 +168,7 @@ def _registry(
 
 
 def _hosts_toml(name: str, toml: HostsToml, ca: Sequence[Step] = ()) -> list[Step]:
-    secret = any(one.authorization for one in (toml.registry, *toml.mirrors))
+    secret = any(server.authorization for server in (toml.registry, *toml.mirrors))
     content = render("containerd/hosts.toml.j2", toml)
     return [
         Directory(CERTS / name),

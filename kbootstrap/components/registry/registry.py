@@ -120,9 +120,9 @@ def _storage(ctx: HostContext) -> list[Step]:
 def _logins(ctx: HostContext) -> Iterator[str]:
     """Yield the lines of htpasswd. A user whose password file cannot be used keeps the installed password."""
     yield htpasswd(ctx.pki, OWN_USER, own_password(ctx.pki).encode())
-    for name, one in ctx.cluster.settings.registry.users.items():
+    for name, user in ctx.cluster.settings.registry.users.items():
         try:
-            yield htpasswd(ctx.pki, name, ctx.files[one.file].rstrip(b"\r\n"))
+            yield htpasswd(ctx.pki, name, ctx.files[user.file].rstrip(b"\r\n"))
         except UnusableFiles:
             installed = (ctx.installed_copy(ctx.host, USERS, "registry") or b"").decode(errors="replace")
             yield from (f"{line}\n" for line in installed.splitlines() if line.startswith(f"{name}:"))

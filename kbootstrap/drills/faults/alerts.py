@@ -71,7 +71,7 @@ class _AlertPoller:
         port = known_addons()[ADDON].pages["silences"].port
         # A pod on a partitioned host could not send notifications.
         cut_off = ctx.targets if self.alert == HOST_SILENT else ()
-        found = set()
+        alerts = set()
         for node, address in self.pods.items():
             if node in cut_off or node not in ctx.connections:
                 continue
@@ -79,5 +79,5 @@ class _AlertPoller:
             response = last_json(ctx.try_run(ctx.connections[node], f"{CURL} --max-time 2 {quote(url)}") or "")
             for alert in response if isinstance(response, list) else ():
                 if alert["labels"].get("instance") in (None, *ctx.targets):
-                    found.add(json.dumps([alert["labels"], alert["startsAt"]], sort_keys=True))
-        return found
+                    alerts.add(json.dumps([alert["labels"], alert["startsAt"]], sort_keys=True))
+        return alerts

@@ -39,7 +39,7 @@ def _power_off_announcer(ctx: DrillContext) -> Fault:
         statuses = (item.get("status", {}) for item in ctx.try_list(_STATUSES))
         return [status["node"] for status in statuses if status.get("serviceNamespace", "").startswith(PREFIX)]
 
-    nodes = poll(announcers, STATUS_SECONDS * ctx.scale, 0.5, until=lambda found: len(found) == 1)
+    nodes = poll(announcers, STATUS_SECONDS * ctx.scale, 0.5, until=lambda names: len(names) == 1)
     if len(nodes) == 1:
         return power_off_fault(ctx, nodes[0], seconds=FAILOVER_SECONDS + 5)
     raise DrillRefused(

@@ -82,8 +82,8 @@ def _require_recent(ctx: DrillContext, end: datetime, moment: float) -> None:
 def _check_target(ctx: DrillContext, identity: Path) -> None:
     """Open the backup, so that a wrong key or an unusable target causes no outage."""
     began = time.monotonic()
-    with _select_latest(ctx, identity) as selection, open_backup(ctx.cluster, selection, ctx.timeline.emit) as found:
-        _require_recent(ctx, found.at, began)
+    with _select_latest(ctx, identity) as selection, open_backup(ctx.cluster, selection, ctx.timeline.emit) as backup:
+        _require_recent(ctx, backup.at, began)
     # The probes can measure only a loss that is shorter than the time for which they have written.
     time.sleep(max(0.0, ctx.recording.began + MAX_LAG_SECONDS - time.monotonic()))
 

@@ -107,12 +107,16 @@ def _measure_outage(limit: Limit, evidence: Evidence, pooled: Sequence[Track] = 
     A stall includes normal latency, and is ignored if no request may fail. The value is None if an outage did not end
     or no request was sent. The `pooled` tracks end each other's stalls.
     """
-    found = [
+    measurements = [
         _measure_track_outage(track, limit, evidence, pooled if track in pooled else ())
         for track in active_tracks(evidence.observation, limit.probes)
     ]
     none = Measurement(limit, None, "no request was sent")
-    return max(found, key=lambda one: math.inf if one.seconds is None else one.seconds, default=none)
+    return max(
+        measurements,
+        key=lambda measurement: math.inf if measurement.seconds is None else measurement.seconds,
+        default=none,
+    )
 
 
 def _measure_longest_wait(probes: Sequence[str], limit: Limit, evidence: Evidence) -> Measurement:
@@ -129,17 +133,17 @@ def _measure_longest_wait(probes: Sequence[str], limit: Limit, evidence: Evidenc
     return Measurement(limit, None, "no request was sent") if longest is None else Measurement(limit, *longest)
 
 
-def active_tracks(seen: Observation, probes: Sequence[str]) -> list[Track]:
+def active_tracks(observation: Observation, probes: Sequence[str]) -> list[Track]:
     """Return the recorded requests of each probe of these kinds, from any location, if it sent any."""
-    return [track for track in seen.samples.tracks if kinds.kind_of(track.name) in probes and track.requests]
+    return [track for track in observation.samples.tracks if kinds.kind_of(track.name) in probes and track.requests]
 
 
 def _measure_track_outage(track: Track, limit: Limit, evidence: Evidence, pooled: Sequence[Track]) -> Measurement:
     ended = evidence.observation.ended
-    failed = [one for one in outages(track, ended) if one.ended > evidence.fault_at]
+    failed = [outage for outage in outages(track, ended) if outage.ended > evidence.fault_at]
     if failed and failed[-1].began > max(track.began, default=0.0) and ended - failed[-1].began > NO_END_SECONDS:
         return Measurement(limit, None, f"{_describe_failures(track, failed)}; it did not end")
-    longest = max((one.seconds for one in failed), default=0.0)
+    longest = max((outage.seconds for outage in failed), default=0.0)
     lowest = evidence.observation.samples.lowest_limit(evidence.fault_at)
     stall = longest_stall(track, evidence.fault_at, ended, lowest, pooled) if limit.seconds else 0.0
     detail = _describe_failures(track, failed) if failed else f"{track.name}: none failed"
@@ -151,13 +155,13 @@ def longest_outage(evidence: Evidence) -> float | None:
     probes = (*READS, *WRITES)
     if not active_tracks(evidence.observation, probes):
         return None
-    found = _measure_outage(Limit("API requests", math.inf, probes), evidence)
-    return math.inf if found.seconds is None else found.seconds
+    measurement = _measure_outage(Limit("API requests", math.inf, probes), evidence)
+    return math.inf if measurement.seconds is None else measurement.seconds
 
 
-def _describe_failures(track: Track, found: Sequence[Outage]) -> str:
-    reasons = [failure.reason for failure in track.failures if failure.began >= found[0].began]
-    failed = sum(one.failed for one in found)
+def _describe_failures(track: Track, track_outages: Sequence[Outage]) -> str:
+    reasons = [failure.reason for failure in track.failures if failure.began >= track_outages[0].began]
+    failed = sum(outage.failed for outage in track_outages)
     return f"{track.name}: {failed} requests failed; first: {reasons[0]}"
 
 
@@ -188,10 +192,13 @@ def longest_stall(
     return max(0.0, *(waited(earlier, later) for earlier, later in pairwise(moments)))
 
 
-def last_outage_end(seen: Observation, since: float, probes: Sequence[str]) -> float | None:
+def last_outage_end(observation: Observation, since: float, probes: Sequence[str]) -> float | None:
     """Return the end of the last outage that any of the probes saw after `since`, or None if there was none."""
     ends = [
-        one.ended for track in active_tracks(seen, probes) for one in outages(track, seen.ended) if one.ended > since
+        outage.ended
+        for track in active_tracks(observation, probes)
+        for outage in outages(track, observation.ended)
+        if outage.ended > since
     ]
     return max(ends, default=None)
 
@@ -205,7 +212,7 @@ def _measure_broken_connections(limit: Limit, evidence: Evidence) -> Measurement
         for track in active_tracks(evidence.observation, KEEP_ALIVE)
         for move in track.retries
     ]
-    broken = sorted(one for one in (*cuts, *moves) if one[0] > evidence.fault_at)
+    broken = sorted(event for event in (*cuts, *moves) if event[0] > evidence.fault_at)
     if not broken:
         return Measurement(limit, 0.0)
     at, why = broken[0]
@@ -218,26 +225,26 @@ def failed_since(tracks: Sequence[Track], since: float) -> list[str]:
 
     A probe without any response is also reported, because hanging requests have not failed yet.
     """
-    found = []
+    problems = []
     for track in tracks:
         reasons = [failure.reason for failure in track.failures if failure.began + failure.seconds >= since]
         if reasons:
-            found.append(f"{track.name}: {len(reasons)} requests failed; first: {reasons[0]}")
+            problems.append(f"{track.name}: {len(reasons)} requests failed; first: {reasons[0]}")
         elif not any(began >= since for began in reversed(track.began)):
-            found.append(f"{track.name}: no response to any request")
-    return found
+            problems.append(f"{track.name}: no response to any request")
+    return problems
 
 
-def count_allowed_losses(seen: Observation, durable_until: float | None) -> int:
+def count_allowed_losses(observation: Observation, durable_until: float | None) -> int:
     """Count the missing acknowledged writes that are allowed to be lost: those newer than the restored backup."""
-    late = _acknowledged_after(seen, durable_until)
-    return max((len(late.intersection(reading.lost)) for reading in seen.ledgers), default=0)
+    late = _acknowledged_after(observation, durable_until)
+    return max((len(late.intersection(reading.lost)) for reading in observation.ledgers), default=0)
 
 
-def describe_losses(seen: Observation, durable_until: float | None = None) -> list[str]:
+def describe_losses(observation: Observation, durable_until: float | None = None) -> list[str]:
     """Describe the problems found when reading the probes' writes back, except losses newer than `durable_until`."""
-    late = _acknowledged_after(seen, durable_until)
-    return [problem for reading in seen.ledgers for problem in ledger_problems(reading, late)]
+    late = _acknowledged_after(observation, durable_until)
+    return [problem for reading in observation.ledgers for problem in ledger_problems(reading, late)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -262,13 +269,13 @@ class WatchSummary:
         )
 
 
-def summarize_watch(seen: Observation, durable_until: float | None = None) -> WatchSummary | None:
+def summarize_watch(observation: Observation, durable_until: float | None = None) -> WatchSummary | None:
     """Summarize the API watch, or return None if it saw nothing. It may miss writes newer than `durable_until`."""
-    samples = seen.samples
+    samples = observation.samples
     if not samples.seen:
         return None
     missing, latest = [], 0.0
-    for track in active_tracks(seen, kinds.API_WRITES):
+    for track in active_tracks(observation, kinds.API_WRITES):
         for serial, began, seconds in zip(track.serials, track.began, track.seconds, strict=True):
             name = object_name(track.name, serial)
             if name in samples.seen:
@@ -278,12 +285,12 @@ def summarize_watch(seen: Observation, durable_until: float | None = None) -> Wa
     return WatchSummary(len(samples.seen), tuple(sorted(missing)), latest, tuple(samples.interruptions))
 
 
-def _acknowledged_after(seen: Observation, moment: float | None) -> frozenset[str]:
+def _acknowledged_after(observation: Observation, moment: float | None) -> frozenset[str]:
     if moment is None:
         return frozenset()
     return frozenset(
         object_name(track.name, serial)
-        for track in seen.samples.tracks
+        for track in observation.samples.tracks
         for serial, began, seconds in zip(track.serials, track.began, track.seconds, strict=True)
         if began + seconds > moment
     )

@@ -25,6 +25,7 @@ def _problem(result: DrillResult) -> CaseProblem | None:
 
 def _output(result: DrillResult) -> str:
     limits = [
-        f"{one.limit.what}: {format_measured(one)} (allowed: {format_limit(one.limit)})" for one in result.measured
+        f"{measurement.limit.what}: {format_measured(measurement)} (allowed: {format_limit(measurement.limit)})"
+        for measurement in result.measured
     ]
     return "\n".join([result.title, *limits, f"recovery time: {format_duration(result.recovery)}"])

@@ -92,7 +92,7 @@ class Section:
 def html(results: Sequence[DrillResult]) -> bytes:
     """Render drill results as a self-contained HTML report."""
     settings = [result.setting for result in results if result.setting] or [{}]
-    shared = {name: value for name, value in settings[0].items() if all(one.get(name) == value for one in settings)}
+    shared = {name: value for name, value in settings[0].items() if all(other.get(name) == value for other in settings)}
     single = results[0] if len(results) == 1 else None
     cluster = ", ".join(dict.fromkeys(result.cluster for result in results))
     run, *others = dict.fromkeys(result.series or result.run for result in results)
@@ -111,8 +111,8 @@ def html(results: Sequence[DrillResult]) -> bytes:
 
 
 def _section(result: DrillResult, shared: dict[str, str]) -> Section:
-    seen = result.seen
-    probes = summarize(seen).probes if seen else ()
+    observation = result.seen
+    probes = summarize(observation).probes if observation else ()
     fault = first_time(result.moments, EventKind.FAULT)
     zero = fault or 0.0
     return Section(
@@ -129,21 +129,23 @@ def _section(result: DrillResult, shared: dict[str, str]) -> Section:
             (_since(event.at - zero), _event_name(event.kind), TONES.get(event.kind, ""), event)
             for event in sorted(result.moments, key=lambda event: event.at)
         ),
-        zoomed=_zoomed_view(result, seen, probes, fault) if seen and fault is not None else None,
-        full=Drawing.of(seen, probes, _chart_events(result), zero) if seen and probes else None,
+        zoomed=_zoomed_view(result, observation, probes, fault) if observation and fault is not None else None,
+        full=Drawing.of(observation, probes, _chart_events(result), zero) if observation and probes else None,
         probes=probes,
         reasons=tuple(
             (probe.name, _since(first - zero), f"{count:,}", reason)
             for probe in probes
             for reason, count, first in reasons(probe)
         ),
-        jitter=tuple((one.probe, *map(milliseconds, (one.median, one.p99, one.longest))) for one in result.jitter),
+        jitter=tuple(
+            (jitter.probe, *map(milliseconds, (jitter.median, jitter.p99, jitter.longest))) for jitter in result.jitter
+        ),
         ledger=tuple(
             _ledger(reading, allowed=bool(result.excused) and not count_lost_writes(result))
-            for reading in (seen.ledgers if seen else ())
+            for reading in (observation.ledgers if observation else ())
         ),
         setting=tuple((name, value) for name, value in result.setting.items() if name not in shared),
-        prober=describe_prober(seen.account) if seen and probes else "",
+        prober=describe_prober(observation.account) if observation and probes else "",
     )
 
 
@@ -194,17 +196,17 @@ def _label(events: Sequence[TimelineEvent]) -> str:
 
 
 def _zoomed_view(
-    result: DrillResult, seen: Observation, probes: Sequence[ProbeSummary], fault: float
+    result: DrillResult, observation: Observation, probes: Sequence[ProbeSummary], fault: float
 ) -> Drawing | None:
     """Chart the seconds around the fault and its effects, until it is reverted; None if that is most of the drill."""
-    undone = next((moment.at for moment in result.moments if moment.kind is EventKind.RECOVER), seen.ended)
+    undone = next((moment.at for moment in result.moments if moment.kind is EventKind.RECOVER), observation.ended)
     outage_ends = [outage.ended for probe in probes for outage in probe.outages if outage.began < undone]
     effects = [moment.at for moment in result.moments if moment.kind in RESPONSES and moment.at < undone]
-    began = max(seen.began, fault - BEFORE)
-    ended = min(seen.ended, max([began + CLOSE_SECONDS, *(at + AFTER for at in (*outage_ends, *effects))]))
-    if not probes or ended - began > SHARE * (seen.ended - seen.began):
+    began = max(observation.began, fault - BEFORE)
+    ended = min(observation.ended, max([began + CLOSE_SECONDS, *(at + AFTER for at in (*outage_ends, *effects))]))
+    if not probes or ended - began > SHARE * (observation.ended - observation.began):
         return None
-    return Drawing.of(crop(seen, began, ended), probes, _chart_events(result), fault)
+    return Drawing.of(crop(observation, began, ended), probes, _chart_events(result), fault)
 
 
 def _ledger(reading: ReadBack, *, allowed: bool) -> LedgerRow:

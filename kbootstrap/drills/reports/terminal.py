@@ -30,7 +30,8 @@ def table(results: Sequence[DrillResult], *, wide: bool = False) -> Table:
     rows = Table(*columns, Column("measured (allowed)", prose=True), wide=wide)
     for result in results:
         limits = ", ".join(
-            f"{one.limit.what} {format_measured(one)} ({format_limit(one.limit)})" for one in result.measured
+            f"{measurement.limit.what} {format_measured(measurement)} ({format_limit(measurement.limit)})"
+            for measurement in result.measured
         )
         color = "" if all(measured.within for measured in result.measured) else "red"
         cells = (result.drill, format_duration(result.recovery), ", ".join(result.hosts) or "-")

@@ -62,7 +62,9 @@ def describe_writes(results: Sequence[DrillResult]) -> str:
     unread = next((reading for reading in readings if reading.problem), None)
     if unread:
         return f"cannot determine whether acknowledged writes are lost: {unread.where}: {unread.problem}"
-    writes = sum(max((one.acknowledged for one in result.seen.ledgers), default=0) for result in results if result.seen)
+    writes = sum(
+        max((ledger.acknowledged for ledger in result.seen.ledgers), default=0) for result in results if result.seen
+    )
     newer = sum(result.excused for result in results)
     exception = f", except {newer:,} newer than the restored backup" if newer else ""
     return f"no acknowledged write of {writes:,} is lost{exception}"

@@ -23,12 +23,12 @@ from kbootstrap.table import Column, Table
 UNENDED = "did not end"
 
 
-def terminal(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> RenderableType:
+def terminal(histories: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> RenderableType:
     """Render the table of drills and their combined availability."""
-    return Group(table(found, rates, wide=wide), _together(found, rates))
+    return Group(table(histories, rates, wide=wide), _together(histories, rates))
 
 
-def table(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> Table:
+def table(histories: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) -> Table:
     """Build the history table: one row per drill, with its outage statistics and estimated availability."""
     rows = Table(
         "",
@@ -44,7 +44,7 @@ def table(found: Sequence[DrillHistory], rates: Rates, *, wide: bool = False) ->
         Column("nines", drop=1, right=True),
         wide=wide,
     )
-    for history in found:
+    for history in histories:
         outages, last = history.outages, history.last
         passed = sum(result.verdict is Verdict.PASSED for result in history.results)
         available = history.availability(rates.of(history.drill))
@@ -78,8 +78,8 @@ def _nines(available: Availability) -> str:
     return f"{math.floor(available.nines * 10) / 10:.1f}"
 
 
-def _together(found: Sequence[DrillHistory], rates: Rates) -> str:
-    combined = combined_availability(found, rates)
+def _together(histories: Sequence[DrillHistory], rates: Rates) -> str:
+    combined = combined_availability(histories, rates)
     if combined is None:
         return "[yellow]No request outage was measured to completion.[/]"
     if math.isinf(combined.mttr):
@@ -91,11 +91,11 @@ def _together(found: Sequence[DrillHistory], rates: Rates) -> str:
     )
 
 
-def as_value(found: Sequence[DrillHistory], rates: Rates) -> dict[str, Any]:
+def as_value(histories: Sequence[DrillHistory], rates: Rates) -> dict[str, Any]:
     """Convert drill histories to a JSON value. Unknown values and outages that did not end are null."""
     return {
-        "drills": [_drill_value(history, rates) for history in found],
-        "together": _availability_value(combined_availability(found, rates)),
+        "drills": [_drill_value(history, rates) for history in histories],
+        "together": _availability_value(combined_availability(histories, rates)),
     }
 
 

@@ -115,9 +115,9 @@ def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
     return [DrillHistory(drill, tuple(by_drill[drill])) for drill in sorted(by_drill)]
 
 
-def combined_availability(found: Sequence[DrillHistory], rates: Rates) -> Availability | None:
+def combined_availability(histories: Sequence[DrillHistory], rates: Rates) -> Availability | None:
     """Return the availability if every drill's fault occurs at its rate, without overlap; None without measurements."""
-    expected = [(rates.of(one.drill), one.mttr) for one in found if one.mttr is not None]
+    expected = [(rates.of(history.drill), history.mttr) for history in histories if history.mttr is not None]
     faults = math.fsum(rate for rate, _ in expected)  # sum() rounds differently since Python 3.12
     if not faults:
         return None

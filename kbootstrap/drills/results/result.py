@@ -140,5 +140,7 @@ class DrillResult:
         Probes from a pod are not included.
         None if nothing was measured; infinite if the outage did not end during the observation.
         """
-        felt = [one.seconds for one in self.measured if not all(map(is_from_pod, one.limit.probes))]
+        felt = [
+            measurement.seconds for measurement in self.measured if not all(map(is_from_pod, measurement.limit.probes))
+        ]
         return max((math.inf if seconds is None else seconds for seconds in felt), default=self.felt)

@@ -56,19 +56,19 @@ def with_relative_times(result: DrillResult) -> DrillResult:
     return replace(result, moments=moments, seen=result.seen and _shift_observation(result.seen, zero))
 
 
-def _shift_observation(seen: Observation, zero: float) -> Observation:
+def _shift_observation(observation: Observation, zero: float) -> Observation:
     return replace(
-        seen,
+        observation,
         began=0.0,
-        ended=seen.ended - zero,
-        spans=tuple(replace(span, began=span.began - zero, ended=span.ended - zero) for span in seen.spans),
-        marks=tuple(replace(mark, at=mark.at - zero) for mark in seen.marks),
+        ended=observation.ended - zero,
+        spans=tuple(replace(span, began=span.began - zero, ended=span.ended - zero) for span in observation.spans),
+        marks=tuple(replace(mark, at=mark.at - zero) for mark in observation.marks),
         samples=Samples(
-            [_shift_track(track, zero) for track in seen.samples.tracks],
-            [(at - zero, count) for at, count in seen.samples.replica_counts],
-            {name: at - zero for name, at in seen.samples.seen.items()},
-            [(at - zero, reason) for at, reason in seen.samples.interruptions],
-            [(at - zero, limit) for at, limit in seen.samples.limits],
+            [_shift_track(track, zero) for track in observation.samples.tracks],
+            [(at - zero, count) for at, count in observation.samples.replica_counts],
+            {name: at - zero for name, at in observation.samples.seen.items()},
+            [(at - zero, reason) for at, reason in observation.samples.interruptions],
+            [(at - zero, limit) for at, limit in observation.samples.limits],
         ),
     )
 

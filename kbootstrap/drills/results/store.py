@@ -33,9 +33,9 @@ def save_result(result: DrillResult, directory: Path | None = None) -> Path:
     file = directory / f"{result.began:%Y%m%d-%H%M%S}-{result.drill}{_RESULT}"
     try:
         directory.mkdir(parents=True, exist_ok=True)
-        if seen := with_relative_times(result).seen:
-            names = json.dumps([track.name for track in seen.samples.tracks])
-            lines = [f"{names}\n", *sample_lines(seen.samples)]
+        if observation := with_relative_times(result).seen:
+            names = json.dumps([track.name for track in observation.samples.tracks])
+            lines = [f"{names}\n", *sample_lines(observation.samples)]
             _write(file.with_suffix(_SAMPLES), gzip.compress("".join(lines).encode()))
         _write(file, (json.dumps(as_value(result), indent=2) + "\n").encode())
         for old in sorted(directory.glob(f"*{_SAMPLES}"))[:-SAMPLES_KEPT]:
@@ -50,7 +50,7 @@ def save_result(result: DrillResult, directory: Path | None = None) -> Path:
 def page_file(directory: Path, results: Sequence[DrillResult]) -> Path:
     """Return the path for the HTML report of drills that ran together, and delete old reports beyond PAGES_KEPT."""
     page = directory / f"{_series(results[0])}{_PAGE}"
-    others = sorted(one for one in directory.glob(f"*{_PAGE}") if one != page)
+    others = sorted(path for path in directory.glob(f"*{_PAGE}") if path != page)
     for old in others[: max(0, len(others) + 1 - PAGES_KEPT)]:
         old.unlink(missing_ok=True)
     return page
@@ -63,29 +63,29 @@ def load_all(directory: Path) -> list[DrillResult]:
 
 def load_latest(directory: Path) -> list[DrillResult]:
     """Load the results of the most recent drill or suite, without request samples. Empty if there are none."""
-    found: list[DrillResult] = []
+    results: list[DrillResult] = []
     for file in reversed(_files(directory)):
         result = _read(file)
-        if result is not None and found and _series(result) != _series(found[0]):
+        if result is not None and results and _series(result) != _series(results[0]):
             break
-        found += [result] if result else []
-    return found[::-1]
+        results += [result] if result else []
+    return results[::-1]
 
 
 def load_run(directory: Path, run: str) -> list[DrillResult]:
     """Load the results and any retained samples of a drill or suite, by run ID or `latest`. Raises InvalidInput."""
     results = {file: result for file in _files(directory) if (result := _read(file)) is not None}
     wanted = _series([*results.values()][-1]) if results and run == LATEST else run
-    found = [
+    matching = [
         from_json(file.read_bytes(), _samples(file))
         for file, result in results.items()
         if wanted in (result.run, _series(result))
     ]
-    if not found:
+    if not matching:
         raise InvalidInput(
             f"no drill result is stored for the run {run}", hint="kbootstrap drill history lists the runs"
         )
-    return found
+    return matching
 
 
 def _files(directory: Path) -> list[Path]:

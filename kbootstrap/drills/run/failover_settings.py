@@ -39,7 +39,7 @@ def read_settings(ctx: DrillContext) -> FailoverSettings:
     services, dns, pods = _lists(ctx, *map(_DNS.format, ("services", "pods")), ALL_PODS)
     serving = {POD_DNS: dns, POD_SERVICE: [*filter(is_probe_pod, pods)]}
     backends = {name: {pod["spec"]["nodeName"] for pod in some if is_ready(pod)} for name, some in serving.items()}
-    prefers_local = any(one["spec"].get("trafficDistribution") == "PreferSameNode" for one in services)
+    prefers_local = any(service["spec"].get("trafficDistribution") == "PreferSameNode" for service in services)
     local_dns = prefers_local and all(node.name in backends[POD_DNS] for node in ctx.cluster.nodes)
     return FailoverSettings("fast" in values, local_dns, grace, period, lease, backends)
 

@@ -151,12 +151,12 @@ def _recover(ctx: DrillContext, state: DrillState, fault: Fault) -> None:
 
 def _wait_for_recovery(ctx: DrillContext, state: DrillState) -> None:
     timeout = state.drill.recovery_timeout * ctx.scale
-    seen = wait_until_steady(ctx.cluster, ctx.connections, timeout, PARALLEL_WHILE_PROBING)
+    health = wait_until_steady(ctx.cluster, ctx.connections, timeout, PARALLEL_WHILE_PROBING)
     at = time.monotonic()
-    if seen.problems:
-        state.problems += [f"no recovery within {timeout:.0f} s of undoing the fault", *seen.problems]
+    if health.problems:
+        state.problems += [f"no recovery within {timeout:.0f} s of undoing the fault", *health.problems]
         return
-    failed = wait_until_no_failures(ctx.recording, seen.began, CALM_SECONDS, CALM_TIMEOUT)
+    failed = wait_until_no_failures(ctx.recording, health.began, CALM_SECONDS, CALM_TIMEOUT)
     if failed:
         state.problems += [f"requests fail {CALM_TIMEOUT:.0f} s after the cluster became healthy", *failed]
         return

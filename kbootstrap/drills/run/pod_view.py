@@ -38,7 +38,7 @@ def pod_view(ctx: DrillContext, state: DrillState) -> Iterator[tuple[Condition, 
     except KbootstrapError as error:
         state.remarks.append(f"the outages of pods have no budget, and the nodes' readiness is not checked: {error}")
     if settings and state.drill.limits_pods:
-        leader = next((one.host for one in ctx.status.daemons if one.unit == UNIT and one.is_leader), "")
+        leader = next((daemon.host for daemon in ctx.status.daemons if daemon.unit == UNIT and daemon.is_leader), "")
         budgets |= pod_budgets(ctx.cluster, settings, ctx.targets, leader, stalls_watches=state.drill.stalls_watches)
         state.remarks += [
             f"{title}: no budget, because all pods that serve it run on {', '.join(ctx.targets)}"
@@ -73,17 +73,19 @@ def _measure(ctx: DrillContext, state: DrillState, budgets: Mapping[str, float])
     tracks, failed = {track.name: track for track in ctx.recording.pod_tracks()}, []
     for probe in (*TITLES, *(kinds.probe_name(kinds.URL, name) for name in ctx.cluster.settings.drills.urls)):
         title, track = TITLES.get(probe, probe), tracks.get(probe)
-        if track is None or max([0.0, *track.began, *(one.began for one in track.failures)]) < undo:
+        if track is None or max([0.0, *track.began, *(failure.began for failure in track.failures)]) < undo:
             state.remarks.append(f"{title}: not measured, because its probe did not run throughout the fault")
             continue
-        found = [one for one in outages(track, time.monotonic()) if one.ended > fault]
-        seconds = max((one.ended - max(one.began, fault) for one in found if one.began < undo), default=0.0)
-        detail = f"{probe}: {sum(one.failed for one in found if one.began < undo)} requests failed"
+        after_fault = [outage for outage in outages(track, time.monotonic()) if outage.ended > fault]
+        seconds = max(
+            (outage.ended - max(outage.began, fault) for outage in after_fault if outage.began < undo), default=0.0
+        )
+        detail = f"{probe}: {sum(outage.failed for outage in after_fault if outage.began < undo)} requests failed"
         if probe in budgets:
             state.measured.append(Measurement(Limit(title, budgets[probe], (probe,)), seconds, detail))
         else:
             state.notes.append(f"{title}: {f'failed for {seconds:.2f} s' if seconds else 'no outage'}")
-        if later := sum(one.seconds for one in found if one.began >= undo):
+        if later := sum(outage.seconds for outage in after_fault if outage.began >= undo):
             state.remarks.append(f"{title}: failed for {later:.2f} s during the recovery")
         if seconds:
             failed.append(probe)

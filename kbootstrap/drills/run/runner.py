@@ -160,9 +160,9 @@ class _DrillOperation:
 
 def _steady_status(run: Run, timeout: float) -> Status:
     """Wait for the cluster's steady state. Raises DrillRefused."""
-    seen = wait_until_steady(run.cluster, run.connections, timeout)
-    require_steady(seen.problems)
-    return seen.status
+    health = wait_until_steady(run.cluster, run.connections, timeout)
+    require_steady(health.problems)
+    return health.status
 
 
 def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, emit: Sink) -> DrillResult:
@@ -184,7 +184,9 @@ def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, 
         rate=rate,
         keep_resolution=True,
         count_seconds=COUNT_SECONDS,
-        needed_rate=max((REQUESTS_PER_BUDGET / one.seconds for one in limits if one.probes and one.seconds), default=0),
+        needed_rate=max(
+            (REQUESTS_PER_BUDGET / limit.seconds for limit in limits if limit.probes and limit.seconds), default=0
+        ),
         # Load balancers are not nodes, so they do not expose NodePorts.
         entry="nodes" if cluster.settings.endpoint.mode == "external" else "endpoint",
         watch=True,
@@ -215,7 +217,7 @@ def _measure_fault(ctx: DrillContext, state: DrillState, options: DrillOptions, 
                 state.notes.append(recording.locations)
             ctx.timeline.note(EventKind.STEADY, f"no request failed for {BASELINE_SECONDS:.0f} s")
             journal.enter_context(_record_in_journals(ctx, state))
-            state.rules = tuple(met_within(one.what, one.seconds) for one in fault().expected)
+            state.rules = tuple(met_within(limit.what, limit.seconds) for limit in fault().expected)
             with pod_view(ctx, state) as of_pods:
                 awaits = (*drill.conditions(cluster), *fault().expected, *of_pods)
                 with _monitor_hosts(ctx, max_fault_seconds(fault(), awaits)):
@@ -242,15 +244,15 @@ def _wait_for_baseline(recording: Recording) -> None:
 
 def _recheck_cluster(ctx: DrillContext, drill: Drill, selected: Fault) -> None:
     """Recheck health and targets: leaders or the VIP may have moved while the probes started. Raises DrillRefused."""
-    seen = wait_until_steady(ctx.cluster, ctx.connections, GRACE_SECONDS * ctx.scale, PARALLEL_WHILE_PROBING)
-    if seen.problems:
+    health = wait_until_steady(ctx.cluster, ctx.connections, GRACE_SECONDS * ctx.scale, PARALLEL_WHILE_PROBING)
+    if health.problems:
         raise DrillRefused(
             f"the cluster was healthy until the probes started, and is degraded now{local_load()}",
-            seen.problems,
+            health.problems,
             hint="if `kbootstrap status` is healthy again, the hosts have no capacity to spare: stop other work on"
             " them, or try --probe-rate 2",
         )
-    ctx.status, ctx.holders = seen.status, frozenset(seen.status.vip_holders)
+    ctx.status, ctx.holders = health.status, frozenset(health.status.vip_holders)
     now = drill.prepare(ctx)
     if now.hosts != selected.hosts:
         raise DrillRefused(
@@ -261,7 +263,7 @@ def _recheck_cluster(ctx: DrillContext, drill: Drill, selected: Fault) -> None:
 
 def _monitor_hosts(ctx: DrillContext, fault_seconds: float) -> AbstractContextManager[None]:
     """Record VIP moves, elections and failure detections on the timeline while the context is open."""
-    members = {f"{one.member:x}": name for name, one in ctx.status.members.items() if one is not None}
+    members = {f"{member.member:x}": name for name, member in ctx.status.members.items() if member is not None}
     names = {str(host.address): host.name for host in ctx.cluster.hosts}
     holders = {host.name for host in ctx.cluster.vip_hosts}
 

@@ -77,36 +77,42 @@ class DrillState:
 
 def evaluate(state: DrillState) -> DrillResult:
     """Compare what the probes observed with the drill's budget, and return the result with its verdict."""
-    seen, drill = state.observation, state.drill
-    if seen is None:
+    observation, drill = state.observation, state.drill
+    if observation is None:
         raise AssertionError("a drill that was not refused must have an observation")
-    evidence = Evidence(state.timeline.moments(), seen, state.met_at, state.durable_until)
+    evidence = Evidence(state.timeline.moments(), observation, state.met_at, state.durable_until)
     measured = [rule.measure(rule.limit, evidence) for rule in (*drill.budget(state.cluster), *state.rules)]
     unsent = [
-        one for one in measured if one.limit.probes == EDGE and one.seconds is None and not active_tracks(seen, EDGE)
+        measurement
+        for measurement in measured
+        if measurement.limit.probes == EDGE and measurement.seconds is None and not active_tracks(observation, EDGE)
     ]
-    state.remarks += [f"{one.limit.what}: not measured, because none responded before the fault" for one in unsent]
-    measured = [one for one in measured if one not in unsent] + state.measured
-    exceeded = [one for one in measured if not one.within]
-    violations = [_describe_violation(one) for one in exceeded]
-    state.problems += describe_losses(seen, state.durable_until)
-    if (watch := summarize_watch(seen, state.durable_until)) is not None:
+    state.remarks += [
+        f"{measurement.limit.what}: not measured, because none responded before the fault" for measurement in unsent
+    ]
+    measured = [measurement for measurement in measured if measurement not in unsent] + state.measured
+    exceeded = [measurement for measurement in measured if not measurement.within]
+    violations = [_describe_violation(measurement) for measurement in exceeded]
+    state.problems += describe_losses(observation, state.durable_until)
+    if (watch := summarize_watch(observation, state.durable_until)) is not None:
         state.notes.append(watch.description)
         if watch.missing:
             first = ", ".join(watch.missing[:3])
             state.problems.append(f"a watch missed {len(watch.missing):,} acknowledged writes, such as {first}")
-    if seen.account.problem:
-        state.problems.append(f"the measurement is incomplete: {seen.account.problem}")
-    before = _baseline_jitter(state.timeline, seen)
-    if seen.account.unsent:
-        state.remarks.append(f"{seen.account.unsent:,} requests were never sent: this machine delayed the prober")
+    if observation.account.problem:
+        state.problems.append(f"the measurement is incomplete: {observation.account.problem}")
+    before = _baseline_jitter(state.timeline, observation)
+    if observation.account.unsent:
+        state.remarks.append(
+            f"{observation.account.unsent:,} requests were never sent: this machine delayed the prober"
+        )
     if violations and (load := local_load()):
         state.remarks.append(f"the outage may be longer than it would be otherwise{load}")
     unclear = (
         bool(violations)
         and not state.problems
-        and was_delayed(seen)
-        and _may_be_local_delay(exceeded, seen.account.late)
+        and was_delayed(observation)
+        and _may_be_local_delay(exceeded, observation.account.late)
     )
     state.problems = [*violations, *state.problems, *([f"not measured: {PROBER_DELAYED}"] if unclear else [])]
     worst = Verdict.NOT_MEASURED if unclear else Verdict.FAILED if state.problems else Verdict.PASSED
@@ -114,9 +120,9 @@ def evaluate(state: DrillState) -> DrillResult:
     result = state.result(state.verdict, measured, before)
     return replace(
         result,
-        resolution=resolution(seen.samples, evidence.fault_at),
+        resolution=resolution(observation.samples, evidence.fault_at),
         felt=longest_outage(evidence),
-        excused=count_allowed_losses(seen, state.durable_until),
+        excused=count_allowed_losses(observation, state.durable_until),
     )
 
 
@@ -125,15 +131,18 @@ def _may_be_local_delay(exceeded: Sequence[Measurement], late: float) -> bool:
 
     A long outage causes such a delay by itself, because all waiting clients get their responses at once.
     """
-    return all(one.seconds is None or one.seconds - late <= one.limit.seconds for one in exceeded)
+    return all(
+        measurement.seconds is None or measurement.seconds - late <= measurement.limit.seconds
+        for measurement in exceeded
+    )
 
 
-def _baseline_jitter(timeline: Timeline, seen: Observation) -> tuple[Jitter, ...]:
+def _baseline_jitter(timeline: Timeline, observation: Observation) -> tuple[Jitter, ...]:
     """Return the probes' latency in the steady state before the fault."""
     steady, fault = timeline.first(EventKind.STEADY), timeline.first(EventKind.FAULT)
     if steady is None or fault is None:
         return ()
-    return jitter(seen.samples.tracks, steady - BASELINE_SECONDS, fault)
+    return jitter(observation.samples.tracks, steady - BASELINE_SECONDS, fault)
 
 
 def _describe_violation(measured: Measurement) -> str:

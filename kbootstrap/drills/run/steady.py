@@ -51,8 +51,8 @@ def check_health(cluster: Cluster, connections: Mapping[str, Connection], at_onc
     status = read_basic_status(cluster, connections, at_once=at_once)
     problems = _problems(cluster, status) + _misplaced_vip(cluster, status)
     problems += [
-        f"the apiserver {one.server} is {one.state} for the proxies of {', '.join(one.hosts)}: {one.reason}"
-        for one in status.unused_apiservers
+        f"the apiserver {unused.server} is {unused.state} for the proxies of {', '.join(unused.hosts)}: {unused.reason}"
+        for unused in status.unused_apiservers
     ]
     return ClusterHealth(status, tuple(problems) or _run_cluster_checks(cluster, connections, at_once), began)
 
@@ -95,9 +95,9 @@ def wait_until_steady(
     while True:
         late = time.monotonic() > deadline
         try:
-            seen = check_health(cluster, connections, at_once)
-            if not seen.problems or late:
-                return seen
+            health = check_health(cluster, connections, at_once)
+            if not health.problems or late:
+                return health
         except KbootstrapError:
             if late:
                 raise

@@ -171,8 +171,8 @@ class Location:
     def copies(self) -> tuple[BackupCopy, ...]:
         """Return the backup copies at this location, newest first."""
         checks = grouped(sorted(self.records, reverse=True), lambda name: tuple(name.split(".")[:2]))
-        found = [self._copy(match["id"], checks) for name in self.records if (match := _INDEX.fullmatch(name))]
-        return tuple(sorted((copy for copy in found if copy), key=lambda copy: (copy.created, copy.id), reverse=True))
+        copies = [self._copy(match["id"], checks) for name in self.records if (match := _INDEX.fullmatch(name))]
+        return tuple(sorted((copy for copy in copies if copy), key=lambda copy: (copy.created, copy.id), reverse=True))
 
     def _latest(self, names: Sequence[str]) -> BackupCheck | None:
         """Return the newest of these records. An append-only target has a file for each check."""

@@ -48,10 +48,10 @@ class DeliveredState(Fact[DeliveredFile]):
             else:
                 name, _, note = line.partition(":")
                 notes[name] = note.split(" ")
-        found = dict.fromkeys(facts, NOT_DELIVERED)
+        delivered = dict.fromkeys(facts, NOT_DELIVERED)
         for fact in facts:
             if stat := files.get(str(fact.path), []):
                 mode, size, mtime = stat
                 sha256, *recorded = notes.get(str(checksum_path(fact.path)), [""])
-                found[fact] = DeliveredFile(sha256 if recorded == [size, mtime] else None, int(mode, 8))
-        return found
+                delivered[fact] = DeliveredFile(sha256 if recorded == [size, mtime] else None, int(mode, 8))
+        return delivered

@@ -61,14 +61,14 @@ findmnt --noheadings --output FSTYPE --mountpoint "$disk" | sed 's/^/type /'
 [ ! {self.path} -ef "$target" ] || echo linked"""
 
     def value(self, output: bytes) -> Placement:
-        found = dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())
+        fields = dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())
         return Placement(
-            disk=found.get("disk"),
-            is_available="unavailable" not in found,
-            has_daemon="daemon" in found,
-            has_unit="unit" in found,
-            file_system=found.get("type", ""),
-            mounts_at_boot="boot" in found,
-            is_occupied="occupied" in found,
-            is_linked="linked" in found,
+            disk=fields.get("disk"),
+            is_available="unavailable" not in fields,
+            has_daemon="daemon" in fields,
+            has_unit="unit" in fields,
+            file_system=fields.get("type", ""),
+            mounts_at_boot="boot" in fields,
+            is_occupied="occupied" in fields,
+            is_linked="linked" in fields,
         )

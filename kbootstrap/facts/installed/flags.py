@@ -22,8 +22,8 @@ class UnitFlags(CommandFact[Flags]):
         return f"grep '^  --' {self.path}"
 
     def value(self, output: bytes) -> Flags:
-        found: defaultdict[str, list[str]] = defaultdict(list)
+        flags: defaultdict[str, list[str]] = defaultdict(list)
         for line in output.decode(errors="replace").splitlines():
             name, _, value = line.removesuffix("\\").strip().strip('"').removeprefix("--").partition("=")
-            found[name].append(value)
-        return {name: tuple(values) for name, values in found.items()}
+            flags[name].append(value)
+        return {name: tuple(values) for name, values in flags.items()}

@@ -55,9 +55,9 @@ class Health(Fact[HealthResult]):
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, HealthResult]:
-        found = dict.fromkeys(facts, NOT_CHECKED)
+        results = dict.fromkeys(facts, NOT_CHECKED)
         for line in output.decode(errors="replace").splitlines():
             if match := re.match(r"answer (\d+) (\d+) ([\d.,]+) ?(.*)", line):
                 number, code, seconds, error = match.groups()
-                found[facts[int(number)]] = HealthResult(int(code), float(seconds.replace(",", ".")), error)
-        return found
+                results[facts[int(number)]] = HealthResult(int(code), float(seconds.replace(",", ".")), error)
+        return results

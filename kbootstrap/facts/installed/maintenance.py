@@ -57,7 +57,7 @@ class MaintenanceFile(CommandFact[MaintenanceRecord | None]):
 MAINTENANCE = MaintenanceFile()
 
 
-def newest_record(seen: Iterable[Facts]) -> MaintenanceRecord:
+def newest_record(host_facts: Iterable[Facts]) -> MaintenanceRecord:
     """Return the newest intact copy among these hosts' facts, or an empty record."""
-    copies = filter(None, (facts.get(MAINTENANCE, None) for facts in seen))
+    copies = filter(None, (facts.get(MAINTENANCE, None) for facts in host_facts))
     return max(copies, key=lambda copy: copy.serial, default=MaintenanceRecord())

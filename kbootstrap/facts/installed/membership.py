@@ -99,10 +99,10 @@ class Membership:
     @cached_property
     def keys(self) -> dict[PurePosixPath, list[str]]:
         """The IDs of the public keys that the host trusts, by the file that should have them."""
-        found = {path: [*_key_ids(self.files.get(path, b""))] for path in _PUBLIC_KEYS}
+        trusted = {path: [*_key_ids(self.files.get(path, b""))] for path in _PUBLIC_KEYS}
         for path in _KUBECONFIGS:
-            found[paths.CA_CERTIFICATE] += _key_ids(parse_credentials(self.files.get(path, b"")).ca)
-        return {path: ids for path, ids in found.items() if ids}
+            trusted[paths.CA_CERTIFICATE] += _key_ids(parse_credentials(self.files.get(path, b"")).ca)
+        return {path: ids for path, ids in trusted.items() if ids}
 
     @cached_property
     def rotated_keys(self) -> set[str]:

@@ -74,7 +74,7 @@ def gather_pki(cluster: Cluster, facts: Mapping[str, Facts], now: datetime) -> P
             del host_files[paths.RUNNING_ENCRYPTION_CONFIG]
     scan = PkiScan(
         files=files,
-        remnants={name: found for name, facts in facts.items() if (found := facts[ClusterRemnants()])},
+        remnants={name: remnants for name, facts in facts.items() if (remnants := facts[ClusterRemnants()])},
         unreachable=tuple(
             host.name for host in cluster.hosts if (host.is_control_plane or host.is_etcd) and host.name not in facts
         ),

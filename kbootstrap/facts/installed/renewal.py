@@ -63,7 +63,9 @@ class PhaseCredentials:
 
 def record_credentials(phases: Mapping[str, PhaseCredentials]) -> str:
     """Return a script that records a host's credentials, by phase."""
-    text = json.dumps({name: {"paths": one.paths, "units": one.units} for name, one in phases.items()}, default=str)
+    text = json.dumps(
+        {name: {"paths": phase.paths, "units": phase.units} for name, phase in phases.items()}, default=str
+    )
     return f"printf '%s\\n' {shlex.quote(text)} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}"
 
 
@@ -77,10 +79,12 @@ class RecordedCredentials(CommandFact[Mapping[str, PhaseCredentials] | None]):
         try:
             return {
                 phase: PhaseCredentials(
-                    tuple(map(PurePosixPath, one["paths"])),
-                    tuple((name, (*map(PurePosixPath, files),), how, wait) for name, files, how, wait in one["units"]),
+                    tuple(map(PurePosixPath, entry["paths"])),
+                    tuple(
+                        (name, (*map(PurePosixPath, files),), how, wait) for name, files, how, wait in entry["units"]
+                    ),
                 )
-                for phase, one in json.loads(output).items()
+                for phase, entry in json.loads(output).items()
             }
         except (ValueError, TypeError, KeyError, AttributeError):
             return None

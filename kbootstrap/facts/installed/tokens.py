@@ -24,10 +24,10 @@ class PodTokens(CommandFact[Mapping[str, frozenset[str]]]):
         return f"cd {self.pods} || exit 0; grep -rsoHE '^eyJ[A-Za-z0-9_-]+' */volumes/kubernetes.io~projected; :"
 
     def value(self, output: bytes) -> Mapping[str, frozenset[str]]:
-        found: dict[str, frozenset[str]] = {}
+        keys: dict[str, frozenset[str]] = {}
         for uid, header in _HEADER.findall(output.decode(errors="replace")):
-            found[uid] = found.get(uid, frozenset()) | {signing_key(header)}
-        return found
+            keys[uid] = keys.get(uid, frozenset()) | {signing_key(header)}
+        return keys
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,11 +39,11 @@ done"""
 
     def value(self, output: bytes) -> Mapping[str, BinaryVersions]:
         rows = (line.split(" ", 2) for line in output.decode(errors="replace").splitlines())
-        found = {}
+        versions = {}
         for program, link, running in (row for row in rows if len(row) == 3):
             with suppress(ValueError):  # a symlink that kbootstrap did not create
-                found[program] = BinaryVersions(Version.parse(link), _version_from_path(running))
-        return found
+                versions[program] = BinaryVersions(Version.parse(link), _version_from_path(running))
+        return versions
 
 
 def _version_from_path(program: str) -> Version | None:

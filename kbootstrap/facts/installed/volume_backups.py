@@ -36,7 +36,7 @@ class VolumeRun:
     @property
     def failures(self) -> list[str]:
         """A message for each failure, of the run or of a volume."""
-        failed = [f"{one.namespace}/{one.claim}: {one.error}" for one in self.volumes if one.error]
+        failed = [f"{volume.namespace}/{volume.claim}: {volume.error}" for volume in self.volumes if volume.error]
         return [self.error, *failed] if self.error else failed
 
 

@@ -62,14 +62,14 @@ class Resources(CommandFact[Mapping[tuple[str, str], Resource] | None]):
         core_and_others = [*parse_responses(output)]
         if len(core_and_others) != 2:
             return None
-        found: dict[tuple[str, str], Resource] = {}
+        resources: dict[tuple[str, str], Resource] = {}
         for group in (group for response in core_and_others for group in items(response)):
             for version in group.get("versions") or ():
                 for entry in version.get("resources") or ():
                     key = (group.get("metadata", {}).get("name", ""), entry.get("responseKind", {}).get("kind", ""))
-                    versions = (*(found[key].versions if key in found else ()), version["version"])
-                    found[key] = Resource(entry["resource"], entry["scope"] == "Namespaced", versions)
-        return found
+                    versions = (*(resources[key].versions if key in resources else ()), version["version"])
+                    resources[key] = Resource(entry["resource"], entry["scope"] == "Namespaced", versions)
+        return resources
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,13 +114,13 @@ class Request(Fact[Response]):
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Response]:
-        found = dict.fromkeys(facts, Response())
+        responses = dict.fromkeys(facts, Response())
         parts = _END.split(output.decode(errors="replace"))
         for text, number, status in zip(parts[::3], parts[1::3], parts[2::3], strict=False):
             body = last_json(text.rstrip("\n").rpartition("\n")[2] + "\n")  # earlier lines are from failed attempts
             if isinstance(body, dict):
-                found[facts[int(number)]] = Response(int(status), body)
-        return found
+                responses[facts[int(number)]] = Response(int(status), body)
+        return responses
 
 
 def dry_run(path: str, item: Mapping[str, Any], manager: str) -> Request:

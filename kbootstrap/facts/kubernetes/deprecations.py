@@ -34,9 +34,9 @@ class DeprecatedRequests(CommandFact[tuple[DeprecatedRequest, ...]]):
 
     def value(self, output: bytes) -> tuple[DeprecatedRequest, ...]:
         rows = (dict(_LABEL.findall(line)) for line in output.decode(errors="replace").splitlines())
-        found = {
+        requests = {
             DeprecatedRequest(row["group"], row["version"], row["resource"], row["removed_release"])
             for row in rows
             if row.get("removed_release")
         }
-        return tuple(sorted(found))
+        return tuple(sorted(requests))

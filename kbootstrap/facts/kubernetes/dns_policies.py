@@ -31,9 +31,11 @@ class FormerPortPolicies(CommandFact[tuple[str, ...] | None]):
         except (ValueError, LookupError):
             return None
         return tuple(
-            f"{one['kind']} {one['metadata'].get('namespace', '')}/{one['metadata']['name']}".replace(" /", " ")
-            for one in policies
-            if any(_covers(ports, FORMER_PORT) and not _covers(ports, PORT) for ports in _port_lists(one))
+            f"{policy['kind']} {policy['metadata'].get('namespace', '')}/{policy['metadata']['name']}".replace(
+                " /", " "
+            )
+            for policy in policies
+            if any(_covers(ports, FORMER_PORT) and not _covers(ports, PORT) for ports in _port_lists(policy))
         )
 
 

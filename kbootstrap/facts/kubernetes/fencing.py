@@ -67,8 +67,8 @@ class NodeDetails(CommandFact[NodeDetail | None]):
         lists = {response.get("kind"): items(response) for response in parse_responses(output)}
         if not {"NodeList", "LeaseList", "PodList"} <= lists.keys():
             return None
-        lease: Mapping[str, Any] = next((one["spec"] for one in lists["LeaseList"]), {})
-        pods = (one for one in lists["PodList"] if one.get("status", {}).get("phase") not in ("Succeeded", "Failed"))
+        lease: Mapping[str, Any] = next((item["spec"] for item in lists["LeaseList"]), {})
+        pods = (pod for pod in lists["PodList"] if pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"))
         return NodeDetail(
             node=next(map(parse_node, lists["NodeList"]), None),
             pods=tuple(map(_parse_pod, pods)),
@@ -84,7 +84,9 @@ def _parse_pod(item: Mapping[str, Any]) -> BoundPod:
         namespace=metadata["namespace"],
         name=metadata["name"],
         uid=metadata["uid"],
-        controller=next((one["kind"] for one in metadata.get("ownerReferences", ()) if one.get("controller")), ""),
+        controller=next(
+            (owner["kind"] for owner in metadata.get("ownerReferences", ()) if owner.get("controller")), ""
+        ),
         claims=frozenset(claim["claimName"] for claim in claims),
         finalizers=tuple(metadata.get("finalizers", ())),
         tolerates=any(map(_tolerates, spec.get("tolerations", ()))),

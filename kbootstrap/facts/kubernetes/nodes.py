@@ -64,7 +64,7 @@ class NodeState:
     @property
     def is_fenced(self) -> bool:
         """Whether the node has the out-of-service taint, with any value."""
-        return any((one.key, one.effect) == (OUT_OF_SERVICE.key, OUT_OF_SERVICE.effect) for one in self.taints)
+        return any((taint.key, taint.effect) == (OUT_OF_SERVICE.key, OUT_OF_SERVICE.effect) for taint in self.taints)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,16 +118,16 @@ class ApiState(CommandFact[ApiView | None]):
     )
 
     def value(self, output: bytes) -> ApiView | None:
-        found = {response.get("kind"): response for response in parse_responses(output)}
-        if not {"NodeList", "LeaseList"} <= found.keys():
+        responses = {response.get("kind"): response for response in parse_responses(output)}
+        if not {"NodeList", "LeaseList"} <= responses.keys():
             return None
         return ApiView(
-            nodes=tuple(map(parse_node, items(found["NodeList"]))),
-            leases=tuple(map(_parse_lease, items(found["LeaseList"]))),
-            unavailable_services=_unavailable_services(found.get("APIServiceList", {})),
-            dns=replicas(found["Deployment"]) if "Deployment" in found else None,
-            local_dns=replicas(found["DaemonSet"]) if "DaemonSet" in found else None,
-            has_kube_proxy_pods=bool(items(found.get("DaemonSetList", {}))),
+            nodes=tuple(map(parse_node, items(responses["NodeList"]))),
+            leases=tuple(map(_parse_lease, items(responses["LeaseList"]))),
+            unavailable_services=_unavailable_services(responses.get("APIServiceList", {})),
+            dns=replicas(responses["Deployment"]) if "Deployment" in responses else None,
+            local_dns=replicas(responses["DaemonSet"]) if "DaemonSet" in responses else None,
+            has_kube_proxy_pods=bool(items(responses.get("DaemonSetList", {}))),
         )
 
 
@@ -163,7 +163,9 @@ def parse_node(node: Mapping[str, Any]) -> NodeState:
         has_flannel_lease=FLANNEL_LEASE in node["metadata"].get("annotations", {}),
         pressures=tuple(name for name in PRESSURES if conditions.get(name, {}).get("status") == "True"),
         pod_cidr6=next((IPv6Network(cidr) for cidr in node["spec"].get("podCIDRs", ()) if ":" in cidr), None),
-        taints=tuple(Taint(one["key"], one.get("value", ""), one["effect"]) for one in node["spec"].get("taints", ())),
+        taints=tuple(
+            Taint(taint["key"], taint.get("value", ""), taint["effect"]) for taint in node["spec"].get("taints", ())
+        ),
     )
 
 
@@ -171,7 +173,7 @@ def node_ips(node: Mapping[str, Any]) -> list[str]:
     """Return the addresses at which a node is reached, IPv4 first. A cloud controller may report only external ones."""
     listed = node["status"].get("addresses", ())
     internal, external = (
-        [one["address"] for one in listed if one["type"] == f"{kind}IP"] for kind in ("Internal", "External")
+        [entry["address"] for entry in listed if entry["type"] == f"{kind}IP"] for kind in ("Internal", "External")
     )
     return sorted(internal or external, key=lambda address: ":" in address)
 

@@ -104,8 +104,12 @@ class PodStates(CommandFact[tuple[PodState, ...] | None]):
 
 def _parse_pod(item: Mapping[str, Any]) -> PodState:
     metadata, spec, status = item["metadata"], item["spec"], item.get("status", {})
-    owners = (f"{one['kind']} {one['name']}" for one in metadata.get("ownerReferences", ()) if one.get("controller"))
-    waiting = (one.get("state", {}).get("waiting", {}).get("reason") for one in status.get("containerStatuses", ()))
+    owners = (
+        f"{owner['kind']} {owner['name']}" for owner in metadata.get("ownerReferences", ()) if owner.get("controller")
+    )
+    waiting = (
+        container.get("state", {}).get("waiting", {}).get("reason") for container in status.get("containerStatuses", ())
+    )
     return PodState(
         namespace=metadata["namespace"],
         name=metadata["name"],
@@ -113,7 +117,9 @@ def _parse_pod(item: Mapping[str, Any]) -> PodState:
         node=spec.get("nodeName", ""),
         phase=status.get("phase", ""),
         terminating="deletionTimestamp" in metadata,
-        ready=any((one["type"], one["status"]) == ("Ready", "True") for one in status.get("conditions", ())),
+        ready=any(
+            (condition["type"], condition["status"]) == ("Ready", "True") for condition in status.get("conditions", ())
+        ),
         waiting=" ".join(filter(None, waiting)),
         labels=metadata.get("labels", {}),
         empty_dirs=" ".join(volume["name"] for volume in spec.get("volumes", ()) if "emptyDir" in volume),

@@ -147,11 +147,11 @@ class ApiVersions(ApiList[Sequence[str]]):
     command = request_script(["/apis"], accept=AS_DISCOVERY, retry=True)
 
     def from_items(self, listed: Items) -> Sequence[str]:
-        found: dict[str, None] = {}
+        apis: dict[str, None] = {}
         for group in listed:
             for version in group.get("versions", ()):
                 name = f"{group['metadata']['name']}/{version['version']}"
                 if not is_builtin(name):
                     kinds = (entry["responseKind"]["kind"] for entry in version.get("resources", ()))
-                    found |= dict.fromkeys((name, *(f"{name}/{kind}" for kind in kinds)))
-        return tuple(found)
+                    apis |= dict.fromkeys((name, *(f"{name}/{kind}" for kind in kinds)))
+        return tuple(apis)

@@ -22,5 +22,5 @@ class RenewalObjects(CommandFact[Items | None]):
 
     def value(self, output: bytes) -> Items | None:
         lists = list(parse_responses(output))
-        found = [{**one, "kind": listed["kind"].removesuffix("List")} for listed in lists for one in items(listed)]
-        return found if len(lists) == 3 else None
+        objects = [{**item, "kind": listed["kind"].removesuffix("List")} for listed in lists for item in items(listed)]
+        return objects if len(lists) == 3 else None

@@ -54,12 +54,12 @@ case $ranges in *'"deletionTimestamp"'*)
 esac"""
 
     def value(self, output: bytes) -> ServiceCidrs | None:
-        found = {response.get("kind"): response for response in parse_responses(output)}
-        if "ServiceCIDRList" not in found:
+        responses = {response.get("kind"): response for response in parse_responses(output)}
+        if "ServiceCIDRList" not in responses:
             return None
-        rows = (row["cells"] for row in found.get("Table", {}).get("rows") or ())
+        rows = (row["cells"] for row in responses.get("Table", {}).get("rows") or ())
         return ServiceCidrs(
-            cidrs=tuple(map(_parse_cidr, items(found["ServiceCIDRList"]))),
+            cidrs=tuple(map(_parse_cidr, items(responses["ServiceCIDRList"]))),
             owners={IPv4Address(address): owner.partition("/")[2] for address, owner, *_ in rows if ":" not in address},
         )
 

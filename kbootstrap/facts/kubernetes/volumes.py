@@ -40,8 +40,8 @@ class LocalVolumes(CommandFact[tuple[LocalVolume, ...] | None]):
             for item in lists["PersistentVolumeClaimList"]
             if "deletionTimestamp" not in item["metadata"]
         }
-        found = (parse_volume(item) for item in lists["PersistentVolumeList"])
-        return tuple(volume for volume in found if volume.nodes and (volume.namespace, volume.claim) in claims)
+        volumes = (parse_volume(item) for item in lists["PersistentVolumeList"])
+        return tuple(volume for volume in volumes if volume.nodes and (volume.namespace, volume.claim) in claims)
 
 
 @dataclass(frozen=True, slots=True)

@@ -79,7 +79,7 @@ class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
             return None
 
         def listed(kind: str) -> list[Mapping[str, Any]]:
-            return [item for one in responses if one.get("kind") == f"{kind}List" for item in items(one)]
+            return [item for response in responses if response.get("kind") == f"{kind}List" for item in items(response)]
 
         namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in listed("Namespace")}
         selectors = {

@@ -30,8 +30,8 @@ class WorkloadReplicas(CommandFact[Mapping[Workload, Replicas]]):
         return request_script(paths, seconds=STATUS_TIMEOUT)
 
     def value(self, output: bytes) -> Mapping[Workload, Replicas]:
-        found = {}
+        workloads = {}
         for item in parse_responses(output):
             name = f"{item['kind'].lower()}s/{item['metadata']['name']}"
-            found[Workload(item["metadata"]["namespace"], name)] = replicas(item)
-        return found
+            workloads[Workload(item["metadata"]["namespace"], name)] = replicas(item)
+        return workloads

@@ -212,18 +212,20 @@ class DnsServers(CommandFact[DnsQueries | None]):
         return request_script(_LABELED, seconds=TIMEOUT_SECONDS)
 
     def value(self, output: bytes) -> DnsQueries | None:
-        found = all_items(output)
+        objects = all_items(output)
         services = {
             item["metadata"]["name"]: IPv4Address(address)
-            for item in found
+            for item in objects
             for address in item.get("spec", {}).get("clusterIPs", ())
             if "." in address
         }
-        for item in (item for item in found if item.get("addressType") == "IPv4"):
+        for item in (item for item in objects if item.get("addressType") == "IPv4"):
             service = services.get(item["metadata"]["labels"].get("kubernetes.io/service-name"))
             ports = [port["port"] for port in item.get("ports") or () if port["protocol"] == "UDP"]
             ready = [endpoint for endpoint in item.get("endpoints") or () if endpoint["conditions"].get("ready")]
             if service and ports and ready:
-                pods = tuple((IPv4Address(one["addresses"][0]), one.get("nodeName", "")) for one in ready)
+                pods = tuple(
+                    (IPv4Address(endpoint["addresses"][0]), endpoint.get("nodeName", "")) for endpoint in ready
+                )
                 return DnsQueries(self.name, service, ports[0], pods)
         return None

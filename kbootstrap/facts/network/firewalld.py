@@ -37,14 +37,14 @@ class FirewalldObjects(CommandFact[Mapping[str, Settings] | None]):
     def value(self, output: bytes) -> Mapping[str, Settings] | None:
         if not output:
             return None
-        found = {}
+        sections = {}
         for name, body in re.findall(r"^(\S+).*\n((?:[ \t].*\n)+)", output.decode(errors="replace"), re.MULTILINE):
             rows = re.findall(r"^  ([^:\n]+):(.*)\n((?:\t.*\n)*)", body, re.MULTILINE)
             values = {
                 key: frozenset((*words.split(), *map(str.strip, lines.splitlines()))) for key, words, lines in rows
             }
-            found[name] = {key: value for key, value in values.items() if value}
-        return found
+            sections[name] = {key: value for key, value in values.items() if value}
+        return sections
 
 
 ZONES, POLICIES = FirewalldObjects("zones"), FirewalldObjects("policies")
@@ -157,7 +157,7 @@ def _rich_rule(text: str, files: Definitions) -> Iterator[tuple[int, bool, str, 
     rules: Iterable[Rule] = [Rule(accepts)]
     if element := re.search(r' (port|protocol|service) ((?:\w+=".*?" ?)+)', text):
         rules = _accepted([(element[1], dict(re.findall(r'(\w+)="(.*?)"', element[2])))], files)
-    priority = int(found[1]) if (found := re.search(r' priority="(-?\d+)"', text)) else 0
+    priority = int(match[1]) if (match := re.search(r' priority="(-?\d+)"', text)) else 0
     yield priority, accepts, text, [replace(rule, accepts=accepts, source=source or ANYWHERE) for rule in rules]
 
 

@@ -42,7 +42,9 @@ class ManifestReachable(Fact[bool]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        arguments = (shlex.join((one.url, one.proxy, "--no-insecure" if one.verify else "--insecure")) for one in facts)
+        arguments = (
+            shlex.join((fact.url, fact.proxy, "--no-insecure" if fact.verify else "--insecure")) for fact in facts
+        )
         tests = (f"(responds {words} && echo {number}) </dev/null &" for number, words in enumerate(arguments))
         return "\n".join((_RESPONDS, *tests, "wait"))
 

@@ -37,4 +37,4 @@ while [ "$n" -lt {SAMPLES} ]; do
 done"""
 
     def value(self, output: bytes) -> tuple[float, ...]:
-        return tuple(sorted(float(found) for found in _SECONDS.findall(output.decode(errors="replace"))))
+        return tuple(sorted(float(seconds) for seconds in _SECONDS.findall(output.decode(errors="replace"))))

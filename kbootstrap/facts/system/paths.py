@@ -66,14 +66,14 @@ class PathState(Fact[PathStat]):
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, PathStat]:
-        found: dict[str, PathStat] = {}
+        stats: dict[str, PathStat] = {}
         if output:
             with tarfile.open(fileobj=io.BytesIO(output), ignore_zeros=True) as archive:
                 for member in archive:
                     path, stat = "/" + member.name.strip("/"), _stat(archive, member)
-                    link = found.get(path)
-                    found[path] = replace(link, content=stat.content, destination=stat) if link else stat
-        return {fact: found.get(str(fact.path), ABSENT) for fact in facts}
+                    link = stats.get(path)
+                    stats[path] = replace(link, content=stat.content, destination=stat) if link else stat
+        return {fact: stats.get(str(fact.path), ABSENT) for fact in facts}
 
 
 def _stat(archive: tarfile.TarFile, member: tarfile.TarInfo) -> PathStat:

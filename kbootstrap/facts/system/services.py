@@ -36,13 +36,13 @@ class RunningServices(CommandFact[tuple[Service, ...]]):
     def value(self, output: bytes) -> tuple[Service, ...]:
         shown, _, stamps = output.decode(errors="replace").partition("\nstamps\n")
         started = set(stamps.split())
-        found = []
+        services = []
         for properties in parse_properties(shown):
             unit = properties.pop("Id", "")
             if properties.pop("ActiveState", "") in ("active", "activating", "reloading"):
                 ours = unit in started or any(_MARKER in text for text in properties.values())
-                found.append(Service(unit, ours))
-        return tuple(found)
+                services.append(Service(unit, ours))
+        return tuple(services)
 
 
 @dataclass(frozen=True, slots=True)

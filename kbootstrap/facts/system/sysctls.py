@@ -30,8 +30,8 @@ class SysctlValue(Fact[str | None]):
 
 def _value(prefix: str, lines: Sequence[str]) -> str | None:
     """Return the content of a parameter's file; None if it is missing or empty."""
-    found = [line.removeprefix(prefix) for line in lines if line.startswith(prefix)]
-    return normalize_value(" ".join(found)) if found else None
+    values = [line.removeprefix(prefix) for line in lines if line.startswith(prefix)]
+    return normalize_value(" ".join(values)) if values else None
 
 
 @dataclass(frozen=True, slots=True)

@@ -77,28 +77,28 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 def preflight_findings(cluster: Cluster, gathered: Mapping[str, InitialFacts]) -> list[Problem]:
     """Return the findings of all hosts, in inventory order."""
     facts = {host.name: gathered[host.name].facts for host in cluster.hosts if host.name in gathered}
-    found = [
+    findings = [
         finding
-        for name, seen in facts.items()
+        for name, host_facts in facts.items()
         for check in HOST_CHECKS
-        for finding in check(cluster, cluster.host(name), seen)
+        for finding in check(cluster, cluster.host(name), host_facts)
     ]
-    found += check_uniqueness(cluster, facts)
-    found += check_reserved_addresses(cluster, facts)
-    found += check_clocks(
+    findings += check_uniqueness(cluster, facts)
+    findings += check_reserved_addresses(cluster, facts)
+    findings += check_clocks(
         cluster, {name: Clock(gathered[name].clock_offset, gathered[name].clock_error) for name in facts}
     )
     order = {name: number for number, name in enumerate(facts)}
-    return sorted(found, key=lambda finding: order[finding.where])
+    return sorted(findings, key=lambda finding: order[finding.where])
 
 
 def require_preflight(cluster: Cluster, gathered: Mapping[str, InitialFacts], emit: Sink) -> None:
     """Raise PreflightFailed with all blocking findings, if any. Emit the other findings as warnings."""
-    found = preflight_findings(cluster, gathered)
-    for finding in found:
+    findings = preflight_findings(cluster, gathered)
+    for finding in findings:
         if finding.warning:
             emit(Note(finding.text, level="warning"))
-    problems = [finding for finding in found if finding.fatal]
+    problems = [finding for finding in findings if finding.fatal]
     if problems:
         raise PreflightFailed(
             "the hosts failed the preflight checks",

@@ -50,9 +50,9 @@ def lost_datagrams(cluster: Cluster, connections: Mapping[str, Connection]) -> I
         missed_by_host: dict[str, list[str]] = {}
         for group in groups([host for host in traffic.hosts if host.name in connections]):
             received = _exchange(traffic, group, connections)
-            listening = [(host, found) for host in group if (found := received[host.name]) is not None]
-            for host, found in listening:
-                missed = [peer.name for peer, _ in listening if peer != host and peer.address not in found]
+            listening = [(host, senders) for host in group if (senders := received[host.name]) is not None]
+            for host, senders in listening:
+                missed = [peer.name for peer, _ in listening if peer != host and peer.address not in senders]
                 missed_by_host.setdefault(host.name, []).extend(missed)
         for name, peers in missed_by_host.items():
             if peers:

@@ -54,7 +54,7 @@ def _support(host: Host, identity: HostIdentity) -> Iterator[Problem]:
     distro = distro_of(identity)
     os = f"{identity.os or 'an unknown system'} {identity.os_version}".strip()
     if distro.takes_debs and "apt-get" in identity.missing_tools:
-        hint = f"kbootstrap supports {'; '.join(one.supported for one in DISTROS)}: install one of them"
+        hint = f"kbootstrap supports {'; '.join(family.supported for family in DISTROS)}: install one of them"
         yield Problem.of(host.name, "system-unsupported", f"runs {os}, which has no apt", hint)
     elif identity.os not in distro.oldest or release_number(identity.os_version) < distro.oldest[identity.os]:
         hint = f"use {distro.supported}"

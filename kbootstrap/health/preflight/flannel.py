@@ -19,10 +19,10 @@ def check_flannel(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Proble
     if mtu and own and mtu > own.mtu:
         message = f"flannel.mtu is {mtu}, but {own.name} has an MTU of {own.mtu}"
         yield Problem.of(host.name, "network-mtu", message, f"set flannel.mtu to {own.mtu} or less, or remove it")
-    if settings.flannel.backend != "wireguard" or any(one.name in WIREGUARD_LINKS for one in identity.interfaces):
+    if settings.flannel.backend != "wireguard" or any(link.name in WIREGUARD_LINKS for link in identity.interfaces):
         return
     # The check of all ports skips sockets of the kernel, since flannel's own have no process either.
-    taken = {one.port for one in facts[Listeners()] if (one.protocol, one.pid) == ("udp", 0)}
+    taken = {listener.port for listener in facts[Listeners()] if (listener.protocol, listener.pid) == ("udp", 0)}
     for port in taken.intersection(settings.flannel.wireguard_ports[: len(settings.network.pod_cidrs)]):
         message = f"udp port {port}, needed for flannel's WireGuard, is in use by another tunnel"
         yield Problem.of(host.name, "services-port-taken", message, "choose another: flannel: {wireguard_port: …}")

@@ -49,9 +49,9 @@ def _address_problems(cluster: Cluster, host: Host, identity: HostIdentity) -> I
     if own is None:  # `check_network` reports it
         return
     if host.address6 not in {address.ip for address in own.addresses6}:
-        found = ", ".join(str(address.ip) for address in own.addresses6) or "none"
+        addresses = ", ".join(str(address.ip) for address in own.addresses6) or "none"
         yield (
-            f"does not have its address {host.address6} on {own.name}, beside {host.address}; IPv6 there: {found}",
+            f"does not have its address {host.address6} on {own.name}, beside {host.address}; IPv6 there: {addresses}",
             "correct `address`, or configure the address on that interface",
         )
         return

@@ -126,18 +126,18 @@ def _shadowed_routes(cluster: Cluster, host: Host, identity: HostIdentity, *, ne
 
 
 def _addresses(identity: HostIdentity) -> str:
-    found = [
+    addresses = [
         f"{address.ip} ({interface.name})"
         for interface in identity.interfaces
         for address in interface.addresses
         if not address.ip.is_loopback
     ]
-    return ", ".join(found) or "none"
+    return ", ".join(addresses) or "none"
 
 
 def check_uniqueness(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[Problem]:
     """Check that every VIP is free or held by the cluster, and that machine IDs and hostnames are unique."""
-    identities = {name: seen[Identity()] for name, seen in facts.items()}
+    identities = {name: host_facts[Identity()] for name, host_facts in facts.items()}
     yield from _foreign_vip(cluster, facts, identities)
     yield from _duplicates(
         {name: identity.machine_id for name, identity in identities.items()},
@@ -187,8 +187,8 @@ def check_reserved_addresses(cluster: Cluster, facts: Mapping[str, Facts]) -> It
     """Warn once for each subnet. Only the hosts know their prefix lengths; `validate` has to guess."""
     subnets = {
         address.network: name
-        for name, seen in reversed([*facts.items()])
-        for interface in seen[Identity()].interfaces
+        for name, host_facts in reversed([*facts.items()])
+        for interface in host_facts[Identity()].interfaces
         for address in interface.addresses
     }
     owners = {AddressRange(vip, vip): "the VIP" for vip in cluster.vips}
@@ -196,8 +196,10 @@ def check_reserved_addresses(cluster: Cluster, facts: Mapping[str, Facts]) -> It
         owners |= dict.fromkeys(pool.ranges if pool.protocol == "layer2" else (), f"the pool {name}")
     for subnet, host in subnets.items():
         for span, owner in owners.items():
-            if found := span.reserved_in(subnet):
-                yield Problem.of(host, "network-reserved-address", f"{owner} has {found[0]}", found[1], warning=True)
+            if reserved := span.reserved_in(subnet):
+                yield Problem.of(
+                    host, "network-reserved-address", f"{owner} has {reserved[0]}", reserved[1], warning=True
+                )
 
 
 def check_dns(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:

@@ -33,12 +33,12 @@ MAX_LISTED = 5
 
 def peer_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_peers` needs."""
-    found: list[Fact[Any]] = [_ports(cluster, host), MtuProbe(_pinged(cluster, host))]
+    facts: list[Fact[Any]] = [_ports(cluster, host), MtuProbe(_pinged(cluster, host))]
     if host.is_etcd:
-        found.append(SyncLatency(disks.ETCD.location(cluster, host)))
+        facts.append(SyncLatency(disks.ETCD.location(cluster, host)))
     if host in cluster.vip_hosts:
-        found.append(VrrpAdverts(host.address))
-    return [*found, *_name_guards(cluster, host).values()]
+        facts.append(VrrpAdverts(host.address))
+    return [*facts, *_name_guards(cluster, host).values()]
 
 
 def check_peers(cluster: Cluster, host: Host, facts: Facts, closed: Collection[str] = ()) -> Iterator[Problem]:

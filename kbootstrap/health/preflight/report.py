@@ -102,15 +102,15 @@ def host_reports(
     more: Sequence[Problem] = (),
 ) -> tuple[HostReport, ...]:
     """Return each host with its findings, including `more`. `failures` are the hosts that could not be read."""
-    found = [*preflight_findings(cluster, gathered), *unusable_keys(cluster, gathered), *more]
+    findings = [*preflight_findings(cluster, gathered), *unusable_keys(cluster, gathered), *more]
     closed = _yet_to_open(cluster, gathered)
     for name, initial in gathered.items():
-        found += check_peers(cluster, cluster.host(name), initial.facts, closed)
+        findings += check_peers(cluster, cluster.host(name), initial.facts, closed)
     for name, failure in failures.items():
         output = "; ".join((failure.output or "").split("\n")[-SHOWN_LINES:])
         message = f"{failure.message}: {output}" if output else failure.message
-        found.append(Problem.of(name, "access-failed", message, failure.hint or "log in manually, then try again"))
-    by_host = grouped(found, lambda finding: finding.where)
+        findings.append(Problem.of(name, "access-failed", message, failure.hint or "log in manually, then try again"))
+    by_host = grouped(findings, lambda finding: finding.where)
     return tuple(
         HostReport(
             host.name,

@@ -10,7 +10,9 @@ from kbootstrap.model.sections.settings import Settings
 
 def diagnose_issuers(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report each issuer whose discovery document a control-plane host cannot fetch, or that has another URL."""
-    failures = ((name, host, why) for host, one in status.host_runtimes.items() for name, why in one.issuers.items())
+    failures = (
+        (name, host, why) for host, runtime in status.host_runtimes.items() for name, why in runtime.issuers.items()
+    )
     for name, same in grouped(failures, lambda failure: failure[0]).items():
         url, hosts = settings.authentication.issuers[name].url, ", ".join(host for _, host, _ in same)
         yield Problem.of(

@@ -54,18 +54,18 @@ _REVERT = Advice("{} reverts changes to its objects; otherwise: ", "up")
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
     """All problems, most important first. Empty for a healthy cluster."""
     outdated = [problem for problem in status.inventory_problems if problem.fatal]
-    found = [
+    problems = [
         *failures(status, settings),
         *diagnose_fencing(status, settings),
         *_collect(_MAINTENANCE, status, settings),
     ]
-    found = causes_first(status, found)
-    return with_operations(status, [*outdated, *(_older_version(status) if found else ()), *found])
+    problems = causes_first(status, problems)
+    return with_operations(status, [*outdated, *(_older_version(status) if problems else ()), *problems])
 
 
 def _older_version(status: Status) -> Iterator[Problem]:
     """Report an inventory from before the last upgrade. Alone it harms nothing, but repairs are refused with it."""
-    installed = {version for one in status.host_runtimes.values() for version in one.versions}
+    installed = {version for runtime in status.host_runtimes.values() for version in runtime.versions}
     if installed and (wanted := Version.parse(status.version)) < min(installed) and not status.unfinished:
         kubelets = kubelet_versions(status.api.nodes if status.api else ())
         try:
@@ -101,15 +101,15 @@ def etcd_problems(status: Status, settings: Settings) -> list[Problem]:
     down = {host for host, member in status.members.items() if member is None}
     of_hosts = (*_collect((_unreachable, stopped_units), status, settings), *_in_maintenance(status))
     causes = [problem for problem in of_hosts if problem.where in down]
-    expired = [one for one in _collect((_certificates,), status, settings) if is_expiry(status, one)]
+    expired = [problem for problem in _collect((_certificates,), status, settings) if is_expiry(status, problem)]
     own = _collect((diagnose_etcd, failed_defrags), status, settings)
-    return causes_first(status, [*(one for one in expired if one.where in status.members), *own, *causes])
+    return causes_first(status, [*(problem for problem in expired if problem.where in status.members), *own, *causes])
 
 
 def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[Problem]:
     """Return the sources' problems, except those of hosts in maintenance, where anything may be stopped."""
-    found = (problem for source in sources for problem in source(status, settings))
-    return [with_working_advice(one, status) for one in found if one.where not in status.maintenance]
+    problems = (problem for source in sources for problem in source(status, settings))
+    return [with_working_advice(problem, status) for problem in problems if problem.where not in status.maintenance]
 
 
 def _in_maintenance(status: Status) -> Iterator[Problem]:
@@ -126,8 +126,10 @@ def _mixed_versions(status: Status, _: Settings) -> Iterator[Problem]:
     """Report a control plane with several versions, and nodes that a finished upgrade has skipped."""
     if status.lock:
         return
-    is_upgrading = any(one.kind == Kind.UPGRADE for one in status.unfinished)
-    installed = sorted((version, host) for host, one in status.host_runtimes.items() for version in one.versions)
+    is_upgrading = any(operation.kind == Kind.UPGRADE for operation in status.unfinished)
+    installed = sorted(
+        (version, host) for host, runtime in status.host_runtimes.items() for version in runtime.versions
+    )
     if len(hosts := grouped(installed, itemgetter(0))) > 1:
         what = "; ".join(f"{version} on {named(host for _, host in same)}" for version, same in hosts.items())
         finish = Advice("{} brings all to one version", f"upgrade --to {max(hosts)}")
@@ -173,12 +175,12 @@ def _endpoint(status: Status, _: Settings) -> Iterator[Problem]:
 
 
 def _endpoint6(status: Status, settings: Settings) -> Iterator[Problem]:
-    for host, found in status.host_runtimes.items():
-        if found.endpoint6 and not found.endpoint6.ok:
+    for host, runtime in status.host_runtimes.items():
+        if runtime.endpoint6 and not runtime.endpoint6.ok:
             yield Problem.of(
                 host,
                 "endpoint-ipv6-unreachable",
-                f"cannot reach the API at its IPv6 VIP: {describe_response(found.endpoint6)}",
+                f"cannot reach the API at its IPv6 VIP: {describe_response(runtime.endpoint6)}",
                 Advice(
                     f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {', '.join(status.vip_holders)};"
                     " {} checks the hosts' IPv6 addresses",

@@ -70,12 +70,12 @@ def replacement_advice(status: Status, host: str) -> str:
 
 def _without_etcd(status: Status) -> str:
     """Return the advice if etcd is installed on none of its reachable hosts, so that there is nothing to recover."""
-    missing = [one for one in status.stopped if one.state == "not installed"]
-    bare = {one.host for one in missing if one.unit == etcd.UNIT}
+    missing = [unit for unit in status.stopped if unit.state == "not installed"]
+    bare = {unit.host for unit in missing if unit.unit == etcd.UNIT}
     if not status.layout.supports("up") or not bare or bare != status.members.keys() - status.unreachable.keys():
         return ""
     machines = "with a freshly installed machine for each lost host, " if status.unreachable else ""
-    is_new = {one.host for one in missing} == {*status.hosts_read}
+    is_new = {unit.host for unit in missing} == {*status.hosts_read}
     return machines + (Advice("{} installs a new cluster; or ", "up") if is_new else "") + RESTORE
 
 
@@ -92,15 +92,17 @@ def lost_hosts_advice(status: Status) -> str:
     if {*lost} & {*status.non_members}:  # a recovery has left them out, and etcd has a leader
         text = f"provide a freshly installed machine for {', '.join(lost)}, then run {{}}"
         return Advice(text, ("node", "replace", *lost))
-    reachable = [one for host, one in status.members.items() if host not in (*status.unreachable, *status.non_members)]
+    reachable = [
+        member for host, member in status.members.items() if host not in (*status.unreachable, *status.non_members)
+    ]
     needed = quorum(len(status.members.keys() - status.non_members))
-    others_are_down = sum(one is not None for one in reachable) < needed <= len(reachable)
+    others_are_down = sum(member is not None for member in reachable) < needed <= len(reachable)
     return _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.if_lost
 
 
 def _start_members(status: Status) -> str:
     """Return the start of the advice for a lost quorum: members that were only stopped need no recovery."""
-    stopped = [one.host for one in status.stopped if one.unit == etcd.UNIT and one.state.startswith("inactive")]
+    stopped = [unit.host for unit in status.stopped if unit.unit == etcd.UNIT and unit.state.startswith("inactive")]
     stopped = [host for host in stopped if host not in status.leaving]  # their members were removed first
     drained = [host for host in stopped if host in status.maintenance]
     limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
@@ -114,7 +116,7 @@ def _start_members(status: Status) -> str:
 
 def _split(status: Status) -> Iterator[Problem]:
     """Report leaders with the same ID, which `etcdutl snapshot restore` without `--initial-cluster` gives each host."""
-    leaders = {host: one for host, one in status.intact_members.items() if one.leader == one.member}
+    leaders = {host: member for host, member in status.intact_members.items() if member.leader == member.member}
     for hosts in grouped(leaders, lambda host: leaders[host].member).values():
         if hosts[1:]:
             what = f"the members on {named(hosts)} are separate clusters, whose data diverges with every write"
@@ -190,7 +192,7 @@ def _reconnect_advice(status: Status) -> str:
     A leader sends nothing to a member that is missing from its Raft configuration, whatever `member list` shows. See
     `etcd.SNAPSHOT_ENTRIES` for how that happens.
     """
-    leader = next((host for host, one in status.members.items() if one and one.leader == one.member), None)
+    leader = next((host for host, member in status.members.items() if member and member.leader == member.member), None)
     if leader is None:
         return _OPEN_PEER_PORT
     return Advice(

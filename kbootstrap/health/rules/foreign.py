@@ -101,9 +101,11 @@ def unready_daemon_sets(status: Status, _: Settings) -> Iterator[Problem]:
 
 def foreign_expiries(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
     """Warn of certificates that the other tool must renew soon."""
-    soon = {host: one for host, one in checks.expiries.items() if one.not_after - status.seen_at < EXPIRY_WARNING}
+    soon = {
+        host: expiry for host, expiry in checks.expiries.items() if expiry.not_after - status.seen_at < EXPIRY_WARNING
+    }
     if soon:
-        first = min(soon.values(), key=lambda one: one.not_after)
+        first = min(soon.values(), key=lambda expiry: expiry.not_after)
         what = f"{first.path} is valid until {first.not_after:%Y-%m-%d}, and is not renewed by Kubernetes"
         advice = status.layout.renewal_advice(first.path) or ""
         yield Problem.of(f"certificates of {named(soon)}", "certificate-expiring", what, advice)
@@ -111,8 +113,8 @@ def foreign_expiries(status: Status, checks: ForeignChecks) -> Iterator[Problem]
 
 def _design_flaws(checks: ForeignChecks) -> Iterator[Problem]:
     """Warn of each broken rule for new clusters once, however many hosts or ports it applies to."""
-    for same in grouped(checks.flaws, lambda one: one.hint or one.message).values():
-        first = max(same, key=lambda one: one.fatal)
+    for same in grouped(checks.flaws, lambda flaw: flaw.hint or flaw.message).values():
+        first = max(same, key=lambda flaw: flaw.fatal)
         what = first.message + (f" (and {len(same) - 1} more)" if same[1:] else "")
         advice = f"in the cluster first, then in the inventory: {first.hint or 'correct it'}"
         needed = "; it cannot be adopted otherwise" if first.fatal else ""

@@ -191,7 +191,9 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
                 what,
                 status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent,
             )
-    if any(one.rcode not in (None, NOERROR) for responses in status.dns_responses.values() for one in responses):
+    if any(
+        response.rcode not in (None, NOERROR) for responses in status.dns_responses.values() for response in responses
+    ):
         what = f"cannot resolve {api_service_name(settings.network.domain)}"
         yield Problem.of(
             "CoreDNS",
@@ -200,7 +202,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
             Advice("{} restores its configuration; its pods reload it within 2 min", "up"),
         )
     else:
-        yield from stale_pods(one for host in status.host_runtimes.values() for one in host.newest_service)
+        yield from stale_pods(response for host in status.host_runtimes.values() for response in host.newest_service)
 
 
 def _is_lost(response: DnsResponse) -> bool:

@@ -18,7 +18,9 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
     """Return the unfinished operations, newest first, and then the problems, with advice that is admitted now."""
     if not status.unfinished:
         return [*problems]
-    problems = [one for one in problems if one.where not in status.leaving or one.where in status.unreachable]
+    problems = [
+        problem for problem in problems if problem.where not in status.leaving or problem.where in status.unreachable
+    ]
     first = next(_prerequisites(status, problems), None)
     if first is None:
         advice: str = way_on(status.unfinished)
@@ -28,31 +30,31 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
         advice = first + "; then " + way_on(status.unfinished)
     stopped = () if status.lock else reversed(status.unfinished)
     return [
-        *(Problem.of("runs", "operation-unfinished", one.description, advice) for one in stopped),
-        *(one if _is_admitted(status, one) else _postponed(one) for one in problems),
+        *(Problem.of("runs", "operation-unfinished", operation.description, advice) for operation in stopped),
+        *(problem if _is_admitted(status, problem) else _postponed(problem) for problem in problems),
     ]
 
 
 def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]:
     """Yield the repairs without which the newest operation cannot be resumed, most urgent first."""
     newest = status.unfinished[-1]
-    for one in (*status.mismatches.values(), *status.inventory_problems):
-        if one.fatal and one.where not in newest.hosts and _is_admitted(status, one):
-            yield f"first see to {one.where}: " + (one.hint or "")
-    for one in problems:
-        if is_expiry(status, one) and one.commands and _is_admitted(status, one):
-            yield Advice("first replace the expired certificates: {}", one.commands[0])
-    yield from _for_lost_hosts(status, [one for one in problems if one.code == "host-unreachable"])
-    for one in problems:
-        request = request_of(one.commands[0]) if one.commands and _is_admitted(status, one) else None
+    for problem in (*status.mismatches.values(), *status.inventory_problems):
+        if problem.fatal and problem.where not in newest.hosts and _is_admitted(status, problem):
+            yield f"first see to {problem.where}: " + (problem.hint or "")
+    for problem in problems:
+        if is_expiry(status, problem) and problem.commands and _is_admitted(status, problem):
+            yield Advice("first replace the expired certificates: {}", problem.commands[0])
+    yield from _for_lost_hosts(status, [failure for failure in problems if failure.code == "host-unreachable"])
+    for problem in problems:
+        request = request_of(problem.commands[0]) if problem.commands and _is_admitted(status, problem) else None
         kind = request and request.kind
-        has_lost_data = one.code in _LOST_DATA and kind in DEPARTURES | RESTORES
-        is_stopped = one.code == "unit-stopped" and newest.kind in ROLLOUTS
+        has_lost_data = problem.code in _LOST_DATA and kind in DEPARTURES | RESTORES
+        is_stopped = problem.code == "unit-stopped" and newest.kind in ROLLOUTS
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
-            yield Advice(f"first repair {one.where}: {{}}", one.commands[0])
-    for one in problems:
-        if one.code == "host-drained" and _is_admitted(status, one):
-            yield from _for_drained_host(status, one)
+            yield Advice(f"first repair {problem.where}: {{}}", problem.commands[0])
+    for problem in problems:
+        if problem.code == "host-drained" and _is_admitted(status, problem):
+            yield from _for_drained_host(status, problem)
 
 
 def _for_drained_host(status: Status, drained: Problem) -> Iterator[str]:
@@ -74,7 +76,7 @@ def _needs_in_service(status: Status, host: str) -> bool:
 
 
 def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
-    newest, names = status.unfinished[-1], [one.where for one in unreachable]
+    newest, names = status.unfinished[-1], [problem.where for problem in unreachable]
     does_without = newest.kind in (*RESTORES, Kind.NODE_FENCE) or "--gone" in newest.arguments
     if not names or (does_without and {*names} <= {*newest.arguments}):
         return

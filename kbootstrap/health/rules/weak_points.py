@@ -19,14 +19,14 @@ def weak_points(status: Status, settings: Settings) -> list[Problem]:
     if (checks := status.foreign) is not None:
         expiries = foreign_expiries(status, checks)
         return [*expiries, *_backups(status, settings), *foreign_design(status, checks)]
-    warnings = (one for one in status.inventory_problems if one.warning)
+    warnings = (problem for problem in status.inventory_problems if problem.warning)
     return [*warnings, *past_hangs(status), *_local_dns(status), *unprotected(status, settings)]
 
 
 def unprotected(status: Status, settings: Settings) -> list[Problem]:
     """Return what one of kbootstrap's own clusters is not protected from: data loss, a host's failure, and expiry."""
-    found = (*_backups(status, settings), *_single_hosts(status), *_expiry(status, settings))
-    return [replace(one, warning=True) for one in found]
+    problems = (*_backups(status, settings), *_single_hosts(status), *_expiry(status, settings))
+    return [replace(problem, warning=True) for problem in problems]
 
 
 def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
@@ -38,7 +38,7 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
         return
     if point is None and not status.unreachable:
         yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
-    elif point and not any(one.rehearsed and one.rehearsed.ok for one in status.backups.backups):
+    elif point and not any(backup.rehearsed and backup.rehearsed.ok for backup in status.backups.backups):
         yield Problem.of(
             "backups", "backup-unrehearsed", "none was rehearsed", Advice("{}", "backup rehearse --identity backup.key")
         )
@@ -67,9 +67,11 @@ def _single_hosts(status: Status) -> Iterator[Problem]:
 
 def _expiry(status: Status, settings: Settings) -> Iterator[Problem]:
     lifetimes = settings.certificates
-    expiries = {host: one for host, one in status.certificates.items() if one and host not in status.renewal_timers}
+    expiries = {
+        host: expiry for host, expiry in status.certificates.items() if expiry and host not in status.renewal_timers
+    }
     if expiries and status.renewal is None:
-        first = min(one.not_after for one in expiries.values())
+        first = min(expiry.not_after for expiry in expiries.values())
         what = f"nothing renews those of {named(expiries)}; the first expires on {first:%Y-%m-%d}"
         enable = "" if lifetimes.auto_renew else "remove `certificates.auto_renew: false`; then "
         yield Problem.of("certificates", "renewal-disabled", what, enable + Advice("{} installs the timers", "up"))

@@ -36,15 +36,15 @@ def restorable_windows(
     chains: Mapping[str, Iterable[Segment]], snapshots: Mapping[str, Collection[BackupCopy]]
 ) -> tuple[Window, ...]:
     """Return the restorable periods, newest first. Both arguments are by location: a host or a target."""
-    found: list[Window] = []
+    windows: list[Window] = []
     for location, here in chains.items():
         for window in _merge(_windows(location, here, snapshots.get(location, ()))):
-            twin = next((other for other in found if _is_alike(other, window)), None)
+            twin = next((other for other in windows if _is_alike(other, window)), None)
             if twin is None:
-                found.append(window)
+                windows.append(window)
             else:
-                found[found.index(twin)] = _combine(twin, window)
-    return tuple(sorted(found, key=lambda window: window.until, reverse=True))
+                windows[windows.index(twin)] = _combine(twin, window)
+    return tuple(sorted(windows, key=lambda window: window.until, reverse=True))
 
 
 def _windows(location: str, chains: Iterable[Segment], snapshots: Collection[BackupCopy]) -> Iterator[Window]:
@@ -65,13 +65,13 @@ def _merge(windows: Iterable[Window]) -> list[Window]:
     return merged
 
 
-def _is_alike(one: Window, other: Window) -> bool:
-    return one.since == other.since and abs(one.until - other.until) <= _SAME
+def _is_alike(first: Window, other: Window) -> bool:
+    return first.since == other.since and abs(first.until - other.until) <= _SAME
 
 
-def _combine(one: Window, other: Window) -> Window:
+def _combine(first: Window, other: Window) -> Window:
     """The period that both have, at the locations of both."""
-    return replace(min(one, other, key=lambda window: window.until), locations=one.locations + other.locations)
+    return replace(min(first, other, key=lambda window: window.until), locations=first.locations + other.locations)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,11 +128,11 @@ class Overview:
     def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
         """The damaged copies, with their locations, that have no newer valid copy in the same location."""
         replaced: set[str] = set()
-        found = []
+        damaged = []
         for stored in self.backups:
-            found += [(stored, location) for location in stored.damaged if location not in replaced]
+            damaged += [(stored, location) for location in stored.damaged if location not in replaced]
             replaced.update(stored.valid)
-        return found
+        return damaged
 
     @property
     def overdue(self) -> bool:
@@ -144,7 +144,7 @@ class Overview:
 
 
 def summarize(
-    seen: Mapping[str, BackupListing],
+    listings: Mapping[str, BackupListing],
     refreshed: str | None,
     members: Iterable[MemberStatus | None],
     now: datetime,
@@ -154,36 +154,41 @@ def summarize(
     copies: dict[str, dict[str, BackupCopy]] = {}
     others: dict[str, dict[str, BackupCopy]] = {}
     owners = {recorded.owner for recorded in changes.values() if recorded.owner is not None}
-    for host, view in seen.items():
-        for location, found in view.locations.items():
+    for host, view in listings.items():
+        for location, listed in view.locations.items():
             if location == LOCAL or refreshed in (None, host):
-                for copy in found:
+                for copy in listed:
                     is_own = not owners or any(owns(owner, copy.cluster_uid) for owner in owners)
                     (copies if is_own else others).setdefault(copy.id, {})[host if location == LOCAL else location] = (
                         copy
                     )
     chains = {
-        host if location == LOCAL else location: found
+        host if location == LOCAL else location: segments
         for host, recorded in changes.items()
-        for location, found in recorded.chains.items()
+        for location, segments in recorded.chains.items()
         if location == LOCAL or refreshed == host  # a host's record of a target is only as new as its last listing
     }
-    snapshots = {location: [one[location] for one in copies.values() if location in one] for location in chains}
+    snapshots = {
+        location: [by_location[location] for by_location in copies.values() if location in by_location]
+        for location in chains
+    }
     return Overview(
         seen_at=now,
         backups=_newest_first(copies),
         other_clusters=_newest_first(others),
-        runs={host: view.last_run for host, view in seen.items() if view.last_run is not None},
-        next={host: view.next_run for host, view in seen.items()},
+        runs={host: view.last_run for host, view in listings.items() if view.last_run is not None},
+        next={host: view.next_run for host, view in listings.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
-        interval=max((view.max_interval for view in seen.values() if view.max_interval is not None), default=None),
+        interval=max((view.max_interval for view in listings.values() if view.max_interval is not None), default=None),
         windows=restorable_windows(chains, snapshots),
         recorders={host: recorded.recorder for host, recorded in changes.items() if recorded.recorder},
     )
 
 
 def _newest_first(copies: Mapping[str, Mapping[str, BackupCopy]]) -> tuple[StoredBackup, ...]:
-    return tuple(sorted(map(_merge_copies, copies.values()), key=lambda one: (one.created, one.id), reverse=True))
+    return tuple(
+        sorted(map(_merge_copies, copies.values()), key=lambda backup: (backup.created, backup.id), reverse=True)
+    )
 
 
 def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:

@@ -76,7 +76,7 @@ def ipvs_entries(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Forwardi
 
 def unused_by_directors(cluster: Cluster, forwarding: Sequence[Forwarding]) -> list[UnusedApiServer]:
     """The control-plane hosts whose proxies get no connections from one or more LVS load balancers."""
-    found = []
+    unused = []
     for host in cluster.control_planes:
         without = tuple(
             entry.host
@@ -85,5 +85,5 @@ def unused_by_directors(cluster: Cluster, forwarding: Sequence[Forwarding]) -> l
             and not any(s.weight for s in entry.server.servers if s.address.startswith(f"{host.address}:"))
         )
         if without:
-            found.append(UnusedApiServer(host.name, "out", "LVS gives its proxy no connections", without))
-    return found
+            unused.append(UnusedApiServer(host.name, "out", "LVS gives its proxy no connections", without))
+    return unused

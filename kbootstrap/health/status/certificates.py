@@ -98,10 +98,10 @@ def validate_certificates(
 
     checked = []
     for host, file in ((host, file) for host, held in files.items() for file in held):
-        found = parse_certificates(file.pem)[: 1 if file.path in _ISSUERS else None]  # without a server's chain
-        if not found and (file.pem or file.path in known):
+        certificates = parse_certificates(file.pem)[: 1 if file.path in _ISSUERS else None]  # without a server's chain
+        if not certificates and (file.pem or file.path in known):
             checked.append(CheckedCertificate(host, file.path, "", None, "", ("it cannot be read",)))
-        for number, details in enumerate(found):
+        for number, details in enumerate(certificates):
             left = days_left(details.not_after, now)
             expiry = "it has expired" if left < 0 else f"it has {left} days left"
             if is_premature(details.not_before, now):
@@ -116,8 +116,18 @@ def validate_certificates(
     for host, held in files.items():
         absent = credentials(cluster, cluster.host(host)) - {file.path for file in held}
         checked += [CheckedCertificate(host, path, "", None, "", ("it is missing or empty",)) for path in absent]
-    checked = [replace(one, other_advice=layout.renewal_advice(one.path)) for one in checked]
-    return tuple(sorted(checked, key=lambda one: (not one.faults, one.days_left or 0, one.path, one.host)))
+    checked = [replace(certificate, other_advice=layout.renewal_advice(certificate.path)) for certificate in checked]
+    return tuple(
+        sorted(
+            checked,
+            key=lambda certificate: (
+                not certificate.faults,
+                certificate.days_left or 0,
+                certificate.path,
+                certificate.host,
+            ),
+        )
+    )
 
 
 def unusable_credentials(cluster: Cluster, host: Host, files: Sequence[CertificateFile]) -> list[PurePosixPath]:
@@ -150,7 +160,7 @@ def _majority_cas(files: Mapping[str, Sequence[CertificateFile]]) -> dict[PurePo
     for file in (file for of_host in files.values() for file in of_host):
         if file.path in paths.CA_CERTIFICATES and parse_certificates(file.pem):
             held.setdefault(file.path, Counter())[file.pem] += 1
-    return {path: found.most_common(1)[0][0] for path, found in held.items()}
+    return {path: counts.most_common(1)[0][0] for path, counts in held.items()}
 
 
 def _issuer_faults(file: CertificateFile, cas: Mapping[PurePosixPath, bytes]) -> tuple[str, ...]:

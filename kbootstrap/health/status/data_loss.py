@@ -30,10 +30,12 @@ def emptied_members(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, K
     layout = layout_of(cluster)
     hosts = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
     members = {name: member for name, facts in hosts.items() if (member := facts[layout.etcd_status])}
-    backups = [one for facts in hosts.values() for one in facts.get(BACKUPS, BackupListing()).locations.get(LOCAL, ())]
+    backups = [
+        backup for facts in hosts.values() for backup in facts.get(BACKUPS, BackupListing()).locations.get(LOCAL, ())
+    ]
     emptied = {}
     for name, member in members.items():
-        listed = {one.id for one in hosts[name][layout.etcd_members]}
+        listed = {peer.id for peer in hosts[name][layout.etcd_members]}
         restore = read_record(hosts[name], IN_PROGRESS)
         goes_back = restore and (restore.undoing or not restore.survivor)
         if not member.leader or member.member not in listed or goes_back:
@@ -44,7 +46,7 @@ def emptied_members(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, K
             if other.member not in listed and (other.leader or other.cluster == member.cluster)
         )
         known = max((_last_recorded(member, backups, hosts[name]), *of_others))
-        if all(one.revision < known.revision for one in members.values() if one.member in listed):
+        if all(peer.revision < known.revision for peer in members.values() if peer.member in listed):
             emptied[name] = known
     return emptied
 
@@ -52,9 +54,9 @@ def emptied_members(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, K
 def _last_recorded(member: MemberStatus, backups: Collection[BackupCopy], facts: Facts) -> KnownRevision:
     """Return the revision of the last backup or restore. Backups of a restore that was undone do not count."""
     by_time = {
-        one.created: KnownRevision(one.revision, f"the backup {one.id}")
-        for one in backups
-        if one.revision < BUMP_REVISION or one.cluster_id == f"{member.cluster:x}"
+        backup.created: KnownRevision(backup.revision, f"the backup {backup.id}")
+        for backup in backups
+        if backup.revision < BUMP_REVISION or backup.cluster_id == f"{member.cluster:x}"
     }
     if restore := read_record(facts, DONE):
         by_time[datetime.fromisoformat(restore.began)] = KnownRevision(BUMP_REVISION, "the last restore")

@@ -112,17 +112,19 @@ def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignCheck
     layout = layout_of(cluster)
     control_planes = {host.name: facts[host.name] for host in cluster.control_planes if host.name in facts}
     expiries = {
-        name: [one for one in by_expiry(facts[layout.certificates]) if not one.path.is_relative_to(KUBELET_PKI)]
+        name: [
+            expiry for expiry in by_expiry(facts[layout.certificates]) if not expiry.path.is_relative_to(KUBELET_PKI)
+        ]
         for name, facts in facts.items()
     }
     daemon_sets = (facts[NetworkDaemonSets()] for facts in control_planes.values())
     members = (member for facts in facts.values() for member in facts.get(layout.etcd_members, ()))
     return ForeignChecks(
         tool=layout.tool,
-        daemon_sets=next((found for found in daemon_sets if found is not None), None),
+        daemon_sets=next((listing for listing in daemon_sets if listing is not None), None),
         endpoint_host=_endpoint_host(cluster, control_planes),
         unencrypted=tuple(name for name, facts in control_planes.items() if is_unencrypted(facts[_ENCRYPTION])),
-        expiries={name: found[0] for name, found in expiries.items() if found},
+        expiries={name: of_host[0] for name, of_host in expiries.items() if of_host},
         in_adoption=tuple(name for name, facts in facts.items() if facts[IN_ADOPTION]),
         dns=_dns_responses(cluster, facts),
         obstacles=[
@@ -158,5 +160,5 @@ def _endpoint_host(cluster: Cluster, control_planes: Mapping[str, Facts]) -> str
     if cluster.settings.endpoint.mode == "local":
         return None
     resolved = (facts[Addresses(cluster.endpoint_host)] for facts in control_planes.values())
-    addresses = {one for found in resolved for one in found if not is_loopback(one)} or {cluster.endpoint_host}
+    addresses = {ip for ips in resolved for ip in ips if not is_loopback(ip)} or {cluster.endpoint_host}
     return next((host.name for host in cluster.control_planes if {str(host.address)} == addresses), None)

@@ -49,7 +49,7 @@ def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Call
 
 def stale_pods(responses: Iterable[DnsResponse]) -> list[Problem]:
     """Report the DNS pods that answer a query for a new Service with an error."""
-    stale = sorted({one.node for one in responses if one.node and one.rcode not in (None, NOERROR)})
+    stale = sorted({response.node for response in responses if response.node and response.rcode not in (None, NOERROR)})
     what = f"its pods on {named(stale)} do not resolve a new Service"
     hint = f"kubectl -n kube-system rollout restart {DNS_WORKLOADS}; their logs show why they lost the API"
     return [Problem.of("CoreDNS", "dns-stale", what, hint)] if stale else []

@@ -144,7 +144,7 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
-            versions=frozenset(one.linked for one in facts.get(VERSIONS, {}).values()),
+            versions=frozenset(version.linked for version in facts.get(VERSIONS, {}).values()),
             hangs=facts[HANGS],
             lacks_python=not facts[AGENT_CAN_RUN],
             newest_service=facts.get(_newest_service(cluster), ()),

@@ -227,12 +227,12 @@ class Status:
     @property
     def intact_members(self) -> Mapping[str, MemberStatus]:
         """The etcd members that respond, except the emptied ones."""
-        return {host: one for host, one in self.members.items() if one and host not in self.emptied}
+        return {host: member for host, member in self.members.items() if member and host not in self.emptied}
 
     @property
     def has_quorum(self) -> bool:
         """Whether an intact etcd member has a leader."""
-        return any(one.leader for one in self.intact_members.values())
+        return any(member.leader for member in self.intact_members.values())
 
     @cached_property
     def _stopped_states(self) -> Mapping[tuple[str, str], str]:
@@ -241,7 +241,7 @@ class Status:
     @property
     def leaving(self) -> set[str]:
         """The hosts whose removal or replacement is unfinished."""
-        return {host for one in self.unfinished if one.kind in DEPARTURES for host in one.hosts}
+        return {host for operation in self.unfinished if operation.kind in DEPARTURES for host in operation.hosts}
 
     def is_removed_member(self, host: str) -> bool:
         """Whether a host's etcd is down, and has the data of a member that was removed."""
@@ -249,13 +249,13 @@ class Status:
 
     def has_damaged_files(self, host: str) -> bool:
         """Whether managed files of a host are known to have been changed or lost."""
-        found = self.host_runtimes.get(host)
-        return found is not None and bool(found.drifted or found.bad_credentials)
+        runtime = self.host_runtimes.get(host)
+        return runtime is not None and bool(runtime.drifted or runtime.bad_credentials)
 
     def is_crashing(self, host: str, unit: str) -> bool:
         """Whether systemd keeps restarting a unit."""
-        found = self.host_runtimes.get(host)
-        restarts = found.restarts.get(unit) if found else None
+        runtime = self.host_runtimes.get(host)
+        restarts = runtime.restarts.get(unit) if runtime else None
         state = self._stopped_states.get((host, unit), "")
         if restarts is None or state.startswith(("inactive", "not installed")):
             return False
@@ -278,10 +278,10 @@ def read_status(cluster: Cluster) -> Status:
     def facts_of(host: Host) -> Sequence[Fact[Any]]:
         return (*all_facts(cluster, host), *history_facts(host), *_reader(cluster).overview_facts(cluster, host))
 
-    found = gather_facts(cluster, facts_of, partial(further_facts, cluster))
-    status = build_full_status(cluster, found.seen, found.unread, datetime.now(UTC))
-    outdated = tuple(inventory_problems(cluster, found.seen))
-    return replace(status, identity=found.identity, mismatches=found.mismatches, inventory_problems=outdated)
+    gathered = gather_facts(cluster, facts_of, partial(further_facts, cluster))
+    status = build_full_status(cluster, gathered.seen, gathered.unread, datetime.now(UTC))
+    outdated = tuple(inventory_problems(cluster, gathered.seen))
+    return replace(status, identity=gathered.identity, mismatches=gathered.mismatches, inventory_problems=outdated)
 
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
@@ -361,23 +361,23 @@ def read_basic_status(
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
     layout = layout_of(cluster)
-    found: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, layout.certificates, _RENEWAL]
-    found += [_endpoint(cluster, host)] if _can_query_endpoint(cluster, host) else []
-    found += map(layout.state, expected_units(cluster, host))
-    found += [_TIMER_ERROR] if renewal.TIMER in expected_units(cluster, host) else []
-    found += balancing_facts(cluster, host)
-    found += [] if host.is_only_worker else [MAINTENANCE]
-    found += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
+    facts: list[Fact[Any]] = [Identity(), _JOURNAL, _LOCK, _DRILL, _REBOOT, layout.certificates, _RENEWAL]
+    facts += [_endpoint(cluster, host)] if _can_query_endpoint(cluster, host) else []
+    facts += map(layout.state, expected_units(cluster, host))
+    facts += [_TIMER_ERROR] if renewal.TIMER in expected_units(cluster, host) else []
+    facts += balancing_facts(cluster, host)
+    facts += [] if host.is_only_worker else [MAINTENANCE]
+    facts += [LastVolumeRun()] if backs_up_volumes(cluster, host) else []
     if host.is_control_plane:
-        found += [*_health_checks(cluster, host).values(), _NODES]
-        found += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
-        found += [_RELEASES] if cluster.settings.charts else []
+        facts += [*_health_checks(cluster, host).values(), _NODES]
+        facts += [_addon_pods(cluster)] if _addon_pods(cluster).workloads else []
+        facts += [_RELEASES] if cluster.settings.charts else []
     if host.is_etcd:
-        found += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
-        found += _reader(cluster).member_facts
-        found += [BACKUPS] if cluster.settings.backup.on else []
-        found += [CHANGES] if cluster.settings.backup.continuous else []
-    return found
+        facts += [layout.etcd_status, layout.etcd_members, _ETCD_DISK]
+        facts += _reader(cluster).member_facts
+        facts += [BACKUPS] if cluster.settings.backup.on else []
+        facts += [CHANGES] if cluster.settings.backup.continuous else []
+    return facts
 
 
 def _can_query_endpoint(cluster: Cluster, host: Host) -> bool:
@@ -391,7 +391,11 @@ def _endpoint(cluster: Cluster, host: Host) -> Health:
 
 
 def _health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
-    return {one.unit: one.health for one in daemons(cluster, host) if one.health and one.unit in CONTROL_PLANE_UNITS}
+    return {
+        daemon.unit: daemon.health
+        for daemon in daemons(cluster, host)
+        if daemon.health and daemon.unit in CONTROL_PLANE_UNITS
+    }
 
 
 def build_status(
@@ -405,7 +409,7 @@ def build_status(
     runs = merge_runs(entry for facts in facts.values() for entry in parse_entries(facts[_JOURNAL]))
     locks = [note[1] for facts in facts.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
     expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in facts.items()}
-    cas = [one for found in expiries.values() for one in found if one.path in CA_CERTIFICATES]
+    cas = [expiry for of_host in expiries.values() for expiry in of_host if expiry.path in CA_CERTIFICATES]
     renewals = [last for facts in facts.values() if (last := facts.get(_RENEWAL, None))]
     etcd_facts = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
     members = {name: facts[layout.etcd_status] for name, facts in etcd_facts.items()}
@@ -429,7 +433,7 @@ def build_status(
         endpoint=_endpoint_state(cluster, facts),
         vip=str(vip) if vip else None,
         vip_holders=_holders(cluster, facts, vip) if vip else (),
-        other_vips={str(one): _holders(cluster, facts, one) for one in cluster.with_vips6(cluster.vips) if one != vip},
+        other_vips={str(ip): _holders(cluster, facts, ip) for ip in cluster.with_vips6(cluster.vips) if ip != vip},
         unused_apiservers=(*unused_apiservers(cluster, facts), *unused_by_directors(cluster, forwarding)),
         forwarding=forwarding,
         members={host.name: members.get(host.name) for host in cluster.etcd_members},
@@ -447,23 +451,25 @@ def build_status(
         backups=replace(summarize(backups, None, members.values(), now, changes), volumes=volumes)
         if cluster.settings.backup.on
         else None,
-        certificates={name: next(iter(found), None) for name, found in expiries.items()},
-        due_certificates={name: due for name, found in expiries.items() if (due := _first_due(cluster, found, now))},
-        renewal=max(renewals, key=lambda one: one.at, default=None),
+        certificates={name: next(iter(of_host), None) for name, of_host in expiries.items()},
+        due_certificates={
+            name: due for name, of_host in expiries.items() if (due := _first_due(cluster, of_host, now))
+        },
+        renewal=max(renewals, key=lambda attempt: attempt.at, default=None),
         renewal_timers={
             name: facts[_TIMER_ERROR]
             for name, facts in facts.items()
             if _TIMER_ERROR in facts and facts[layout.state(renewal.TIMER)].loaded
         },
         control_planes=tuple(host.name for host in cluster.control_planes),
-        first_ca=min(cas, key=lambda one: one.not_after, default=None),
+        first_ca=min(cas, key=lambda ca: ca.not_after, default=None),
         drills={name: mark for name, facts in facts.items() if (mark := facts[_DRILL]) is not None},
         last_drills=newest_drills(runs),
         last_run=next(iter(runs[-1:]), None),
         pending_reboots=tuple(name for name, facts in facts.items() if facts[_REBOOT].run),
         lock=next(iter(locks), None),
         addons=_addons(cluster, facts),
-        claims=next((found for facts in facts.values() if (found := facts.get(_CLAIMS, None)) is not None), None),
+        claims=next((claims for facts in facts.values() if (claims := facts.get(_CLAIMS, None)) is not None), None),
         charts=_charts(cluster, facts),
         maintenance={host.name: drained[host.name] for host in cluster.hosts if host.name in drained},
         updates={name: facts[_UPDATES] for name, facts in facts.items() if _UPDATES in facts},
@@ -483,13 +489,15 @@ def _holders(cluster: Cluster, facts: Mapping[str, Facts], vip: IpAddress) -> tu
 
 def _first_due(cluster: Cluster, expiries: Sequence[Expiry], now: datetime) -> Expiry | None:
     due = (
-        one for one in expiries if needs_renewal(one.not_before, one.not_after, now, renew_before(cluster, one.path))
+        expiry
+        for expiry in expiries
+        if needs_renewal(expiry.not_before, expiry.not_after, now, renew_before(cluster, expiry.path))
     )
-    return min(due, key=lambda one: not is_premature(one.not_before, now), default=None)
+    return min(due, key=lambda expiry: not is_premature(expiry.not_before, now), default=None)
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadReplicas:
-    addons = (one.addon for one in enabled_addons(cluster.settings.addons))
+    addons = (entry.addon for entry in enabled_addons(cluster.settings.addons))
     return WorkloadReplicas(tuple(Workload(addon.namespace, name) for addon in addons for name in addon.ready))
 
 
@@ -497,16 +505,16 @@ def _addons(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, Replicas 
     wanted = _addon_pods(cluster)
     responses = (facts[host.name][wanted] for host in cluster.control_planes if host.name in facts)
     pods = next(filter(None, responses), {}) if wanted.workloads else {}
-    found: dict[str, Replicas | None] = {}
+    replicas: dict[str, Replicas | None] = {}
     for name, addon, *_ in enabled_addons(cluster.settings.addons):
         if addon.service is not None:
-            found[name] = _nodes_with(cluster, addon.service, facts)
+            replicas[name] = _nodes_with(cluster, addon.service, facts)
             continue
         counts = [pods.get(Workload(addon.namespace, workload)) for workload in addon.ready]
         present = [count for count in counts if count is not None]
         complete = len(present) == len(counts)
-        found[name] = Replicas(sum(c.wanted for c in present), sum(c.ready for c in present)) if complete else None
-    return found
+        replicas[name] = Replicas(sum(c.wanted for c in present), sum(c.ready for c in present)) if complete else None
+    return replicas
 
 
 def _nodes_with(cluster: Cluster, service: str, facts: Mapping[str, Facts]) -> Replicas:
@@ -516,11 +524,11 @@ def _nodes_with(cluster: Cluster, service: str, facts: Mapping[str, Facts]) -> R
 
 
 def _charts(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, str]:
-    listed = [found for facts in facts.values() if (found := facts.get(_RELEASES, None)) is not None]
+    listed = [releases for facts in facts.values() if (releases := facts.get(_RELEASES, None)) is not None]
     if not listed:
         return dict.fromkeys(cluster.settings.charts, UNKNOWN)
-    states = {key: one.status for key, one in latest_revisions(listed[0]).items()}
-    return {name: states.get(ReleaseKey(one.namespace, name), "") for name, one in cluster.settings.charts.items()}
+    states = {key: revision.status for key, revision in latest_revisions(listed[0]).items()}
+    return {name: states.get(ReleaseKey(chart.namespace, name), "") for name, chart in cluster.settings.charts.items()}
 
 
 def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str, ...]:

@@ -44,10 +44,10 @@ def kernel(base: Path) -> Path:
 
 
 def _boot_file(base: Path, pattern: str) -> Path:
-    found = sorted((base / "boot").glob(pattern))
-    if not found:
+    files = sorted((base / "boot").glob(pattern))
+    if not files:
         raise LabError(f"there is no {pattern} in {base}/boot", hint="remove that directory so that it is rebuilt")
-    return found[-1]
+    return files[-1]
 
 
 @dataclass(frozen=True, slots=True)

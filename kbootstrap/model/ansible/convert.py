@@ -69,9 +69,9 @@ def _with_load_balancers(hosts: list[Host], endpoint: Entry, state: ImportState)
 
     If there are both load balancers and a VIP, set the mode of `endpoint` to `external`.
     """
-    found = [host.name for host in hosts if host.is_load_balancer]
-    if found and "vip" in endpoint:
+    balancers = [host.name for host in hosts if host.is_load_balancer]
+    if balancers and "vip" in endpoint:
         endpoint["mode"] = "external"
         return hosts
-    state.notes.urgent.update(f"{name} is a load balancer without a virtual IP: left out" for name in found)
+    state.notes.urgent.update(f"{name} is a load balancer without a virtual IP: left out" for name in balancers)
     return [host for host in hosts if not host.is_load_balancer]

@@ -53,7 +53,7 @@ def reject_unicode_spaces(text: str, path: Path) -> None:
     if _is_yaml(text):
         return
     lines = text.splitlines()
-    plain = [_QUOTED.sub(lambda found: "x" * len(found[0]), line) for line in lines]
+    plain = [_QUOTED.sub(lambda match: "x" * len(match[0]), line) for line in lines]
     hints = enumerate(map(unicode_space_hint, range(1, len(plain) + 1), plain), 1)
     problems = [
         Problem("Ansible reads two words here as one", str(path), number, hint=hint) for number, hint in hints if hint

@@ -120,14 +120,14 @@ def host_names(names: Mapping[str, str]) -> dict[str, str]:
     """Derive a unique valid name from each host's name. A name keeps its domain, unless it is too long with it."""
     wanted = {host: _valid_name(name) for host, name in names.items()}
     used: set[str] = set()
-    found = {}
+    assigned = {}
     for host in sorted(names, key=lambda host: names[host] != wanted[host]):  # unchanged names take precedence
         label, number = wanted[host], 2
         while label in used:
             label, number = f"{_label(wanted[host][: MAX_NODE_NAME - 5])}-{number}", number + 1
         used.add(label)
-        found[host] = label
-    return {host: found[host] for host in names}
+        assigned[host] = label
+    return {host: assigned[host] for host in names}
 
 
 def _valid_name(name: str) -> str:

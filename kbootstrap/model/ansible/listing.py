@@ -31,15 +31,15 @@ class Listing:
 
     def hosts_of(self, *names: str) -> list[str]:
         """Return the hosts of these groups and of their child groups."""
-        found: dict[str, None] = {}
-        waiting, seen = [*reversed(names)], set()
+        hosts: dict[str, None] = {}
+        waiting, visited = [*reversed(names)], set()
         while waiting:
             name = waiting.pop()
-            if name in self.groups and name not in seen:
-                seen.add(name)
-                found |= dict.fromkeys(self.groups[name].hosts)
+            if name in self.groups and name not in visited:
+                visited.add(name)
+                hosts |= dict.fromkeys(self.groups[name].hosts)
                 waiting += reversed(self.groups[name].children)
-        return list(found)
+        return list(hosts)
 
     def hosts(self) -> list[str]:
         """Return all hosts, in group order."""

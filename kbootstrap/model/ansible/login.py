@@ -27,11 +27,11 @@ def import_login(variables: Variables, notes: Notes) -> Entry:
     entry: Entry = {}
     jump_key = None
     for name in _ARGUMENTS:
-        found = read_ssh_options(variables.text(name))
-        entry |= found.entry
-        jump_key = found.jump_key or jump_key
-        notes.urgent.update(f"{name}: {lost}" for lost in found.lost)
-        notes.others.update(f"{name}: {ignored} is not imported" for ignored in found.ignored)
+        options = read_ssh_options(variables.text(name))
+        entry |= options.entry
+        jump_key = options.jump_key or jump_key
+        notes.urgent.update(f"{name}: {lost}" for lost in options.lost)
+        notes.others.update(f"{name}: {ignored} is not imported" for ignored in options.ignored)
     entry |= {key: given for key, names in _LOGIN.items() if (given := variables.text(*names))}
     port = entry.get("port")
     if isinstance(port, str) and port.isdecimal():

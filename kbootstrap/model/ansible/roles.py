@@ -30,13 +30,13 @@ def members(pattern: str, listing: Listing) -> list[str]:
 
 def roles_of(listing: Listing) -> dict[str, list[str]]:
     """Return the roles that each host's Ansible groups imply, omitting hosts without a role."""
-    found = {
+    by_role = {
         role: set(next(filter(None, (members(pattern, listing) for pattern in patterns)), ()))
         for role, patterns in _GROUPS.items()
     }
-    if found["etcd"] == found["control-plane"]:
-        found["etcd"] = set()
-    roles = {host: [role for role, hosts in found.items() if host in hosts] for host in listing.hosts()}
+    if by_role["etcd"] == by_role["control-plane"]:
+        by_role["etcd"] = set()
+    roles = {host: [role for role, hosts in by_role.items() if host in hosts] for host in listing.hosts()}
     for host, own in roles.items():
         if len(own) > 1 and LOAD_BALANCER in own:  # kbootstrap's load balancers cannot have another role
             roles[host] = [role for role in own if role != LOAD_BALANCER]

@@ -29,16 +29,16 @@ class SshOptions:
 
 def read_ssh_options(text: str) -> SshOptions:
     """Parse arguments such as `-J admin@bastion -o StrictHostKeyChecking=no`."""
-    found = SshOptions()
+    result = SshOptions()
     try:
         settings, words = _parse(text)
     except (ValueError, GetoptError):
-        found.lost.append("the arguments cannot be parsed")
-        return found
+        result.lost.append("the arguments cannot be parsed")
+        return result
     for key, value in settings:
-        _import_option(key, value, found)
-    found.ignored += words
-    return found
+        _import_option(key, value, result)
+    result.ignored += words
+    return result
 
 
 def _parse(text: str) -> tuple[list[tuple[str, str]], list[str]]:
@@ -53,22 +53,22 @@ def _parse(text: str) -> tuple[list[tuple[str, str]], list[str]]:
     return list(settings.items()), words
 
 
-def _import_option(key: str, value: str, found: SshOptions) -> None:
+def _import_option(key: str, value: str, result: SshOptions) -> None:
     if key == "proxyjump":
-        found.entry["jump"] = [part.strip() for part in value.split(",")]
+        result.entry["jump"] = [part.strip() for part in value.split(",")]
     elif key == "proxycommand":
-        _import_proxy_command(value, found)
+        _import_proxy_command(value, result)
     elif key == "stricthostkeychecking":
-        found.entry["host_keys"] = "strict" if value.lower() in ("yes", "ask") else "accept-new"
+        result.entry["host_keys"] = "strict" if value.lower() in ("yes", "ask") else "accept-new"
     elif key == "userknownhostsfile" and value != "/dev/null":
-        found.entry["known_hosts"] = value
+        result.entry["known_hosts"] = value
     elif key in _KEYS:
-        found.entry[_KEYS[key]] = value
+        result.entry[_KEYS[key]] = value
     else:
-        found.ignored.append(key if key.startswith("-") else f"-o {key}")
+        result.ignored.append(key if key.startswith("-") else f"-o {key}")
 
 
-def _import_proxy_command(command: str, found: SshOptions) -> None:
+def _import_proxy_command(command: str, result: SshOptions) -> None:
     """Convert a ProxyCommand (`ssh -W %h:%p [user@]host` or its netcat form) to a jump host; report any other."""
     program, _, arguments = command.strip().partition(" ")
     try:
@@ -77,11 +77,11 @@ def _import_proxy_command(command: str, found: SshOptions) -> None:
         settings, words = [], []
     options = dict(settings)
     if PurePath(program).name != "ssh" or not words or not ("forward" in options or words[1:2] in (["nc"], ["netcat"])):
-        found.lost.append("its ProxyCommand is not a plain `ssh -W %h:%p [user@]host`: add ssh.jump")
+        result.lost.append("its ProxyCommand is not a plain `ssh -W %h:%p [user@]host`: add ssh.jump")
         return
     user, _, host = words[0].rpartition("@")
     user = options.get("user", user)
     port = f":{options['port']}" if "port" in options else ""
     before = options["proxyjump"].split(",") if "proxyjump" in options else []
-    found.entry["jump"] = [*before, f"{user}@{host}{port}" if user else f"{host}{port}"]
-    found.jump_key = options.get("identityfile")
+    result.entry["jump"] = [*before, f"{user}@{host}{port}" if user else f"{host}{port}"]
+    result.jump_key = options.get("identityfile")

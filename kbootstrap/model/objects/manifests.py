@@ -161,8 +161,8 @@ class ManifestReader:
     def _add(self, node: Node, file: str) -> None:
         """Validate a YAML node as a Kubernetes object and add it to `objects`; report errors and duplicates."""
         errors = [*_identity_errors(node), *_metadata_errors(child(node, "metadata"))]
-        for found in errors:
-            self._report(file, *found)
+        for error in errors:
+            self._report(file, *error)
         if errors or not isinstance(node, MapNode):
             return
         item = _object(node, str)

@@ -30,23 +30,23 @@ def violations(installed: Installed) -> list[str]:
     if not minors:
         return []
     lowest, highest = min(minors), max(minors)
-    found = []
+    problems = []
     if highest - lowest > MAX_APISERVER_SKEW:
-        found.append(f"apiservers are {highest - lowest} minor versions apart")
+        problems.append(f"apiservers are {highest - lowest} minor versions apart")
     for host, parts in installed.items():
         for name in (name for name in (*CONTROLLERS, *NODE_COMPONENTS) if name in parts):
             what = f"{name} {parts[name]} on {host}"
             lag = MAX_CONTROLLER_SKEW if name in CONTROLLERS else MAX_NODE_SKEW
             if parts[name].minor > lowest:
-                found.append(f"{what} is newer than an apiserver of minor version {lowest}")
+                problems.append(f"{what} is newer than an apiserver of minor version {lowest}")
             elif highest - parts[name].minor > lag:
-                found.append(f"{what} is more than {lag} minor{'s' if lag > 1 else ''} older than an apiserver")
-    return found
+                problems.append(f"{what} is more than {lag} minor{'s' if lag > 1 else ''} older than an apiserver")
+    return problems
 
 
 def with_version(installed: Installed, hosts: Iterable[str], parts: Collection[str], version: Version) -> Installed:
     """Return a copy of `installed` with the given components of the given hosts at `version`."""
-    after = {host: dict(found) for host, found in installed.items()}
+    after = {host: dict(versions) for host, versions in installed.items()}
     for host in hosts:
         after.setdefault(host, {}).update({part: version for part in parts if part in VERSIONED_COMPONENTS})
     return after

@@ -21,20 +21,20 @@ def render_reference() -> str:
     return _TITLE + "".join(_section(path, schema) for path, schema in _sections((), inventory_schema(), set()))
 
 
-def _sections(path: tuple[str, ...], schema: Schema, seen: set[str]) -> Iterator[tuple[str, Schema]]:
+def _sections(path: tuple[str, ...], schema: Schema, visited: set[str]) -> Iterator[tuple[str, Schema]]:
     """Yield the dotted path and schema of every mapping with fixed keys; nested ones only at their first location."""
     ref = schema.get("$ref", "")
     schema = resolve_ref(schema)
-    if schema.get("properties") and (len(path) <= 1 or ref not in seen):
-        seen.add(ref)
+    if schema.get("properties") and (len(path) <= 1 or ref not in visited):
+        visited.add(ref)
         yield ".".join(path), schema
         for key, inner in schema["properties"].items():
             if not is_override((*path, key)):
-                yield from _sections((*path, key), inner, seen)
+                yield from _sections((*path, key), inner, visited)
     for inner in value_schemas(schema):
-        yield from _sections((*path, "NAME"), inner, seen)
+        yield from _sections((*path, "NAME"), inner, visited)
     for option in schema.get("anyOf", ()):
-        yield from _sections(path, option, seen)
+        yield from _sections(path, option, visited)
 
 
 def _section(path: str, schema: Schema) -> str:

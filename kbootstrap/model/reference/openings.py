@@ -36,8 +36,14 @@ class Opening:
 
     def __lt__(self, other: Self) -> bool:
         own, theirs = (
-            (one.chain, one.protocol, one.ports, get_mixed_type_key(one.source), get_mixed_type_key(one.destination))
-            for one in (self, other)
+            (
+                rule.chain,
+                rule.protocol,
+                rule.ports,
+                get_mixed_type_key(rule.source),
+                get_mixed_type_key(rule.destination),
+            )
+            for rule in (self, other)
         )
         return own < theirs
 
@@ -48,14 +54,14 @@ class Opening:
 
 def parse_openings(text: str) -> set[Opening]:
     """Parse openings, one on each line as `str` writes them. Other lines are skipped."""
-    found = set()
+    openings = set()
     for match in filter(None, map(_TEXT.fullmatch, text.splitlines())):
         chain, source, destination, protocol, ports = match.groups("")
         try:
-            found.add(Opening(chain, protocol, ports, ip_network(source), ip_network(destination or ANYWHERE)))
+            openings.add(Opening(chain, protocol, ports, ip_network(source), ip_network(destination or ANYWHERE)))
         except ValueError:
             continue
-    return found
+    return openings
 
 
 def manages_firewall(cluster: Cluster, host: Host) -> bool:
@@ -65,19 +71,19 @@ def manages_firewall(cluster: Cluster, host: Host) -> bool:
 
 def host_openings(cluster: Cluster, host: Host, *, outside: bool = True) -> frozenset[Opening]:
     """Return what the host must accept from the cluster's hosts and pods and, with `outside`, from other clients."""
-    found: set[Opening] = set()
+    openings: set[Opening] = set()
     for protocol, ports, sources in _inbound(cluster, host):
         networks = [*_members(cluster, host, sources), *(_clients(cluster, host, sources) if outside else ())]
-        found.update(Opening(INPUT, protocol, ports, network) for network in networks)
+        openings.update(Opening(INPUT, protocol, ports, network) for network in networks)
     for pods in _pod_cidrs(cluster, host):
-        found.add(Opening(PODS, "", "", pods))
+        openings.add(Opening(PODS, "", "", pods))
         if not cluster.settings.is_tunnelled:
             nodes = _networks(cluster.nodes)
-            found.update(Opening(PODS, "", "", cidr, pods) for cidr in nodes if cidr.version == pods.version)
+            openings.update(Opening(PODS, "", "", cidr, pods) for cidr in nodes if cidr.version == pods.version)
         if cluster.settings.kube_proxy.mode == "ipvs":  # the addresses of Services are the host's own
             services = (*cluster.service_ranges, *cluster.settings.network.service_cidrs)
-            found.update(Opening(INPUT, "", "", pods, cidr) for cidr in services if cidr.version == pods.version)
-    return frozenset(one for one in found if one.source.version == 4 or uses_ipv6(cluster))
+            openings.update(Opening(INPUT, "", "", pods, cidr) for cidr in services if cidr.version == pods.version)
+    return frozenset(opening for opening in openings if opening.source.version == 4 or uses_ipv6(cluster))
 
 
 def uses_ipv6(cluster: Cluster) -> bool:

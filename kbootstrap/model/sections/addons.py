@@ -165,10 +165,10 @@ def _numbers(minor: str) -> tuple[int, int]:
 def known_addons() -> Mapping[str, Addon]:
     """Return the add-ons that ship with the package, by name."""
     files = sorted(directory(DIRECTORY).glob(f"*/{FILE}"))
-    found = (Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader)) for file in files)
+    addons = (Addon(name=file.parent.name, **yaml.load(file.read_bytes(), Loader=yaml.CSafeLoader)) for file in files)
     return {
         addon.name: addon.model_copy(update={"settings": addon.settings | _CHART_SETTINGS}) if addon.chart else addon
-        for addon in found
+        for addon in addons
     }
 
 

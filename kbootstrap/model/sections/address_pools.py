@@ -26,13 +26,13 @@ class AddressRange(NamedTuple):
             if not dash:
                 network = ip_network(first)
                 return cls(network[0], network[-1])
-            found = cls(ip_address(first.strip()), ip_address(last.strip()))
+            span = cls(ip_address(first.strip()), ip_address(last.strip()))
         except ValueError as error:
             reason = ": it has host bits set" if "host bits" in str(error) else ""
             raise InvalidValue(f"{text!r} is not an address range{reason}", _FORMS) from None
-        if found.first.version != found.last.version or int(found.first) > int(found.last):
+        if span.first.version != span.last.version or int(span.first) > int(span.last):
             raise InvalidValue(f"{text!r} does not go from a lower to a higher address of one IP family", _FORMS)
-        return found
+        return span
 
     def overlaps(self, other: "AddressRange") -> bool:
         """Whether the ranges have an address in common."""
@@ -42,12 +42,16 @@ class AddressRange(NamedTuple):
     def reserved_in(self, subnet: IPv4Network) -> tuple[str, str] | None:
         """Describe the subnet's network or broadcast address if the range has it, with a hint; otherwise None."""
         ends = {subnet[0]: "network", subnet[-1]: "broadcast"} if subnet.num_addresses > 2 else {}  # not /31 or /32
-        found = [f"the {kind} address {one}" for one, kind in ends.items() if self.overlaps(AddressRange(one, one))]
-        if not found:
+        reserved = [
+            f"the {kind} address {address}"
+            for address, kind in ends.items()
+            if self.overlaps(AddressRange(address, address))
+        ]
+        if not reserved:
             return None
         first, last = max(int(self.first), int(subnet[1])), min(int(self.last), int(subnet[-2]))
         hint = f"write {ip_address(first)}-{ip_address(last)}" if first <= last else "choose another address"
-        return f"{' and '.join(found)} of {subnet}, which clients cannot connect to", hint
+        return f"{' and '.join(reserved)} of {subnet}, which clients cannot connect to", hint
 
     def __str__(self) -> str:
         return f"{self.first}-{self.last}"

@@ -97,5 +97,8 @@ def _matches(name: str, subtrees: Sequence[x509.GeneralName]) -> list[bool]:
     except ValueError:
         domains = [subtree.value.lower() for subtree in subtrees if isinstance(subtree, x509.DNSName)]
         # A leading dot matches only subdomains.
-        return [name.lower() == one or not one or name.lower().endswith(f".{one.lstrip('.')}") for one in domains]
+        return [
+            name.lower() == domain or not domain or name.lower().endswith(f".{domain.lstrip('.')}")
+            for domain in domains
+        ]
     return [address in subtree.value for subtree in subtrees if isinstance(subtree.value, IPv4Network | IPv6Network)]

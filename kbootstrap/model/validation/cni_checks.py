@@ -59,7 +59,7 @@ def check_unallocated_cidrs(cluster: Cluster) -> Iterator[Problem]:
     where, hint = ("network", "allocate_node_cidrs"), "write your network plugin's address pool as network.pods"
     if settings.tenants:
         yield Problem.at(where, "the isolation of tenants needs the pod CIDR", hint)
-    if any(one.host.firewall == "manage" for one in cluster.all_settings):
+    if any(merged.host.firewall == "manage" for merged in cluster.all_settings):
         yield Problem.at(where, "a managed firewall needs the pod CIDR", hint)
     if settings.proxy.http or settings.proxy.https:
         yield Problem.at(where, "without the pod CIDR, requests to pods go through the proxy", hint, warning=True)

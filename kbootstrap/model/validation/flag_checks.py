@@ -202,13 +202,13 @@ def check_etcd(cluster: Cluster) -> Iterator[Problem]:
 
 def check_metrics(cluster: Cluster) -> Iterator[Problem]:
     """Warn about a daemon that no longer listens where kbootstrap checks its health or reads its metrics."""
-    for daemon, one in metrics_settings(cluster.settings).items():
-        if one.addresses.get(one.port, frozenset()).isdisjoint((LOCALHOST, ALL_ADDRESSES)):
-            message = f"kbootstrap's checks and monitoring reach {daemon} at {LOCALHOST}:{one.port}"
+    for daemon, metrics in metrics_settings(cluster.settings).items():
+        if metrics.addresses.get(metrics.port, frozenset()).isdisjoint((LOCALHOST, ALL_ADDRESSES)):
+            message = f"kbootstrap's checks and monitoring reach {daemon} at {LOCALHOST}:{metrics.port}"
             hint = (
                 f"keep that port, with the address {ALL_ADDRESSES}: see `kbootstrap manual addons third-party-software`"
             )
-            yield Problem.at(one.key, message, hint, warning=True)
+            yield Problem.at(metrics.key, message, hint, warning=True)
 
 
 def check_per_host_flags(cluster: Cluster) -> Iterator[Problem]:

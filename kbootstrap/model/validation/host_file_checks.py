@@ -27,5 +27,5 @@ def check_host_file(path: str, file: HostFile) -> Iterator[Problem]:
 
 def _is_one_pod(text: bytes) -> bool:
     with suppress(yaml.YAMLError, ValueError, RecursionError):
-        return [one.get("kind") if isinstance(one, dict) else one for one in yaml.safe_load_all(text) if one] == ["Pod"]
+        return [doc.get("kind") if isinstance(doc, dict) else doc for doc in yaml.safe_load_all(text) if doc] == ["Pod"]
     return False

@@ -68,4 +68,6 @@ def _addresses(cluster: Cluster) -> Iterator[tuple[Location, IPv6Address]]:
     if vip := cluster.settings.endpoint.vip6:
         yield ("cluster", "endpoint", "vip"), vip
     instances = cluster.settings.load_balancer.instances.items()
-    yield from ((("load_balancer", "instances", name, "vip"), one.vip6) for name, one in instances if one.vip6)
+    yield from (
+        (("load_balancer", "instances", name, "vip"), instance.vip6) for name, instance in instances if instance.vip6
+    )

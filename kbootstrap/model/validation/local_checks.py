@@ -110,10 +110,10 @@ def check_repository_files(cluster: Cluster, directory: Path, *, local: bool) ->
     for index, tests in enumerate(settings.verify.tests):
         # Only warnings, because no change to a host depends on them. `verify` reports them as failures.
         of_tests = check_tests(("verify", "tests", index), tests) if is_checked(tests) else iter(())
-        yield from (replace(one, warning=True) for one in of_tests)
+        yield from (replace(problem, warning=True) for problem in of_tests)
     yield from on_each_host(lambda merged: _check_host_files(merged.settings, is_checked, local=local), cluster)
     charts: dict[Location, Chart] = {("charts", name): chart for name, chart in settings.charts.items()}
-    charts |= {one.location: one.chart for one in enabled_addons(settings.addons) if one.chart}
+    charts |= {addon.location: addon.chart for addon in enabled_addons(settings.addons) if addon.chart}
     for where, chart in charts.items():
         for problem in chart_problems(chart, is_checked):
             yield Problem.at(where, f"{problem.place}: {problem.message}", problem.hint)
@@ -214,7 +214,9 @@ def _check_host_secrets(cluster: Cluster) -> Iterator[Problem]:
     """Check the daemons' secret files and the password files of external registries."""
     settings = cluster.settings
     own = {
-        ("host", "files", name): one.source for name, one in settings.host.files.items() if one.secret and one.source
+        ("host", "files", name): file.source
+        for name, file in settings.host.files.items()
+        if file.secret and file.source
     }
     for section in SECTIONS:
         own |= {(section, "secret_files", name): path for name, path in getattr(settings, section).secret_files.items()}

@@ -25,7 +25,7 @@ def on_each_host(check: Callable[[Cluster], Iterable[Problem]], cluster: Cluster
 
 def check_cluster_wide_keys(cluster: Cluster) -> Iterator[Problem]:
     """Check that no group or host sets what all hosts must agree on."""
-    for origin, override in {one.origin: one for host in cluster.hosts for one in host.overrides}.items():
+    for origin, override in {entry.origin: entry for host in cluster.hosts for entry in host.overrides}.items():
         for location, key in _CLUSTER_WIDE.items():
             if override.depth(location) == len(location):
                 message = "this applies to the whole cluster, and cannot be set for a group or a host"

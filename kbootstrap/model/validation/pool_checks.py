@@ -42,11 +42,13 @@ def _check_reserved(where: Location, cluster: Cluster, span: AddressRange) -> It
     """
     listed = cluster.settings.network.hosts
     around = (IPv4Network((span.first, prefix), strict=False) for prefix in range(LIKELY_PREFIX, WIDEST_PREFIX - 1, -1))
-    plausible = (one for one in around if span.last in one and any(node.address in one for node in cluster.nodes))
+    plausible = (
+        network for network in around if span.last in network and any(node.address in network for node in cluster.nodes)
+    )
     for subnet in listed or islice(plausible, 1):
-        if found := span.reserved_in(subnet):
-            hint = found[1] if listed else f"{found[1]}; if the subnet is larger, list it in network.hosts"
-            yield Problem.at(where, f"MetalLB may assign {found[0]}", hint, warning=True)
+        if reserved := span.reserved_in(subnet):
+            hint = reserved[1] if listed else f"{reserved[1]}; if the subnet is larger, list it in network.hosts"
+            yield Problem.at(where, f"MetalLB may assign {reserved[0]}", hint, warning=True)
 
 
 def _in_use(cluster: Cluster) -> Iterator[tuple[AddressRange, str]]:

@@ -92,10 +92,10 @@ def covers(pattern: str, name: str) -> bool:
 
 def _names(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
+        names = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
         return ()
-    return tuple(found.get_values_for_type(x509.DNSName))
+    return tuple(names.get_values_for_type(x509.DNSName))
 
 
 def _issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:

@@ -22,7 +22,8 @@ BACKENDS = frozenset(
 _S3_PROVIDERS = {"minio": "Minio", "ceph": "Ceph", "r2": "Cloudflare", "wasabi": "Wasabi", "garage": "Other"}
 _NOT_BACKENDS = {
     **{
-        name: f"write type: s3, with options: {{provider: {one}, endpoint: URL}}" for name, one in _S3_PROVIDERS.items()
+        name: f"write type: s3, with options: {{provider: {provider}, endpoint: URL}}"
+        for name, provider in _S3_PROVIDERS.items()
     },
     **dict.fromkeys(
         ("nfs", "file", "filesystem"), "write type: local, with the `path` at which every etcd host has mounted it"

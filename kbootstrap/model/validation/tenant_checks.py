@@ -93,8 +93,8 @@ def _check_fractions(where: Location, amounts: Mapping[str, str]) -> Iterator[Pr
 def check_defaults(cluster: Cluster) -> Iterator[Problem]:
     """Check that tenants' default requests do not exceed default limits; warn if a quota needs a missing default."""
     for name, tenant in cluster.settings.tenants.items():
-        found = (issue for namespace in tenant.namespaces for issue in _check_admission(name, tenant, namespace))
-        yield from dict.fromkeys(found)
+        problems = (issue for namespace in tenant.namespaces for issue in _check_admission(name, tenant, namespace))
+        yield from dict.fromkeys(problems)
 
 
 def _check_admission(name: str, tenant: Tenant, namespace: str) -> Iterator[Problem]:

@@ -28,20 +28,22 @@ def parse_chain(content: bytes) -> tuple[x509.Certificate, ...]:
     Raises InvalidValue unless the certificates form one chain.
     """
     try:
-        found = [one for der in _blocks(content, ("CERTIFICATE", "PKCS7")) for one in _certificates(der)]
+        certs = [cert for der in _blocks(content, ("CERTIFICATE", "PKCS7")) for cert in _certificates(der)]
     except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
-        found = []
-    if not found:
+        certs = []
+    if not certs:
         raise InvalidValue("it contains no readable certificate", f"PEM, DER or PKCS #7; {_CONVERT}")
     # Of several certificates for one key, such as a renewed one and its predecessor, the one that expires last counts.
-    found.sort(key=lambda one: one.not_valid_after_utc, reverse=True)
-    found = [one for at, one in enumerate(found) if all(one.public_key() != other.public_key() for other in found[:at])]
-    ends = [one for one in found if not any(is_issuer(one, other) for other in found if other != one)]
+    certs.sort(key=lambda cert: cert.not_valid_after_utc, reverse=True)
+    certs = [
+        cert for at, cert in enumerate(certs) if all(cert.public_key() != other.public_key() for other in certs[:at])
+    ]
+    ends = [cert for cert in certs if not any(is_issuer(cert, other) for other in certs if other != cert)]
     if len(ends) != 1:
-        names = "; ".join(one.subject.rfc4514_string() for one in ends or found)
+        names = "; ".join(cert.subject.rfc4514_string() for cert in ends or certs)
         raise InvalidValue(f"its certificates are not one chain: {names}", "keep only the CA and all its issuers")
     chain = ends
-    while issuer := next((one for one in found if one not in chain and is_issuer(one, chain[-1])), None):
+    while issuer := next((cert for cert in certs if cert not in chain and is_issuer(cert, chain[-1])), None):
         chain.append(issuer)
     return tuple(chain)
 
@@ -81,15 +83,15 @@ def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extensi
 
 def _certificates(der: bytes) -> list[x509.Certificate]:
     try:
-        found = [x509.load_der_x509_certificate(der)]
+        certs = [x509.load_der_x509_certificate(der)]
     except ValueError:
         with warnings.catch_warnings(
             action="ignore"
         ):  # openssl and Windows write BER, which is accepted with a warning
-            found = pkcs7.load_der_pkcs7_certificates(der)
-    for certificate in found:
+            certs = pkcs7.load_der_pkcs7_certificates(der)
+    for certificate in certs:
         _ = certificate.public_key(), certificate.extensions, certificate.subject, certificate.issuer  # parsed lazily
-    return found
+    return certs
 
 
 def _blocks(content: bytes, labels: tuple[str, ...]) -> Iterator[bytes]:

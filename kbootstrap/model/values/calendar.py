@@ -45,9 +45,9 @@ def cron_fires(text: str, zone: tzinfo, after: datetime, until: datetime) -> boo
     matches = all if {"*", "*/1"} & {day, weekday} else any
     first, last = (moment.astimezone(zone).toordinal() for moment in (after, until))
     return any(
-        after < datetime.combine(one, clock, zone) <= until
-        for one in map(date.fromordinal, range(first, last + 1))
-        if one.month in months and matches((one.day in days, one.isoweekday() % len(_DAYS) in weekdays))
+        after < datetime.combine(run_date, clock, zone) <= until
+        for run_date in map(date.fromordinal, range(first, last + 1))
+        if run_date.month in months and matches((run_date.day in days, run_date.isoweekday() % len(_DAYS) in weekdays))
         for clock in times
     )
 
@@ -77,7 +77,7 @@ def _to_systemd(field: str, low: int, high: int, names: Sequence[str] = ()) -> s
 
 def _numbers(field: str, low: int, high: int, names: Sequence[str] = ()) -> list[int]:
     """Return all numbers that a cron field matches. Raises ValueError."""
-    found: set[int] = set()
+    numbers: set[int] = set()
     for item in field.lower().split(","):
         match = _ITEM.fullmatch(item)
         if match is None:
@@ -86,8 +86,8 @@ def _numbers(field: str, low: int, high: int, names: Sequence[str] = ()) -> list
         last = _number(match["last"], names) if match["last"] else high if match["step"] or item == "*" else first
         if not low <= first <= last <= high:
             raise ValueError(item)
-        found.update(range(first, last + 1, int(match["step"] or 1)))
-    return sorted(found)
+        numbers.update(range(first, last + 1, int(match["step"] or 1)))
+    return sorted(numbers)
 
 
 def _number(text: str, names: Sequence[str]) -> int:

@@ -90,33 +90,33 @@ class Adopt:
             return _propose_rest(run)
         require_reachable(run, run.unreachable)
         require_before_last_step(run)
-        found = survey(cluster, self.path, self.scratch, connections, self.discarded, run.emit)
-        done, begun = found.hosts_with(IS_DONE), found.hosts_with(IN_ADOPTION)
+        surveyed = survey(cluster, self.path, self.scratch, connections, self.discarded, run.emit)
+        done, begun = surveyed.hosts_with(IS_DONE), surveyed.hosts_with(IN_ADOPTION)
         order = _order(cluster, self.limit, done, begun)
         require_healthy(cluster, connections, set(begun) - set(done))
-        planned = _check_up(run.of(found.adopted), found.pki)
+        planned = _check_up(run.of(surveyed.adopted), surveyed.pki)
         differences = planned_differences(
-            found.draft.found, planned, connections, [name for name in order if name not in begun]
+            surveyed.draft.found, planned, connections, [name for name in order if name not in begun]
         )
         if not begun:
             _require_backup(run)
         remaining = tuple(host.name for host in cluster.hosts if host.name not in (*done, *order))
-        summary = AdoptionSummary(found.adopted.inventory, remaining, differences, found.draft.unmanaged)
+        summary = AdoptionSummary(surveyed.adopted.inventory, remaining, differences, surveyed.draft.unmanaged)
         limits = (word for name in (order if self.limit else ()) for word in ("--limit", name))
-        settings = cluster.settings.model_copy(update={"etcd": found.adopted.settings.etcd})  # the quota to check
+        settings = cluster.settings.model_copy(update={"etcd": surveyed.adopted.settings.etcd})  # the quota to check
         run = replace(run.with_rollback(("adopt", "--undo", *limits)), cluster=replace(cluster, settings=settings))
-        certificates = _plan(run.of(found.adopted), steps.CERTIFICATES, found.facts, found.pki)
-        stages = [playbook_stage(run, found.adopted, certificates), *(_turn(run, found, name) for name in order)]
+        certificates = _plan(run.of(surveyed.adopted), steps.CERTIFICATES, surveyed.facts, surveyed.pki)
+        stages = [playbook_stage(run, surveyed.adopted, certificates), *(_turn(run, surveyed, name) for name in order)]
         if self.limit:
             return Proposal(run, stages, summary=summary)
-        require_writable(self.path, found.draft.files)
-        stages += [action("inventory", f"replace {self.path}", partial(self._commit, found)), _LAST_STEP]
-        return _with_up(run, found.adopted, stages, Prompt.CLUSTER_NAME, summary)
+        require_writable(self.path, surveyed.draft.files)
+        stages += [action("inventory", f"replace {self.path}", partial(self._commit, surveyed)), _LAST_STEP]
+        return _with_up(run, surveyed.adopted, stages, Prompt.CLUSTER_NAME, summary)
 
-    def _commit(self, found: Survey, run: Run) -> Applied:
+    def _commit(self, surveyed: Survey, run: Run) -> Applied:
         """Pass the point of no return, unless the hosts have come to fail a check of `up`."""
-        _check_up(replace(run.of(found.adopted), emit=ignore), None)
-        replace_inventory(self.path, found.adopted.inventory, found.draft.files)
+        _check_up(replace(run.of(surveyed.adopted), emit=ignore), None)
+        replace_inventory(self.path, surveyed.adopted.inventory, surveyed.draft.files)
         run.memory[ONE_WAY] = "begun"
         return Applied(replace(run, cluster=load_inventory(self.path)))
 
@@ -124,17 +124,19 @@ class Adopt:
 def _propose_rest(run: Run) -> Proposal[AdoptionSummary]:
     """Propose what is left of an adoption whose inventory no longer has `managed_by`."""
     wanted = (IS_FOREIGN, IS_DONE, steps.IS_FINAL, _LACKS_UP)
-    seen = on_all(run.connections, lambda _name, host: read_facts(host, wanted))
-    foreign = [name for name, facts in seen.items() if facts[IS_FOREIGN]]
+    host_facts = on_all(run.connections, lambda _name, host: read_facts(host, wanted))
+    foreign = [name for name, facts in host_facts.items() if facts[IS_FOREIGN]]
     require_reachable(run, run.unreachable.keys() - run.cluster.away, is_adopted=not foreign)
-    if waiting := [name for name in foreign if not seen[name][IS_DONE]]:
+    if waiting := [name for name in foreign if not host_facts[name][IS_DONE]]:
         raise PreflightFailed(
             f"the inventory has no `cluster.managed_by`, but kubeadm still has {named(waiting)}",
             hint=Advice("add `managed_by: kubeadm` again: {} removes it when all hosts are taken over", "adopt"),
         )
-    if not (foreign or run.previous or any(facts[_LACKS_UP] for facts in seen.values())):
+    if not (foreign or run.previous or any(facts[_LACKS_UP] for facts in host_facts.values())):
         return Proposal(run, (), summary=AdoptionSummary())
-    if not (foreign and any(facts[steps.IS_FINAL] for facts in seen.values())):  # else nodes may lack a kube-proxy
+    if not (
+        foreign and any(facts[steps.IS_FINAL] for facts in host_facts.values())
+    ):  # else nodes may lack a kube-proxy
         _check_up(run, None)
     return _with_up(run, run.cluster, [_LAST_STEP] if foreign else [], Prompt.NONE, AdoptionSummary())
 
@@ -150,17 +152,17 @@ def _check_up(run: Run, pki: Pki | None) -> PlanContext:
 def as_adopted(_host: str, facts: Facts) -> Facts:
     """Return a host's preflight facts without the traces of kubeadm that the adoption removes."""
     replaced = (containerd.UNIT, kubelet.UNIT, etcd.UNIT)
-    running = tuple(replace(one, managed=one.managed or one.unit in replaced) for one in facts[RUNNING])
+    running = tuple(replace(service, managed=service.managed or service.unit in replaced) for service in facts[RUNNING])
     return facts.merged(Facts({IS_FOREIGN: False, IS_MANAGED: True, RUNNING: running, CommandOverrides(): ()}))
 
 
-def _turn(run: Run, found: Survey, name: str) -> Stage:
+def _turn(run: Run, surveyed: Survey, name: str) -> Stage:
     """Return the stage that takes over a host. It is planned again when it is due: earlier stages do a part of it."""
-    alone = replace(run, cluster=found.adopted, connections={name: run.connections[name]})
-    plan = partial(_plan, alone, steps.TURN, found.facts, found.pki)
+    alone = replace(run, cluster=surveyed.adopted, connections={name: run.connections[name]})
+    plan = partial(_plan, alone, steps.TURN, surveyed.facts, surveyed.pki)
 
     def apply(run: Run, _shown: Plan) -> Plan:
-        done = apply_late_plan(run, found.adopted, plan())
+        done = apply_late_plan(run, surveyed.adopted, plan())
         wait_until_healthy(run.cluster, run.connections, name, run.emit)
         return done
 
@@ -208,10 +210,10 @@ def _plan(run: Run, playbook: Playbook, facts: Mapping[str, Facts], pki: Pki | N
 
 def _require_backup(run: Run) -> None:
     """Raise PreflightFailed without a recent backup that was rehearsed. A dry run, often days ahead, only warns."""
-    found = list_backups(run.cluster, ignore) if run.cluster.settings.backup.on or not run.dry_run else None
-    if not found or not any(
-        one.rehearsed and one.rehearsed.ok and one.valid and found.seen_at - one.created < BACKUP_AGE
-        for one in found.backups
+    overview = list_backups(run.cluster, ignore) if run.cluster.settings.backup.on or not run.dry_run else None
+    if not overview or not any(
+        backup.rehearsed and backup.rehearsed.ok and backup.valid and overview.seen_at - backup.created < BACKUP_AGE
+        for backup in overview.backups
     ):
         message = "there is no rehearsed backup of the last 24 hours"
         hint = Advice("{}, then {}", "backup run", "backup rehearse --identity backup.key")

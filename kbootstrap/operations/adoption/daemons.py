@@ -36,9 +36,15 @@ def daemon_section(draft: Draft, host: Host, daemon: str) -> dict[str, Any]:
             draft.refuse(what, f"{daemon}:{name}", host.name)
     if daemon in ("etcd", "kube-apiserver"):
         variables = setup.container(daemon).get("env") or ()
-        wanted = (one for one in variables if "value" in one and f"{daemon}:{one['name']}" not in draft.discarded)
+        wanted = (
+            variable
+            for variable in variables
+            if "value" in variable and f"{daemon}:{variable['name']}" not in draft.discarded
+        )
         # etcd's own variables are among its flags, and it does not start with both.
-        section["environment"] = {one["name"]: one["value"] for one in wanted if not one["name"].startswith("ETCD_")}
+        section["environment"] = {
+            variable["name"]: variable["value"] for variable in wanted if not variable["name"].startswith("ETCD_")
+        }
     return section
 
 
@@ -82,14 +88,18 @@ def take_issuers(draft: Draft, flags: dict[str, str]) -> dict[str, Any]:
     repeated = {}
     for name in (ISSUER_FLAG, CLAIM_FLAG):
         repeated[name] = [] if f"kube-apiserver:{name}" in draft.discarded else first.get(name, [])
-        if any(one.get(name) != first.get(name) for one in others):
+        if any(arguments.get(name) != first.get(name) for arguments in others):
             what = f"{name} of kube-apiserver differs between the hosts"
             draft.refuse(what, f"kube-apiserver:{name}", remedy="make them equal")
     sections: dict[str, Any] = {}
     if (issuers := list(dict.fromkeys(repeated[ISSUER_FLAG]))) not in ([], list(cluster.token_issuers)):
         sections["service_accounts"] = {"issuers": issuers}
     oidc = {name.removeprefix("oidc-"): flags.pop(name) for name in [*flags] if name.startswith("oidc-")}
-    if oidc.get("issuer-url") not in (None, "", *(one.url for one in cluster.settings.authentication.issuers.values())):
+    if oidc.get("issuer-url") not in (
+        None,
+        "",
+        *(issuer.url for issuer in cluster.settings.authentication.issuers.values()),
+    ):
         sections["authentication"] = {"issuers": {"oidc": _oidc_issuer(oidc, repeated[CLAIM_FLAG])}}
     return sections
 
@@ -107,6 +117,6 @@ def _oidc_issuer(flags: dict[str, str], required: list[str]) -> dict[str, Any]:
         # Without the flag, users have no groups: the default claim could give them some.
         "groups_claim": flags.get("groups-claim") or "no-groups",
         "groups_prefix": flags.get("groups-prefix", ""),
-        "required_claims": dict(one.partition("=")[::2] for one in required) or None,
+        "required_claims": dict(pair.partition("=")[::2] for pair in required) or None,
     }
     return {key: value for key, value in issuer.items() if value is not None}

@@ -58,24 +58,24 @@ class Difference:
 
 
 def planned_differences(
-    found: Findings, planned: PlanContext, connections: Mapping[str, Connection], pending: Collection[str]
+    findings: Findings, planned: PlanContext, connections: Mapping[str, Connection], pending: Collection[str]
 ) -> list[Difference]:
     """Return what the turns of the `pending` hosts and the last step change. Raises PreflightFailed."""
     steps = {name: [step for phase in own.values() for step in phase] for name, own in planned.steps.items()}
     files = {name: _files(own) for name, own in steps.items()}
-    nodes = {name: connections[name] for name in pending if found.setups[name].sections.get("containerd-dump")}
+    nodes = {name: connections[name] for name in pending if findings.setups[name].sections.get("containerd-dump")}
     dumps = on_all(nodes, lambda name, connection: _planned_containerd(connection, files[name]))
     rows: list[tuple[str, tuple[str, str, str]]] = []
     for name, ctx in planned.contexts.items():
-        pairs = [*_kube_proxy(found, files[name])]
+        pairs = [*_kube_proxy(findings, files[name])]
         if name in pending:
-            pairs += _daemons(ctx.host, found.setups[name], files[name])
-            pairs += _containerd(found.setups[name], files[name], dumps[name]) if dumps.get(name) else ()
+            pairs += _daemons(ctx.host, findings.setups[name], files[name])
+            pairs += _containerd(findings.setups[name], files[name], dumps[name]) if dumps.get(name) else ()
         rows += ((name, row) for pair in pairs for row in _compare(*pair, ctx.host))
     for step in (step for own in steps.values() for step in own):
         if isinstance(step, Manifests) and step.name == "coredns":
-            ours = {f"{one['kind']}/{one['metadata']['name']}": one for one in step.objects}
-            rows += (("", row) for row in _compare(*_coredns(found.objects.named, ours)))
+            ours = {f"{obj['kind']}/{obj['metadata']['name']}": obj for obj in step.objects}
+            rows += (("", row) for row in _compare(*_coredns(findings.objects.named, ours)))
     return [
         Difference(*key.partition(" ")[::2], before, after, tuple(name for name, _ in same if name))
         for (key, before, after), same in grouped(rows, lambda row: row[1]).items()
@@ -121,7 +121,9 @@ def _daemons(host: Host, setup: Setup, files: Files) -> Iterator[tuple[Flat, Fla
         before = {name: [value] for name, value in setup.flags(daemon).items()} | setup.arguments(daemon)
         yield _flags(daemon, before), _flags(daemon, _arguments(files, daemon))
         unit, container = _text(files, unit_path(f"{daemon}.service")), setup.container(daemon)
-        variables = (one["name"] for one in container.get("env") or () if not one["name"].startswith("ETCD_"))
+        variables = (
+            variable["name"] for variable in container.get("env") or () if not variable["name"].startswith("ETCD_")
+        )
         of_pod = {
             "env": [name for name in variables if f"{name}=" not in unit],
             "resources": container.get("resources"),
@@ -140,15 +142,15 @@ def _daemons(host: Host, setup: Setup, files: Files) -> Iterator[tuple[Flat, Fla
 
 def _anonymous(authentication: str, *, enabled: bool) -> Flat:
     config = yaml_mapping(authentication).get("anonymous") or {"enabled": enabled}
-    paths = " ".join(one["path"] for one in config.get("conditions") or ()) or "all that RBAC allows"
+    paths = " ".join(condition["path"] for condition in config.get("conditions") or ()) or "all that RBAC allows"
     return [("kube-apiserver anonymous paths", paths if config.get("enabled") else "none")]
 
 
-def _kube_proxy(found: Findings, files: Files) -> Iterator[tuple[Flat, Flat]]:
+def _kube_proxy(findings: Findings, files: Files) -> Iterator[tuple[Flat, Flat]]:
     if planned := _text(files, kube_proxy.CONFIG):
-        former = found.objects.data("kube-proxy").get("config.conf", "")
+        former = findings.objects.data("kube-proxy").get("config.conf", "")
         yield flatten("kube-proxy", proxy_config(former)), flatten("kube-proxy", proxy_config(planned))
-        container = found.objects.container("DaemonSet/kube-proxy")
+        container = findings.objects.container("DaemonSet/kube-proxy")
         arguments = parse_flags([*container.get("command", ()), *container.get("args", ())])
         yield _flags("kube-proxy", arguments), _flags("kube-proxy", _arguments(files, "kube-proxy"))
 
@@ -191,4 +193,6 @@ def _coredns(theirs: Mapping[str, Object], ours: Mapping[str, Object]) -> tuple[
                     yield key.replace("template.spec.", ""), value
 
     after = dict(flat(ours))
-    return [one for one in flat(theirs) if one[0] in after or not one[0].startswith("CoreDNS Service")], after.items()
+    return [
+        pair for pair in flat(theirs) if pair[0] in after or not pair[0].startswith("CoreDNS Service")
+    ], after.items()

@@ -55,10 +55,10 @@ Hosts = dict[str, dict[str, Any]]
 def discover(destination: str, ssh: Ssh, name: str | None, emit: Sink) -> str:
     """Return the text of the inventory. Only reads. Raises Unreachable, CommandFailed and CheckFailed."""
     with log_in(destination, ssh) as (connection, login):
-        seen = read_facts(connection, (HostSetup(), KubeadmObjects(), KUBEADM.etcd_members, _IS_OURS, _HAS_CURL))
-        setup, objects = seen[HostSetup()], seen[KubeadmObjects()]
+        facts = read_facts(connection, (HostSetup(), KubeadmObjects(), KUBEADM.etcd_members, _IS_OURS, _HAS_CURL))
+        setup, objects = facts[HostSetup()], facts[KubeadmObjects()]
         if not setup.flags("kube-apiserver"):
-            other = "kbootstrap manages it: use `kbootstrap inventory recover`" if seen[_IS_OURS] else ""
+            other = "kbootstrap manages it: use `kbootstrap inventory recover`" if facts[_IS_OURS] else ""
             hint = other or "name a control-plane host of a cluster that kubeadm or kubespray built"
             raise CommandFailed(f"it has no apiserver in {MANIFESTS}", host=connection.name, hint=hint)
         if objects is None:
@@ -66,10 +66,10 @@ def discover(destination: str, ssh: Ssh, name: str | None, emit: Sink) -> str:
                 f"on the host, `{KUBEADM.kubectl} get nodes` shows why; if certificates have expired:"
                 " `kubeadm certs renew all`, and restart the static pods"
             )
-            hint = hint if seen[_HAS_CURL] else "install curl on all hosts"
+            hint = hint if facts[_HAS_CURL] else "install curl on all hosts"
             raise CheckFailed("the API does not list the cluster's nodes", host=connection.name, hint=hint)
         nodes = {node["metadata"]["name"] for node in objects.nodes}
-        hosts = [member_host(member, nodes) for member in seen[KUBEADM.etcd_members]] or _etcd_hosts(setup, objects)
+        hosts = [member_host(member, nodes) for member in facts[KUBEADM.etcd_members]] or _etcd_hosts(setup, objects)
         etcd = [*(nodes & {*hosts}), *_resolve(connection, {*hosts} - nodes)]
     value = inventory_value(setup, objects, etcd, name, emit)
     return HEADER + to_yaml({**value, "ssh": _ssh(login)})
@@ -110,8 +110,10 @@ def inventory_value(
     if not control_planes:
         hint = "kbootstrap needs IPv4 between the hosts; see kubectl get nodes -o wide"
         raise CheckFailed("no control-plane node has an IPv4 address of its own", hint=hint)
-    own = next((one for one in control_planes if one == apiserver.get("advertise-address")), control_planes[0])
-    hosts = _with_etcd(nodes, {own if is_loopback(one) else one for one in etcd}, emit)
+    own = next(
+        (address for address in control_planes if address == apiserver.get("advertise-address")), control_planes[0]
+    )
+    hosts = _with_etcd(nodes, {own if is_loopback(member) else member for member in etcd}, emit)
     flags = {**ETCD_DEFAULTS, **setup.flags("etcd")}
     tuning = {key: int(str(flags[flag])) or ETCD_DEFAULTS[flag] for flag, key in _ETCD_KEYS.items()}
     return {
@@ -141,7 +143,7 @@ def _expressible(key: str, section: type[Section], values: Mapping[str, Any], em
     try:
         section.model_validate(values)
     except ValidationError as error:
-        for name in sorted({str(one["loc"][0]) for one in error.errors()}):
+        for name in sorted({str(detail["loc"][0]) for detail in error.errors()}):
             emit(Note(f"{key}.{name} is {kept.pop(name)}, which an inventory cannot express", level="warning"))
     return kept
 
@@ -170,7 +172,11 @@ def _version(setup: Setup, objects: SystemObjects) -> str:
 def _ssh(ssh: Ssh) -> dict[str, Any]:
     """Return the `ssh` section: the settings that differ from the defaults."""
     default = Ssh(sudo=Sudo.NOPASSWD)
-    given = {one.name: value for one in fields(Ssh) if (value := getattr(ssh, one.name)) != getattr(default, one.name)}
+    given = {
+        field.name: value
+        for field in fields(Ssh)
+        if (value := getattr(ssh, field.name)) != getattr(default, field.name)
+    }
     if source := given.get("sudo_password"):
         given["sudo_password"] = {"file": str(Path(source.name).absolute())}
     return {key: _plain(value) for key, value in given.items()}
@@ -201,7 +207,7 @@ def _nodes(objects: SystemObjects, emit: Sink) -> Iterator[tuple[str, dict[str, 
             is_tainted = any(taint["key"] == _CONTROL_PLANE for taint in node["spec"].get("taints", ()))
             roles = [Role.CONTROL_PLANE] if is_control_plane(node) else []
             roles += [] if roles and is_tainted else [Role.WORKER]
-            ipv6 = next((one for one in node_ips(node) if ":" in one), None)
+            ipv6 = next((ip for ip in node_ips(node) if ":" in ip), None)
             yield name, {"address": [addresses[name], ipv6] if ipv6 else addresses[name], "roles": [*map(str, roles)]}
 
 
@@ -219,7 +225,11 @@ def _own_addresses(nodes: Sequence[Object], advertised: Mapping[str, str]) -> di
     # A Node from before a host was renamed must not cost a control-plane host its address.
     apiservers = Counter(advertised.values())
     own = {
-        name: [one for one in addresses if (apiservers if one == advertised.get(name) else owners)[one] == 1]
+        name: [
+            address
+            for address in addresses
+            if (apiservers if address == advertised.get(name) else owners)[address] == 1
+        ]
         for name, addresses in candidates.items()
     }
     return {name: addresses[0] for name, addresses in own.items() if addresses}
@@ -255,16 +265,14 @@ def _etcd_hosts(setup: Setup, objects: SystemObjects) -> list[str]:
 def _resolve(connection: Connection, hosts: Collection[str]) -> list[str]:
     """Return the address of each name, as the host resolves it."""
     names = [*map(Addresses, hosts)]
-    seen = read_facts(connection, names) if names else Facts()
-    return [
-        min(found, key=lambda one: (is_loopback(one), one)) if (found := seen[name]) else name.name for name in names
-    ]
+    facts = read_facts(connection, names) if names else Facts()
+    return [min(ips, key=lambda ip: (is_loopback(ip), ip)) if (ips := facts[name]) else name.name for name in names]
 
 
 def _with_etcd(nodes: Hosts, members: set[str], emit: Sink) -> Hosts:
     """Give the hosts with these names or addresses the role etcd, and add those that are not nodes."""
     names = {_address(host): name for name, host in nodes.items()}
-    addresses = {_address(nodes[one]) if one in nodes else one for one in members}
+    addresses = {_address(nodes[member]) if member in nodes else member for member in members}
     for unknown in sorted(filterfalse(_is_host_address, addresses)):
         emit(Note(f"the etcd member on {unknown} is left out: {_NO_ADDRESS}", level="warning"))
     for address in sorted(filter(_is_host_address, addresses), key=IPv4Address):
@@ -303,6 +311,8 @@ def _network(setup: Setup) -> dict[str, Any]:
 def _cidrs(flag: str) -> str | list[str]:
     """Return a flag's CIDRs with IPv4 first, and without host bits, which Kubernetes ignores."""
     with suppress(ValueError):
-        cidrs = sorted((ip_network(one.strip(), strict=False) for one in flag.split(",")), key=lambda one: one.version)
+        cidrs = sorted(
+            (ip_network(cidr.strip(), strict=False) for cidr in flag.split(",")), key=lambda cidr: cidr.version
+        )
         return [*map(str, cidrs)] if cidrs[1:] else str(cidrs[0])
     return flag

@@ -111,5 +111,5 @@ def _normalized(value: str) -> str:
     """Return CIDRs without host bits, and a directory without its final slash."""
     with suppress(ValueError):
         if "/" in value:
-            return comma_list([ip_network(one, strict=False) for one in value.split(",")])
+            return comma_list([ip_network(cidr, strict=False) for cidr in value.split(",")])
     return value.removesuffix("/")

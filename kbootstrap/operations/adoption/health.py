@@ -37,7 +37,7 @@ def _problems(cluster: Cluster, connections: Mapping[str, Connection]) -> list[P
 
 def require_healthy(cluster: Cluster, connections: Mapping[str, Connection], excused: Collection[str]) -> None:
     """Raise PreflightFailed unless all hosts are healthy, except those whose turn was interrupted."""
-    if problems := [one for one in _problems(cluster, connections) if one.where not in excused]:
+    if problems := [problem for problem in _problems(cluster, connections) if problem.where not in excused]:
         raise PreflightFailed("the cluster is not healthy", problems)
 
 
@@ -47,7 +47,7 @@ def wait_until_healthy(
     """Wait until the cluster, or only the host, is healthy after its turn. Raises Unhealthy."""
 
     def find_problems() -> list[Problem]:
-        return [one for one in _problems(cluster, connections) if one.where == host or not only_host]
+        return [problem for problem in _problems(cluster, connections) if problem.where == host or not only_host]
 
     with reported_phase(emit, "health", host):
         if problems := poll_until_empty(find_problems, cluster.settings.timeouts.scaled(HEALTHY_SECONDS), 1):

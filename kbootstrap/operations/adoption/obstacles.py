@@ -71,11 +71,11 @@ def object_obstacles(cluster: Cluster, objects: SystemObjects) -> Iterator[Probl
 
 def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Problem]:
     """Yield the obstacles in a host's configuration."""
-    found = [*_pods(setup), *(_kubelet(host, setup) if host.is_node else ())]
+    unsupported = [*_pods(setup), *(_kubelet(host, setup) if host.is_node else ())]
     for daemon in daemons_of(host):
         if not setup.flags(daemon):
             yield obstacle(f"the flags of {daemon} cannot be read", Advice("{} shows why", "status"), host=host.name)
-        found += (("", what) for what in unsupported_flags(cluster, host, daemon, setup.flags(daemon)))
+        unsupported += (("", what) for what in unsupported_flags(cluster, host, daemon, setup.flags(daemon)))
         repeated = {name for name, values in setup.arguments(daemon).items() if len({*values}) > 1}
         for name in sorted(repeated.difference(REPEATABLE)):
             what = f"{daemon} has --{name} with several values, and an inventory has one for each flag"
@@ -83,7 +83,7 @@ def host_obstacles(cluster: Cluster, host: Host, setup: Setup) -> Iterator[Probl
     yield from _other_pods(host, setup)
     yield from _etcd(host, setup) if host.is_etcd and setup.flags("etcd") else ()
     yield from _etcd_servers(cluster, host, setup)
-    for setting, what in found:
+    for setting, what in unsupported:
         yield obstacle(what, EXPRESS if setting else RESET, setting, host.name)
     for path in setup.lines("drop-ins") if host.is_node else ():
         if not path.endswith("kubelet.service.d/10-kubeadm.conf"):
@@ -98,7 +98,7 @@ def _etcd(host: Host, setup: Setup) -> Iterator[Problem]:
             yield obstacle(f"etcd has no --{flag}", "set it as kubeadm does", host=host.name)
     cas = [setup.file("etcd", flags.get(flag, "")) for flag in ("trusted-ca-file", "peer-trusted-ca-file")]
     cas.append(setup.file("kube-apiserver", setup.flags("kube-apiserver").get("etcd-cafile", "")))
-    if len({one.strip() for one in cas if one}) > 1:
+    if len({ca.strip() for ca in cas if ca}) > 1:
         yield obstacle("etcd has several CAs", "use one for its servers, peers and clients", host=host.name)
     if not setup.container("etcd") and f"/{etcd.UNIT}" not in setup.sections.get("etcd-cgroup", ""):
         what = f"etcd runs neither from {MANIFESTS}/etcd.yaml nor in {etcd.UNIT}"

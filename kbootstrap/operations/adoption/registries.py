@@ -46,7 +46,7 @@ def _entry(draft: Draft, host: Host, directory: PurePosixPath) -> dict[str, Any]
         return None
     if not all(_is_plain(url, options) for url, options in mirrors.items()):
         return None
-    (insecure, ca), *others = {(bool(one.get("skip_verify")), one.get("ca")) for one in mirrors.values()}
+    (insecure, ca), *others = {(bool(options.get("skip_verify")), options.get("ca")) for options in mirrors.values()}
     pem = setup.file("containerd", directory / ca) if ca else ""
     if others or pem is None:
         return None
@@ -60,6 +60,6 @@ def _is_plain(url: str, options: object) -> bool:
         isinstance(options, dict)
         and options.keys() <= _MIRROR_KEYS
         and isinstance(options.get("ca", ""), str)
-        and all(one in str(options.get("capabilities", one)) for one in ("pull", "resolve"))
+        and all(capability in str(options.get("capabilities", capability)) for capability in ("pull", "resolve"))
         and bool(options.get("override_path")) == has_api_path(url)
     )

@@ -93,21 +93,23 @@ def survey(
     if layout_of(cluster) != KUBEADM:
         raise _refusal(obstacles)
     gathered = gather_initial_facts(cluster, connections, {host.name: _facts(cluster, host) for host in cluster.hosts})
-    seen = facts_of(gathered)
-    found = _findings(cluster, seen)
-    translation = Translation(cluster, found, discarded, Path(f"{path.stem}.files"))
-    temporary = Translation(cluster, found, discarded, scratch)
+    facts = facts_of(gathered)
+    findings = _findings(cluster, facts)
+    translation = Translation(cluster, findings, discarded, Path(f"{path.stem}.files"))
+    temporary = Translation(cluster, findings, discarded, scratch)
     written = parse_document(cluster.inventory, path).value
-    final, text = (HEADER + to_yaml(one.inventory(written)) for one in (translation, temporary))
+    final, text = (HEADER + to_yaml(draft.inventory(written)) for draft in (translation, temporary))
     write_files(scratch, temporary.files)
-    obstacles += [*object_obstacles(cluster, found.objects), *translation.obstacles]
-    obstacles += [one for host in cluster.hosts for one in host_obstacles(cluster, host, found.setups[host.name])]
-    if not any(_etcd_key(seen[host.name]) for host in cluster.hosts if host.is_etcd or host.is_control_plane):
+    obstacles += [*object_obstacles(cluster, findings.objects), *translation.obstacles]
+    obstacles += [
+        problem for host in cluster.hosts for problem in host_obstacles(cluster, host, findings.setups[host.name])
+    ]
+    if not any(_etcd_key(facts[host.name]) for host in cluster.hosts if host.is_etcd or host.is_control_plane):
         remedy = f"copy it to {paths.ETCD_CA_KEY} on a control-plane host"
         obstacles.append(
             obstacle("no host has the key of etcd's CA, with which kbootstrap issues certificates", remedy)
         )
-    obstacles = [one for one in obstacles if not one.location or setting_of(one) not in discarded]
+    obstacles = [problem for problem in obstacles if not problem.location or setting_of(problem) not in discarded]
     try:
         document = parse_document(text, path.with_name(f"{path.name} (as adopted)"))
         adopted = load_document(document, environ=os.environ, known=None, local=True, emit=emit)
@@ -115,7 +117,7 @@ def survey(
         raise _refusal([*obstacles, *(_invalid(problem, text) for problem in error.problems)]) from None
     if obstacles:
         raise _refusal(obstacles)
-    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, seen), seen)
+    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, facts), facts)
 
 
 def apiserver_health(cluster: Cluster, host: Host) -> Health:
@@ -142,11 +144,11 @@ def _findings(cluster: Cluster, facts: Mapping[str, Facts]) -> Findings:
     if objects is None or not members:
         hint = Advice("if an adoption was interrupted, {} reverts it; else {} shows why", "adopt --undo", "status")
         raise PreflightFailed("the API or etcd does not respond", hint=hint)
-    specs = [one.spec for facts in control_planes for one in parse_certificates(facts[_SERVING].content)[:1]]
+    specs = [leaf.spec for facts in control_planes for leaf in parse_certificates(facts[_SERVING].content)[:1]]
     configs = parse_valid({host.name: facts[host.name][_ENCRYPTION] for host in cluster.control_planes})
-    writers = (one for config in configs.values() for one in config.providers(SECRETS)[:1])
+    writers = (provider for config in configs.values() for provider in config.providers(SECRETS)[:1])
     return Findings(
-        kms=next((one.kms for one in writers if one.kms and one.api_version == "v2"), None),
+        kms=next((writer.kms for writer in writers if writer.kms and writer.api_version == "v2"), None),
         setups={name: facts[HostSetup()] for name, facts in facts.items()},
         objects=objects,
         etcd=str(max(Version.parse(member.version) for member in members)),
@@ -184,7 +186,7 @@ def _invalid(problem: Problem, text: str) -> Problem:
 
 def _refusal(obstacles: Sequence[Problem]) -> PreflightFailed:
     problems = [
-        replace(same[0], where=named(one.where for one in same if one.where))
-        for same in grouped(obstacles, lambda one: (one.message, one.hint)).values()
+        replace(same[0], where=named(problem.where for problem in same if problem.where))
+        for same in grouped(obstacles, lambda problem: (problem.message, problem.hint)).values()
     ]
     return PreflightFailed("kbootstrap cannot express all settings of this cluster", problems)

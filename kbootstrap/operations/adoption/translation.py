@@ -83,9 +83,9 @@ class Translation(Draft):
         setups = [self.found.setups[host.name] for host in self.cluster.control_planes]
         flags = [setup.flags("kube-apiserver") for setup in setups]
         # keepalived, kube-vip and local proxies reach kubeadm's apiservers at other addresses than the host's.
-        everywhere = {} if all("bind-address" in one for one in flags) else {"bind-address": "0.0.0.0"}  # noqa: S104
+        everywhere = {} if all("bind-address" in args for args in flags) else {"bind-address": "0.0.0.0"}  # noqa: S104
         anonymous = {"/version", *(path for setup in setups for path in setup.lines("health-checks"))}
-        is_restricted = any("authentication-config" in one or one.get("anonymous-auth") == "false" for one in flags)
+        is_restricted = any("authentication-config" in args or args.get("anonymous-auth") == "false" for args in flags)
         return {
             "extra_sans": sorted(set(self.found.names) - own),
             "encryption": None if self.found.is_encrypted else "none",
@@ -136,7 +136,7 @@ class Translation(Draft):
         if release is None:
             return {}
         runtimes = (node["status"]["nodeInfo"]["containerRuntimeVersion"] for node in self.found.objects.nodes)
-        matches = filter(None, (re.match(r"containerd://v?(\d+\.\d+\.\d+)", one) for one in runtimes))
+        matches = filter(None, (re.match(r"containerd://v?(\d+\.\d+\.\d+)", runtime) for runtime in runtimes))
         newest = max(map(Version.parse, (release.companions["containerd"], *(match[1] for match in matches))))
         running = {"etcd": self.found.etcd, "containerd": str(newest)}
         return {name: version for name, version in running.items() if version != release.companions[name]}
@@ -144,28 +144,28 @@ class Translation(Draft):
 
 def kubelet_config(config: Mapping[str, Any]) -> dict[str, Any]:
     """Return the keys of a KubeletConfiguration that are set. Elsewhere than in its structs, an empty value is set."""
-    plain = {key: one for key, one in config.items() if key not in _KUBELET_STRUCTS and one not in (None, "0s")}
+    plain = {key: value for key, value in config.items() if key not in _KUBELET_STRUCTS and value not in (None, "0s")}
     return plain | _pruned({key: config.get(key) for key in _KUBELET_STRUCTS})
 
 
 def proxy_config(text: str) -> dict[str, Any]:
     """Return the keys of a KubeProxyConfiguration that are set, and its mode."""
     config = {"mode": "iptables", **_pruned(yaml_mapping(text))}
-    return {key: one for key, one in config.items() if (key, one) != ("bindAddress", "0.0.0.0")}  # noqa: S104
+    return {key: value for key, value in config.items() if (key, value) != ("bindAddress", "0.0.0.0")}  # noqa: S104
 
 
 def _pruned(value: Mapping[str, Any]) -> dict[str, Any]:
     """Return nested structs without their unset values."""
     inner = {
-        key: _pruned(one) if isinstance(one, dict) and key != "featureGates" else one for key, one in value.items()
+        key: _pruned(item) if isinstance(item, dict) and key != "featureGates" else item for key, item in value.items()
     }
-    return {key: one for key, one in inner.items() if one not in ((None,) if key in _NULL_IF_UNSET else _ZERO)}
+    return {key: item for key, item in inner.items() if item not in ((None,) if key in _NULL_IF_UNSET else _ZERO)}
 
 
 def _without_empty(sections: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
     """Drop empty sections and their empty keys. Anything deeper, such as the empty value of a flag, stays."""
     kept = {
-        name: {key: one for key, one in section.items() if one not in (None, {}, [])}
+        name: {key: value for key, value in section.items() if value not in (None, {}, [])}
         for name, section in sections.items()
     }
     return {name: section for name, section in kept.items() if section}
@@ -177,17 +177,17 @@ def _common(sections: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     for part, first in sections[0].items():
         if isinstance(first, dict):
             common[part] = dict(
-                entry for entry in first.items() if all(entry in one.get(part, {}).items() for one in sections)
+                entry for entry in first.items() if all(entry in section.get(part, {}).items() for section in sections)
             )
-        elif all(one.get(part) == first for one in sections):
+        elif all(section.get(part) == first for section in sections):
             common[part] = first
     return common
 
 
 def _without(section: Mapping[str, Any], common: Mapping[str, Any]) -> dict[str, Any]:
-    rest = {part: one for part, one in section.items() if one != common.get(part)}
+    rest = {part: value for part, value in section.items() if value != common.get(part)}
     return rest | {
-        part: {key: value for key, value in one.items() if key not in common[part]}
-        for part, one in rest.items()
+        part: {key: value for key, value in mapping.items() if key not in common[part]}
+        for part, mapping in rest.items()
         if part in common
     }

@@ -45,12 +45,12 @@ class UndoAdoption:
         wanted = [host.name for host in apply_limit(run.cluster, self.limit)]
         require_reachable(run, wanted)
         require_before_last_step(run)
-        seen = on_all(run.connections, lambda _name, host: read_facts(host, (IN_ADOPTION, IS_DONE)))
-        if any(facts[IN_ADOPTION] and not facts[IS_DONE] for name, facts in seen.items() if name not in wanted):
+        host_facts = on_all(run.connections, lambda _name, host: read_facts(host, (IN_ADOPTION, IS_DONE)))
+        if any(facts[IN_ADOPTION] and not facts[IS_DONE] for name, facts in host_facts.items() if name not in wanted):
             same = tuple(other for other in run.taken_over if other.arguments == run.request.arguments)
             run = replace(run, taken_over=same)
-        begun = [name for name in reversed(wanted) if seen[name][IN_ADOPTION]]
-        begun.sort(key=lambda name: (seen[name][IS_DONE], not run.cluster.host(name).is_control_plane))
+        begun = [name for name in reversed(wanted) if host_facts[name][IN_ADOPTION]]
+        begun.sort(key=lambda name: (host_facts[name][IS_DONE], not run.cluster.host(name).is_control_plane))
         if begun:
             _require_quorum_without(run, begun[0])
         plans = {name: _plan(run.cluster.host(name)) for name in begun}
@@ -66,9 +66,9 @@ def _plan(host: Host) -> Plan:
 
 def require_before_last_step(run: Run) -> None:
     """Raise PreflightFailed if the adoption is past its point of no return, although the inventory has `managed_by`."""
-    seen = on_all(run.connections, lambda _name, host: read_facts(host, (steps.IS_FINAL,)))
-    if any(facts[steps.IS_FINAL] for facts in seen.values()):
-        host = max(run.cluster.control_planes, key=lambda host: host.name in seen)
+    host_facts = on_all(run.connections, lambda _name, host: read_facts(host, (steps.IS_FINAL,)))
+    if any(facts[steps.IS_FINAL] for facts in host_facts.values()):
+        host = max(run.cluster.control_planes, key=lambda host: host.name in host_facts)
         raise PreflightFailed(
             "this inventory is from before the adoption, which cannot be undone: its last step has begun",
             hint=Advice("use the one that `adopt` wrote; {} gets it back", recover_command(host)),

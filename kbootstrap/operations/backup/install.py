@@ -68,9 +68,12 @@ class InstallBackups:
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> PlanContext:
     wanted = (Identity(), InstalledPackages(), layout_of(cluster).etcd_status, HAS_PYTHON, _HAS_BACKUPS)
     facts = on_all(connections, lambda _name, host: read_facts(host, wanted))
-    distros = {name: distro_of(seen[Identity()]) for name, seen in facts.items()}
+    distros = {name: distro_of(host_facts[Identity()]) for name, host_facts in facts.items()}
     packages = {name: distros[name].package_names(backup_packages(cluster, cluster.host(name))) for name in facts}
-    missing = {name: [one for one in packages[name] if one not in facts[name][InstalledPackages()]] for name in facts}
+    missing = {
+        name: [package for package in packages[name] if package not in facts[name][InstalledPackages()]]
+        for name in facts
+    }
     release, proxy = artifacts.release_of(cluster), artifacts.cluster_proxy(cluster)
     files = files_of(backup_binaries(cluster), release) | FALLBACK.files(_etcd_version(cluster, facts))
     fetched = replace(
@@ -130,18 +133,20 @@ def plan_foreign(
     """Plan a playbook with `steps_of` instead of its components, which would write kbootstrap's keys and units."""
     now = datetime.now(UTC)
     contexts, steps = {}, {}
-    for name, seen in facts.items():
+    for name, host_facts in facts.items():
         host, binaries = cluster.host(name), fetched.artifacts.get(name, {})
-        contexts[name] = HostContext(cluster, host, seen, fetched.release, binaries, None, now, files=fetched.files)
+        contexts[name] = HostContext(
+            cluster, host, host_facts, fetched.release, binaries, None, now, files=fetched.files
+        )
         phases = (phase for phase in playbook.phases if is_selected(phase.hosts, cluster, host))
         steps[name] = {phase.phase: steps_of(phase, contexts[name]) for phase in phases}
-    found = on_all(connections, lambda name, host: read_facts(host, needed_facts(steps[name])))
-    return PlanContext(contexts, make_plan(playbook, steps, found), fetched)
+    step_facts = on_all(connections, lambda name, host: read_facts(host, needed_facts(steps[name])))
+    return PlanContext(contexts, make_plan(playbook, steps, step_facts), fetched)
 
 
 def _etcd_version(cluster: Cluster, facts: Mapping[str, Facts]) -> str:
     """Return the version of a running member. Raises CheckFailed if there is none."""
-    members = (seen[layout_of(cluster).etcd_status] for seen in facts.values())
+    members = (host_facts[layout_of(cluster).etcd_status] for host_facts in facts.values())
     if (member := next(filter(None, members), None)) is None:
         raise CheckFailed("no etcd member responds", hint=Advice("{} shows why", "status"))
     return member.version

@@ -126,12 +126,12 @@ def verify_backups(cluster: Cluster, wanted: str | None, emit: Sink) -> list[Cop
         backup = _newest_id(connections) if wanted == LATEST else wanted
         checks = _for_each_location(cluster, connections, lambda host, place: _verify(host, place, backup))
     volumes = verify_volumes(cluster, emit, everything=wanted is None) if wanted in (None, LATEST) else ()
-    return [*checks, *(CopyCheck(*one) for one in volumes)]
+    return [*checks, *(CopyCheck(*result) for result in volumes)]
 
 
 def _newest_id(connections: Mapping[str, Connection]) -> str:
-    seen = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
-    copies = [copy for view in seen.values() for place in view.locations.values() for copy in place]
+    listings = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
+    copies = [copy for view in listings.values() for place in view.locations.values() for copy in place]
     if not copies:
         raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
     return max(copies, key=lambda copy: copy.created).id

@@ -33,9 +33,9 @@ def _may_delete(run: Run, source: TargetDirectory, name: str) -> bool:
         return False
     keep = run.cluster.settings.backup.keep
     repositories, _ = parse_indexes(source.concatenate(SUBDIRECTORY, f"{name}.*"))
-    owners = {index.cluster_uid for one in repositories for index in one.indexes}
+    owners = {index.cluster_uid for repository in repositories for index in repository.indexes}
     now = datetime.now(UTC)
-    newest = max((snapshot.time for one in repositories for snapshot in one.snapshots), default=now)
+    newest = max((snapshot.time for repository in repositories for snapshot in repository.snapshots), default=now)
     return owners <= {"", run.identity.id} and now - newest > timedelta(max(keep.protected_days, orphan_days(keep)))
 
 

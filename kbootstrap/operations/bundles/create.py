@@ -76,14 +76,14 @@ def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: 
     versions = tuple(sorted({cluster.kubernetes, *options.kubernetes}))
     clusters = [replace(cluster, kubernetes=version) for version in versions]
     architectures = options.architectures
-    found: dict[Artifact, str | None] = {}
-    for one in clusters:
-        for artifact, arch in _fetch_all(one, architectures, cache, emit):
-            found.setdefault(artifact, arch)  # an image that has only one platform is the same file for all
+    artifacts: dict[Artifact, str | None] = {}
+    for variant in clusters:
+        for artifact, arch in _fetch_all(variant, architectures, cache, emit):
+            artifacts.setdefault(artifact, arch)  # an image that has only one platform is the same file for all
     packages = {key: _fetch_packages(cluster, *key, cache, emit) for key in product(releases, architectures)}
     with cache.work_directory("bundle", LOCK_SECONDS, lambda: emit(Progress(target.name, 0, None, "steps"))) as work:
         builder = BundleBuilder(grouped(cache.contents(), lambda stored: stored.artifact.sha256))
-        for artifact, arch in found.items():
+        for artifact, arch in artifacts.items():
             builder.add(_bundle_path(artifact, arch), artifact, _licence(artifact), arch)
         for (release, arch), debs in packages.items():
             directory = repository_path(release, arch)
@@ -124,22 +124,26 @@ def _fetch_all(
     charts = [*of_addons.values(), *cluster.settings.charts.values()]
     tools = [*(["helm"] if charts else []), *(["crane"] if cluster.settings.registry.on else [])]
     wanted = wanted_artifacts(cluster, *tools)
-    found = [(one, arch) for arch in architectures for one in fetch_artifacts(cluster, wanted, arch, emit).values()]
+    artifacts = [
+        (artifact, arch) for arch in architectures for artifact in fetch_artifacts(cluster, wanted, arch, emit).values()
+    ]
     planning = None
     if charts:
         helm = local_helm(cluster, emit)
         yield from ((fetch_chart(chart, cluster, helm, cache), None) for chart in charts if chart.is_remote)
         planning = ChartPlanner(cluster, (), None, helm, cache=cache, addon_charts=of_addons)
         for name, arch in product(addon_images(cluster, helm, cache), architectures):
-            found.append((fetch_image(name, None, replace(source_settings(cluster), arch=arch), cache, emit), arch))
-    yield from found
+            artifacts.append((fetch_image(name, None, replace(source_settings(cluster), arch=arch), cache, emit), arch))
+    yield from artifacts
     yield from (
-        (fetch_manifest(name, one, cluster, cache), None) for name, one in cluster.settings.manifests.items() if one.url
+        (fetch_manifest(name, source, cluster, cache), None)
+        for name, source in cluster.settings.manifests.items()
+        if source.url
     )
     if cluster.settings.registry.on:
         emit(Progress("images of manifests and charts", 0, None, "steps"))
         manifests = load_user_objects(cluster, cache, emit)
-        sent = [artifact.reference for artifact, _ in found if artifact.reference]
+        sent = [artifact.reference for artifact, _ in artifacts if artifact.reference]
         images = user_images(
             cluster, manifests, planning, sent, architectures, cache, local_binary(cluster, release.ref("crane"), emit)
         )
@@ -191,13 +195,13 @@ def _python_versions(debs_by_release: Mapping[str, Sequence[Artifact]]) -> set[s
 
     Raises ArtifactError.
     """
-    found = {
+    versions = {
         ".".join(deb.ref.version.split(".")[:2])
         for debs in debs_by_release.values()
         for deb in debs
         if deb.ref.name == PYTHON
     }
-    usable = {version for version in found if tuple(map(int, version.split("."))) >= OLDEST_PYTHON}
+    usable = {version for version in versions if tuple(map(int, version.split("."))) >= OLDEST_PYTHON}
     if not usable:
         raise ArtifactError(
             f"kbootstrap does not support the Python version of {', '.join(debs_by_release)}",

@@ -64,12 +64,12 @@ def _other_versions(cluster: Cluster, bundle: Bundle, emit: Sink) -> dict[str, V
     """Return the bundle's version of each unpinned project, such as etcd, if it differs from this release's default."""
     catalogue = load_catalogue()
     bundled = grouped(bundle.contents.items, lambda item: (item.kind, item.name))
-    pinned, found = {"kubernetes", *cluster.settings.artifacts.versions}, {}
+    pinned, overrides = {"kubernetes", *cluster.settings.artifacts.versions}, {}
     for ref in wanted_artifacts(cluster):
         versions = {item.version for item in bundled.get((ref.kind, ref.name), ())}
         if versions and ref.version not in versions and (project := catalogue.project_of(ref)) not in pinned:
-            found[project] = max(map(Version.parse, versions))
-    if found:
-        listed = ", ".join(f"{project} {version}" for project, version in found.items())
+            overrides[project] = max(map(Version.parse, versions))
+    if overrides:
+        listed = ", ".join(f"{project} {version}" for project, version in overrides.items())
         emit(Note(f"using the bundle's versions instead of the defaults: {listed}", level="warning"))
-    return found
+    return overrides

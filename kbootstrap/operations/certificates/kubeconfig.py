@@ -58,10 +58,12 @@ def access_needs(cluster: Cluster) -> Needs:
 
 def control_planes(run: Run) -> dict[str, Connection]:
     """Return the connections to the reachable control-plane hosts. Raises HostsFailed if there is none."""
-    found = {name: one for name, one in run.connections.items() if run.cluster.host(name).is_control_plane}
-    if not found:
+    connections = {
+        name: connection for name, connection in run.connections.items() if run.cluster.host(name).is_control_plane
+    }
+    if not connections:
         raise HostsFailed("no control-plane host can be reached", [*run.unreachable.values()])
-    return found
+    return connections
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,8 +82,8 @@ class IssueKubeconfig:
         return access_needs(cluster)
 
     def propose(self, run: Run) -> Proposal[tuple[str, IssuedKubeconfig]]:
-        ca, found = find_ca(control_planes(run)), read_records(run.cluster, control_planes(run))
-        obstacle = _why_not_direct(run.cluster, found, self.options.user)
+        ca, records = find_ca(control_planes(run)), read_records(run.cluster, control_planes(run))
+        obstacle = _why_not_direct(run.cluster, records, self.options.user)
         issued, record = make_kubeconfig(run.cluster, ca, self.options, direct=obstacle is None)
         if record.impersonates:
             text = "this kubeconfig works in kubectl and Helm, but not in clients that ignore `as`, such as Python's"
@@ -89,15 +91,15 @@ class IssueKubeconfig:
         title = f"issue a kubeconfig for {self.options.user}"
         return Proposal(
             run,
-            [action("issue", title, partial(self._issue, found, issued, record), reported=False)],
+            [action("issue", title, partial(self._issue, records, issued, record), reported=False)],
             summary=(issued, record),
         )
 
-    def _issue(self, found: Records, text: str, record: IssuedKubeconfig, run: Run) -> None:
+    def _issue(self, records: Records, text: str, record: IssuedKubeconfig, run: Run) -> None:
         connections, emit = control_planes(run), run.emit
         if record.revocable:
             try:
-                write_bindings(connections, found, [record])
+                write_bindings(connections, records, [record])
             except KbootstrapError as error:
                 record, reason = replace(record, deferred=True), error.last_line
                 warning = "this kubeconfig works only after the next `kbootstrap up`; --break-glass does not need that"
@@ -107,25 +109,25 @@ class IssueKubeconfig:
         except KbootstrapError:
             if record.revocable:
                 with suppress(KbootstrapError):  # nobody has its key in any case
-                    write_bindings(connections, found, [replace(record, revoked=current_time())])
+                    write_bindings(connections, records, [replace(record, revoked=current_time())])
             raise
-        if not write_to_hosts(connections, found, [record]):
+        if not write_to_hosts(connections, records, [record]):
             emit(Note("the kubeconfig is recorded on no host: are their disks full?", level="warning"))
         if not record.revocable:
             with suppress(KbootstrapError):
-                write_bindings(connections, found, [record])
+                write_bindings(connections, records, [record])
             flag = "--break-glass" if ADMIN_GROUP in record.groups else "--irrevocable"
             record_in_history(connections, f"kubeconfig {flag} --user {record.user} (until {record.expires})", 1)
 
 
-def _why_not_direct(cluster: Cluster, found: Records, user: str) -> str | None:
+def _why_not_direct(cluster: Cluster, records: Records, user: str) -> str | None:
     """Return why a revocable certificate cannot name the user, if so. Every apiserver must check for revocations."""
     if len(user.encode()) > COMMON_NAME_BYTES:
         return f"the user name has more than {COMMON_NAME_BYTES} bytes"
-    if found.unchecked:
-        return f"the apiserver of {', '.join(found.unchecked)} lacks the check for revocations that `up` installs"
-    unread = [host.name for host in cluster.control_planes if host.name not in found.on_hosts]
-    if unread and not any(record.direct for record in found.merged):  # which proves that all hosts have the check
+    if records.unchecked:
+        return f"the apiserver of {', '.join(records.unchecked)} lacks the check for revocations that `up` installs"
+    unread = [host.name for host in cluster.control_planes if host.name not in records.on_hosts]
+    if unread and not any(record.direct for record in records.merged):  # which proves that all hosts have the check
         return f"{', '.join(unread)} could not be read, and may lack the check for revocations"
     return None
 

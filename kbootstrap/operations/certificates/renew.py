@@ -37,7 +37,7 @@ class Renew:
         return self._up.needs(cluster)
 
     def propose(self, run: Run) -> Proposal[None]:
-        of_all = [one for one in run.taken_over if "--all" in one.arguments]
+        of_all = [operation for operation in run.taken_over if "--all" in operation.arguments]
         if self.everything:
             first = _first_run(run, of_all[-1]) if of_all else run.owner.run
             run = replace(

@@ -44,9 +44,11 @@ class Revoke:
         return access_needs(cluster)
 
     def propose(self, run: Run) -> Proposal[Revocation]:
-        found = require_records(run.cluster, control_planes(run))
-        known = found.unexpired()
-        named = [one for one in known if self.name in (one.user, one.id, one.identity, one.object_name)]
+        records = require_records(run.cluster, control_planes(run))
+        known = records.unexpired()
+        named = [
+            record for record in known if self.name in (record.user, record.id, record.identity, record.object_name)
+        ]
         if not named:
             suggestion = did_you_mean(self.name, [record.user for record in known])
             hint = f"did you mean {suggestion!r}?" if suggestion else Advice(f"see {{}}; {UNRECORDED}", "access list")
@@ -55,20 +57,20 @@ class Revoke:
         now = current_time()
         summary = Revocation(
             tuple(replace(record, revoked=record.revoked or now) for record in named if record.revocable),
-            tuple(record for record in named if not record.revocable and found.state(record) == "valid"),
+            tuple(record for record in named if not record.revocable and records.state(record) == "valid"),
         )
         return Proposal(
             run,
-            [action("revoke", title, partial(self._revoke, found, named, summary), reported=False)],
+            [action("revoke", title, partial(self._revoke, records, named, summary), reported=False)],
             summary=summary,
         )
 
-    def _revoke(self, found: Records, named: list[IssuedKubeconfig], summary: Revocation, run: Run) -> None:
+    def _revoke(self, records: Records, named: list[IssuedKubeconfig], summary: Revocation, run: Run) -> None:
         connections, command, revoked = control_planes(run), ("access", "revoke", self.name), summary.revoked
         write_locally(run.cluster, revoked)
-        stored = write_to_hosts(connections, found, revoked)
+        stored = write_to_hosts(connections, records, revoked)
         try:
-            write_bindings(connections, found, revoked)
+            write_bindings(connections, records, revoked)
         except KbootstrapError as error:
             record_in_history(connections, " ".join(command), len(revoked), error.message)
             raise CheckFailed(
@@ -76,11 +78,11 @@ class Revoke:
                 output=error.output,
                 hint=Advice("see {}; when the API works, {} or {} completes it", "status", command, "up"),
             ) from error
-        if any(found.is_bound(record) or record not in named for record in revoked):
+        if any(records.is_bound(record) or record not in named for record in revoked):
             record_in_history(connections, " ".join(command), len(revoked))
-        if found.unchecked and any(record.direct for record in revoked):
+        if records.unchecked and any(record.direct for record in revoked):
             raise CheckFailed(
-                f"{self.name} is not revoked yet: the apiserver of {', '.join(found.unchecked)} ignores revocations",
+                f"{self.name} is not revoked yet: the apiserver of {', '.join(records.unchecked)} ignores revocations",
                 hint=Advice("{} completes it; if not, see 'How revocation works' in `kbootstrap manual access`", "up"),
             )
         seconds = run.cluster.settings.timeouts.scaled(PROPAGATION_SECONDS)

@@ -124,29 +124,30 @@ def require_records(cluster: Cluster) -> None:
         raise PreflightFailed("certificates cannot be renewed on a schedule yet", problems)
 
 
-def _missing_records(found: GatheredFacts) -> Iterator[Problem]:
-    for name, facts in found.seen.items():
+def _missing_records(gathered: GatheredFacts) -> Iterator[Problem]:
+    for name, facts in gathered.seen.items():
         if facts[_FILES] and facts[_RECORD] is None:
             yield Problem(f"{name} has no record of its certificates", hint=Advice("{} writes it", "up"))
 
 
 def _require_renewed(cluster: Cluster) -> None:
-    found = gather_facts(cluster, lambda host: (_RECORD, _FILES, MAINTENANCE, *membership_facts(host)))
-    files = {name: facts[_FILES] for name, facts in found.seen.items()}
+    gathered = gather_facts(cluster, lambda host: (_RECORD, _FILES, MAINTENANCE, *membership_facts(host)))
+    files = {name: facts[_FILES] for name, facts in gathered.seen.items()}
     problems = [
-        Problem(f"{one.host}: {one.path}: {'; '.join(one.faults)}", hint=one.advice)
-        for one in validate_certificates(cluster, files, datetime.now(UTC))
-        if one.faults and one.days_left is not None  # a missing file may belong to an edit of the inventory
+        Problem(f"{certificate.host}: {certificate.path}: {'; '.join(certificate.faults)}", hint=certificate.advice)
+        for certificate in validate_certificates(cluster, files, datetime.now(UTC))
+        if certificate.faults
+        and certificate.days_left is not None  # a missing file may belong to an edit of the inventory
     ]
-    if problems := [*problems, *_missing_records(found), *unlisted_hosts(cluster, found.seen)]:
+    if problems := [*problems, *_missing_records(gathered), *unlisted_hosts(cluster, gathered.seen)]:
         raise Unhealthy("some certificates need attention", problems)
-    if away := {name: failure for name, failure in found.unread.items() if name not in _drained(found.seen)}:
+    if away := {name: failure for name, failure in gathered.unread.items() if name not in _drained(gathered.seen)}:
         raise Unreachable(
             f"the certificates of {', '.join(away)} could not be checked; those of the other hosts are valid",
             output="\n".join(f"{name}: {failure.reason}" for name, failure in away.items()),
             hint="the next run renews them once the host is back, even if they have expired",
         )
-    if not api_nodes(cluster, found.seen):
+    if not api_nodes(cluster, gathered.seen):
         message = "the certificates of the inventory's hosts are valid, but the API does not list the cluster's nodes"
         raise CheckFailed(message, hint=Advice("{} shows why", "status"))
 

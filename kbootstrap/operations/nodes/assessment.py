@@ -143,12 +143,12 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     has_alarm = not recovering and has_corrupt_alarm(cluster, etcd_seen)
     corrupt = corrupt_members(cluster, connections, etcd_seen) if has_alarm else ()
     own = {name: connections[name] for name in request.names if name in connections}
-    seen = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _IS_MANAGED, HAS_DATA)))
+    host_facts = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _IS_MANAGED, HAS_DATA)))
     skipped = {name: Unreachable("is skipped", host=name) for name in cluster.away - {*connections}}
     status = read_basic_status(cluster, connections, {**skipped, **failures})
     _require_known(run, request, current, status)
-    sequence = [name for name in member_sequence(current, request) if name in seen]
-    alive = tuple(name for name in sequence if _is_alive(run, request, cluster.host(name), seen[name], current))
+    sequence = [name for name in member_sequence(current, request) if name in host_facts]
+    alive = tuple(name for name in sequence if _is_alive(run, request, cluster.host(name), host_facts[name], current))
     # The pods and data of a host that is gone are not waited for.
     leaving = alive if request.force or (request.removes and not request.gone) else ()
     # Drain blockers cannot be resolved while etcd rejects writes, so they are checked after the alarm is cleared.
@@ -179,8 +179,8 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
         *_volume_problems(cluster, serving, drained),
     ]
     # A host without kubelet files cannot have registered the existing Node.
-    registered = {name for name, facts in seen.items() if any("kubelet" in path for path in facts[_REMAINS])}
-    stale = tuple(name for name in seen if cluster.host(name).is_node and name not in registered)
+    registered = {name for name, facts in host_facts.items() if any("kubelet" in path for path in facts[_REMAINS])}
+    stale = tuple(name for name in host_facts if cluster.host(name).is_node and name not in registered)
     stale = stale if needs_api or status.api else ()  # without the API, the new kubelets take over the old Nodes
     lost = _lost_claims(cluster, {**serving, **own}, request, stale)
     return NodeAssessment(
@@ -201,12 +201,18 @@ def _serving(
     connections: Mapping[str, Connection], request: NodeRequest, alive: Collection[str], impaired: Collection[str] = ()
 ) -> dict[str, Connection]:
     """Return the connections, except those to `impaired` hosts and to targets that are freshly installed machines."""
-    return {name: one for name, one in connections.items() if name in alive or name not in (*request.names, *impaired)}
+    return {
+        name: connection
+        for name, connection in connections.items()
+        if name in alive or name not in (*request.names, *impaired)
+    }
 
 
 def _require_known(run: Run, request: NodeRequest, current: Collection[Member], status: Status) -> None:
     """Raise InvalidInput for a name that is in neither the inventory, an unfinished operation nor the cluster."""
-    listed = {host.name for host in run.cluster.hosts} | {name for one in run.taken_over for name in one.hosts}
+    listed = {host.name for host in run.cluster.hosts} | {
+        name for operation in run.taken_over for name in operation.hosts
+    }
     known = listed | {member.host for member in current} | _node_names(status)
     if not request.gone and (unlisted := [name for name in request.names if name not in listed]):
         hint = removal_hint(" ".join(unlisted)) if known >= {*unlisted} else f"hosts: {', '.join(sorted(listed))}"
@@ -227,7 +233,10 @@ def _is_alive(run: Run, request: NodeRequest, host: Host, facts: Facts, current:
         return facts[_IS_MANAGED]
     if not (facts[HAS_DATA] if host.is_etcd else facts[_REMAINS]):
         return False
-    is_new = any(one.kind == request.kind == Kind.NODE_REPLACE and host.name in one.hosts for one in run.taken_over)
+    is_new = any(
+        operation.kind == request.kind == Kind.NODE_REPLACE and host.name in operation.hosts
+        for operation in run.taken_over
+    )
     return not is_new or (host.is_etcd and all(member.host != host.name for member in current))
 
 

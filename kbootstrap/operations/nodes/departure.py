@@ -228,7 +228,7 @@ def _lost_key(name: str) -> str:
 def _skip_absent(run: Run, names: Collection[str]) -> Run:
     """Count the other hosts as away that are unreachable, in maintenance or being removed."""
     read_record(run.cluster, run.connections)  # raises now if it is damaged
-    removing = (name for one in run.unfinished if one.kind == Kind.NODE_REMOVE for name in one.hosts)
+    removing = (name for operation in run.unfinished if operation.kind == Kind.NODE_REMOVE for name in operation.hosts)
     reasons = {
         **{name: error.message for name, error in run.unreachable.items()},
         **dict.fromkeys(run.maintenance, "it is in maintenance"),

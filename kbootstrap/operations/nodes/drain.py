@@ -120,7 +120,9 @@ def _votes(ctx: GuardContext) -> tuple[int, int]:
         fact = layout_of(cluster).etcd_status
         others = ctx.connections_to(host for host in cluster.etcd_members if host != ctx.host)
         states = on_all(others, lambda _name, host: read_facts(host, (fact,))[fact]).values()
-        return sum(bool(one and one.leader and not one.learner) for one in states), quorum(len(cluster.etcd_members))
+        return sum(bool(state and state.leader and not state.learner) for state in states), quorum(
+            len(cluster.etcd_members)
+        )
     voters = [member for member in members(cluster, read_members(cluster, ctx.connections)) if not member.learner]
     return len(_successors(ctx, voters)), quorum(len(voters) or len(cluster.etcd_members))
 

@@ -145,8 +145,8 @@ def _power_stages(ctx: GuardContext, own: Connection | None) -> Iterator[Stage]:
 
 
 def _require_none(ctx: GuardContext, evidence: Iterator[str]) -> None:
-    if found := next(evidence, None):
-        message = f"{ctx.host.name} is not off: {found}"
+    if reason := next(evidence, None):
+        message = f"{ctx.host.name} is not off: {reason}"
         hint = f"check its address and `power` in the inventory, or {_manual_cut(ctx)}"
         raise CheckFailed(message, hint=hint, code="power-still-on")
 
@@ -206,10 +206,12 @@ def network_evidence(ctx: GuardContext) -> Iterator[str]:
     """Yield which control-plane hosts get a response from the kubelet's port; a refusal is one. Raises CheckFailed."""
     port = PeerPort(ctx.host.address, KUBELET)
     fact = PeerPorts((port,))
-    seen = gather_facts_over(ctx.cluster, ctx.connections_to(ctx.cluster.control_planes), lambda _host: (fact,)).seen
-    if not seen:
+    host_facts = gather_facts_over(
+        ctx.cluster, ctx.connections_to(ctx.cluster.control_planes), lambda _host: (fact,)
+    ).seen
+    if not host_facts:
         raise CheckFailed(f"no control-plane host could test {port}", hint="check SSH access to them")
-    if witnesses := [name for name, facts in seen.items() if facts[fact][port] != "blocked"]:
+    if witnesses := [name for name, facts in host_facts.items() if facts[fact][port] != "blocked"]:
         yield f"{port} responds to {', '.join(witnesses)}"
 
 

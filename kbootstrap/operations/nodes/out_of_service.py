@@ -26,8 +26,8 @@ def read_node(ctx: GuardContext) -> tuple[Connection, NodeDetail]:
     """Return the first control-plane host that reaches the API, and the node's details. Raises CheckFailed."""
     fact = NodeDetails(ctx.host.name)
     for name, api in ctx.connections_to(ctx.cluster.control_planes).items():
-        seen = gather_facts_over(ctx.cluster, {name: api}, lambda _host: (fact,)).seen
-        if seen and (detail := seen[name][fact]):
+        facts = gather_facts_over(ctx.cluster, {name: api}, lambda _host: (fact,)).seen
+        if facts and (detail := facts[name][fact]):
             return api, detail
     raise CheckFailed(
         f"no control-plane host can read the node {ctx.host.name} from the API",

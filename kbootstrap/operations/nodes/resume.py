@@ -50,9 +50,9 @@ class Resume:
 
     def propose(self, run: Run) -> Proposal[None]:
         cluster, name, entry = run.cluster, self.name, run.maintenance.get(self.name)
-        for one in run.unfinished:
-            if one.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in one.hosts:
-                message = one.description
+        for operation in run.unfinished:
+            if operation.kind in (Kind.NODE_REMOVE, Kind.NODE_REPLACE) and name in operation.hosts:
+                message = operation.description
                 raise PreflightFailed(message, hint=way_on(run.unfinished), code="operation-unfinished")
         ctx = GuardContext(cluster, cluster.host(name), run.connections, run.owner.run, run.emit)
         title = "remove the out-of-service taint once its former pods are gone"
@@ -83,7 +83,9 @@ def resume_playbook() -> Playbook:
     def before_gates(phase: Phase) -> Phase:
         if phase.hosts == "first-control-plane":  # one of them would uncordon the node
             return phase.model_copy(update={"hosts": (), "components": ()})
-        return phase.model_copy(update={"components": tuple(one for one in phase.components if one not in postponed)})
+        return phase.model_copy(
+            update={"components": tuple(component for component in phase.components if component not in postponed)}
+        )
 
     return up.model_copy(update={"phases": (*map(before_gates, up.phases), *gates)})
 

@@ -34,10 +34,10 @@ def find_page(cluster: Cluster, name: str) -> AddonPage:
         suggestion = by_addon.get(name) or did_you_mean(name, pages)
         hint = f"did you mean {suggestion!r}?" if suggestion else f"the pages are: {', '.join(pages)}"
         raise InvalidInput(f"there is no page {name!r} among the add-ons' web UIs", hint=hint)
-    found = pages[name]
-    if not found.is_enabled(cluster):
+    addon_page = pages[name]
+    if not addon_page.is_enabled(cluster):
         raise InvalidInput(
-            f"the page {name} needs the add-on {found.addon.name}, which is not in the inventory",
-            hint=f"add `{found.addon.name}: {{}}` under `addons:`" + Advice(", then run {}", "up"),
+            f"the page {name} needs the add-on {addon_page.addon.name}, which is not in the inventory",
+            hint=f"add `{addon_page.addon.name}: {{}}` under `addons:`" + Advice(", then run {}", "up"),
         )
-    return found
+    return addon_page

@@ -147,25 +147,25 @@ class Manifests:
 
 def parse_listing(listing: str) -> Manifests:
     """Parse the tags, images and indexes that the LISTING script found in the registry's storage."""
-    found = Manifests()
+    manifests = Manifests()
     for line in listing.splitlines():
         kind, *words = line.split()
         if kind == "index":
-            found.listed[f"sha256:{words[0]}"] = set(words[1:])
+            manifests.listed[f"sha256:{words[0]}"] = set(words[1:])
             continue
         repository, _, rest = words[0].removeprefix("repositories/").partition("/_manifests/")
         if kind == "tag":
-            found.tagged.setdefault(repository, set()).add(words[1])
+            manifests.tagged.setdefault(repository, set()).add(words[1])
         else:
-            found.images.setdefault(repository, {})[f"sha256:{rest.split('/')[-2]}"] = float(words[1])
-    return found
+            manifests.images.setdefault(repository, {})[f"sha256:{rest.split('/')[-2]}"] = float(words[1])
+    return manifests
 
 
-def untagged_images(found: Manifests, before: float) -> Iterator[tuple[str, str]]:
+def untagged_images(manifests: Manifests, before: float) -> Iterator[tuple[str, str]]:
     """Yield repository and digest of the images older than `before` that no tag or tagged index references."""
-    for repository, images in found.images.items():
-        kept, new = set(), found.tagged.get(repository, set())
+    for repository, images in manifests.images.items():
+        kept, new = set(), manifests.tagged.get(repository, set())
         while new:
             kept |= new
-            new = {child for digest in new for child in found.listed.get(digest, ())} - kept
+            new = {child for digest in new for child in manifests.listed.get(digest, ())} - kept
         yield from ((repository, digest) for digest, pushed in images.items() if digest not in kept and pushed < before)

@@ -95,7 +95,7 @@ class Reset:
     def _if_lost(self, cluster: Cluster, lost: Sequence[str], connections: Mapping[str, Connection]) -> Advice:
         if {*self.names} <= {*lost}:
             return lost_host_advice(cluster, lost, connections)
-        limit = (word for one in (*self.limit, *(f"!{name}" for name in lost)) for word in ("--limit", one))
+        limit = (word for pattern in (*self.limit, *(f"!{name}" for name in lost)) for word in ("--limit", pattern))
         flags = (flag for flag, is_set in (("--keep-data", self.keep_data), ("--packages", self.packages)) if is_set)
         return Advice("{} resets the others", ("reset", *limit, *flags))
 
@@ -106,20 +106,20 @@ def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], removal:
     steps = {name: _steps(playbook, cluster, cluster.host(name), removal) for name in connections}
     is_managed, is_installed = managed_host_guard(removal), managed_host_guard(ResetOptions())
     common = (is_managed, is_installed, IS_FOREIGN, IS_RELEASED)
-    seen = on_all(connections, lambda name, host: read_facts(host, (*common, *needed_facts(steps[name]))))
-    managed = {name: wanted for name, wanted in steps.items() if seen[name][is_managed]}
-    if foreign := [name for name in managed if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
+    facts = on_all(connections, lambda name, host: read_facts(host, (*common, *needed_facts(steps[name]))))
+    managed = {name: wanted for name, wanted in steps.items() if facts[name][is_managed]}
+    if foreign := [name for name in managed if facts[name][IS_FOREIGN]]:  # backups and drills leave files on them
         raise PreflightFailed(
             f"kubeadm or kubespray has installed {named(foreign)}",
             hint=Advice("reset these hosts with that tool; if an adoption has begun, first complete it: {}", "adopt"),
             code="reset-foreign-host",
         )
     for name, phases in managed.items():
-        if not seen[name][is_installed]:  # only packages are left: a containerd there is the user's
+        if not facts[name][is_installed]:  # only packages are left: a containerd there is the user's
             managed[name] = {phase: phases[phase] if phase == "system" else () for phase in phases}
-    plan = make_plan(playbook, managed, seen)
+    plan = make_plan(playbook, managed, facts)
     # The run itself stores records on each host that it changes.
-    changed = {task.host for task in plan.tasks if task.changes or not seen[task.host][IS_RELEASED]}
+    changed = {task.host for task in plan.tasks if task.changes or not facts[task.host][IS_RELEASED]}
     tasks = (
         replace(task, changes=(*task.changes, RELEASE_HOST)) if task.phase == "marks" and task.host in changed else task
         for task in plan.tasks
@@ -135,5 +135,5 @@ def _leftovers(connection: Connection, cluster: Cluster) -> tuple[str, ...]:
     checks = {what: Succeeds(test) for what, test in _LEFTOVERS.items()}
     if volumes := volumes_dir(cluster):
         checks[f"{volumes} (the applications' volumes)"] = Succeeds(f"ls -d {quote(volumes)}/pvc-*")
-    seen = read_facts(connection, list(checks.values()))
-    return (*(what for what, guard in checks.items() if seen[guard]), _UNTIL_REBOOT)
+    facts = read_facts(connection, list(checks.values()))
+    return (*(what for what, guard in checks.items() if facts[guard]), _UNTIL_REBOOT)

@@ -41,16 +41,16 @@ def plan_volumes(
     except CommandFailed as error:
         hint = f"{error.hint or 'repair the target'}; or, {hint}"
         raise CommandFailed(f"volumes cannot be restored: {error.message}", output=error.output, hint=hint) from error
-    missing = tuple(one for one in plan if not one.exists)
+    missing = tuple(restore for restore in plan if not restore.exists)
     warnings = (
-        *_volume_warnings(run, facts, stored, [one.volume for one in missing]),
+        *_volume_warnings(run, facts, stored, [restore.volume for restore in missing]),
         *([f"Volumes that keep their current data: {kept}."] if (kept := len(plan) - len(missing)) else []),
-        *(one.describe() for one in missing),
+        *(restore.describe() for restore in missing),
         *(
-            f"Volume of claim {one.namespace}/{one.claim}: NOT RESTORED, as its node {min(one.nodes)} is gone."
+            f"Volume of claim {volume.namespace}/{volume.claim}: NOT RESTORED, as its node {min(volume.nodes)} is gone."
             " Afterward, delete the claim and its PersistentVolume, and restore them from the same backup with"
-            f" `--namespace {one.namespace} --node HOST`."
-            for one in stranded
+            f" `--namespace {volume.namespace} --node HOST`."
+            for volume in stranded
         ),
     )
     return missing, warnings

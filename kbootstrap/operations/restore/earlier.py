@@ -84,9 +84,9 @@ class Earlier:
 def read_earlier(run: Run) -> Earlier | None:
     """Read the state of the last restore or recovery; None if the hosts know of none."""
     hosts = {name: host for name, host in run.connections.items() if holds_record(run.cluster.host(name))}
-    seen = on_all(hosts, lambda _name, host: read_facts(host, (*RECORD_FACTS, _CANNOT_SERVE)))
-    unfinished = last_restore(seen.values(), IN_PROGRESS)
-    if (record := unfinished or last_restore(seen.values(), DONE)) is None:
+    host_facts = on_all(hosts, lambda _name, host: read_facts(host, (*RECORD_FACTS, _CANNOT_SERVE)))
+    unfinished = last_restore(host_facts.values(), IN_PROGRESS)
+    if (record := unfinished or last_restore(host_facts.values(), DONE)) is None:
         return None
     paths = (record.moved, *(record.aside / name for name in ("moved", "member", "restored")), PurePosixPath("member"))
     members = member_setups(run.cluster, hosts)
@@ -96,13 +96,15 @@ def read_earlier(run: Run) -> Earlier | None:
         facts = read_facts(host, [*tests.values()])
         return {path for path, test in tests.items() if facts[test]}
 
-    found = on_all({name: host for name, host in hosts.items() if name in members}, existing)
-    replaced, moved, aside, reverted, with_data = (frozenset(n for n in found if path in found[n]) for path in paths)
+    present = on_all({name: host for name, host in hosts.items() if name in members}, existing)
+    replaced, moved, aside, reverted, with_data = (
+        frozenset(n for n in present if path in present[n]) for path in paths
+    )
     if not unfinished:
         progress = Progress.FINISHED
     elif record.undoing or (reverted and not record.attempt):  # earlier releases did not mark an undo
         progress = Progress.UNDOING
-    elif _is_halted(run, record, seen, has_moved=bool(moved)):
+    elif _is_halted(run, record, host_facts, has_moved=bool(moved)):
         progress = Progress.HALTED
     else:
         progress = Progress.REPLACED if replaced else Progress.BEGUN

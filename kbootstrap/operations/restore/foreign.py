@@ -105,17 +105,19 @@ class ForeignInstallation:
         cluster = run.cluster
         more: dict[str, list[Fact[Any]]] = {name: daemon_facts(cluster.host(name)) for name in run.connections}
         gathered = gather_initial_facts(cluster, run.connections, more)
-        seen = on_all(run.connections, lambda name, host: _read_files(cluster, name, host, gathered[name].facts))
+        host_facts = on_all(run.connections, lambda name, host: _read_files(cluster, name, host, gathered[name].facts))
         if problems := [
-            one for name, facts in seen.items() for one in restore_obstacles(cluster, cluster.host(name), facts)
+            problem
+            for name, facts in host_facts.items()
+            for problem in restore_obstacles(cluster, cluster.host(name), facts)
         ]:
-            is_bare = not any(facts.get(APISERVER, None) for facts in seen.values())
+            is_bare = not any(facts.get(APISERVER, None) for facts in host_facts.values())
             message = f"the control plane of {layout_of(cluster).tool} would not start again"
             raise PreflightFailed(
                 message, problems, hint=_new_hosts_advice(cluster) if is_bare else None, code="control-plane-broken"
             )
-        versions = {name: daemon_versions(cluster, facts) for name, facts in seen.items()}
-        return replace(run, cluster=replace(cluster, kept_versions=versions)), seen
+        versions = {name: daemon_versions(cluster, facts) for name, facts in host_facts.items()}
+        return replace(run, cluster=replace(cluster, kept_versions=versions)), host_facts
 
     def current_keys(self, run: Run, facts: Mapping[str, Facts]) -> None:
         return None
@@ -155,10 +157,10 @@ class ForeignInstallation:
     def reinstalled(self, hosts: Hosts, names: Collection[str]) -> list[str]:
         """Those have neither the daemons of their roles nor data. Only their tool can add them."""
         wanted: tuple[Fact[Any], ...] = (ETCD_CONFIG, APISERVER, HAS_DATA)
-        seen = on_all(
+        host_facts = on_all(
             hosts.connections_to(map(hosts.cluster.host, names)), lambda _name, host: read_facts(host, wanted)
         )
-        return [name for name, facts in seen.items() if not any(facts[fact] for fact in wanted)]
+        return [name for name, facts in host_facts.items() if not any(facts[fact] for fact in wanted)]
 
     def intact_members(self, run: Run, earlier: Earlier) -> frozenset[str]:
         """No `up` follows that would make a member without data join again."""
@@ -219,8 +221,8 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
         member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: Succeeds(f"[ -d {data}/member ]")}
         member |= {HAS_WAL: Succeeds(f"[ -d {data}/member/wal ]")}
         member |= {SPACES[etcd.DATA]: DiskSpace(data), SPACES[STAGE]: SPACES[STAGE]}
-    found = read_facts(connection, (*files, *member.values()))
-    return facts.merged(found).merged(Facts({own: found[fact] for own, fact in member.items()}))
+    added = read_facts(connection, (*files, *member.values()))
+    return facts.merged(added).merged(Facts({own: added[fact] for own, fact in member.items()}))
 
 
 def _finish(run: Run, without: Collection[str], end: str) -> None:

@@ -33,14 +33,14 @@ def restored_keys(
     keys are inconsistent.
     """
     files = key_files(cluster, facts)
-    present = {path for found in files.values() for path, content in found.items() if content.strip()}
+    present = {path for contents in files.values() for path, content in contents.items() if content.strip()}
     require_complete(present | backup_keys.keys(), "the combined key set of the backup and the hosts")
-    on_hosts = parse_valid({host: found[paths.ENCRYPTION_CONFIG] for host, found in files.items()})
+    on_hosts = parse_valid({host: contents[paths.ENCRYPTION_CONFIG] for host, contents in files.items()})
     from_backup = {
         path: content for path, content in backup_keys.items() if path != paths.ENCRYPTION_CONFIG or not on_hosts
     }
     try:
-        found = _recover_keys(files, from_backup, cluster.name, made)
+        pki = _recover_keys(files, from_backup, cluster.name, made)
     except PkiUnusable as error:
         if backup_keys.keys() >= set(PKI_PATHS):
             backup_pki(backup_keys, cluster.name)
@@ -50,13 +50,13 @@ def restored_keys(
             hint="`up` on new hosts creates a new cluster with its own keys: remove it with `kbootstrap reset`,"
             " then restore",
         ) from error
-    if found is None:
+    if pki is None:
         raise BackupIncomplete("neither the backup nor the hosts have any keys or CAs of the cluster")
-    encryption = with_retired_keys(found.encryption, found.rotation, made)
+    encryption = with_retired_keys(pki.encryption, pki.rotation, made)
     for older in parse_valid({BACKUP: backup_keys.get(paths.ENCRYPTION_CONFIG, b"")}).values():
-        unneeded = (one for one in encryption.plugins if one not in (*found.encryption.plugins, *older.plugins))
+        unneeded = (plugin for plugin in encryption.plugins if plugin not in (*pki.encryption.plugins, *older.plugins))
         encryption = add_readers(without_plugins(encryption, tuple(unneeded)), older)
-    return replace(found, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
+    return replace(pki, encryption=encryption, loaded_encryption={})  # all apiservers stop before any starts again
 
 
 def describe_keys(

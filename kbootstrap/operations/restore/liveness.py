@@ -71,13 +71,16 @@ def _open_ports(
     if not owners:
         return
     fact = PeerPorts(tuple(owners))
-    seen = on_all(connections, lambda _name, host: read_facts(host, (fact,))[fact])
+    states = on_all(connections, lambda _name, host: read_facts(host, (fact,))[fact])
     # Behind a bastion or NAT, these addresses may belong to other machines in this machine's network.
     is_direct = not any(host.ssh.jump or host.ssh_address for host in cluster.hosts)
     seconds = CONNECT_SECONDS * cluster.settings.timeouts.scale
     here = on_all({str(peer): peer for peer in tls if is_direct}, lambda _name, peer: _speaks_tls(peer, seconds))
     for peer, owner in owners.items():
-        witnesses = [*([_HERE] if here.get(str(peer)) else []), *(name for name in seen if seen[name][peer] == "open")]
+        witnesses = [
+            *([_HERE] if here.get(str(peer)) else []),
+            *(name for name in states if states[name][peer] == "open"),
+        ]
         if witnesses:
             yield Problem(f"{owner}: {peer} accepts connections from {', '.join(witnesses[:3])}")
 

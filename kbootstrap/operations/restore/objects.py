@@ -153,12 +153,14 @@ class RestoredObjects:
     def _volumes_without_data(self, run: Run) -> dict[Key, str]:
         """Return the PersistentVolumes that must not be created, because pods would start on an empty directory."""
         held = {}
-        for one in self.volumes:
+        for restore in self.volumes:
             with suppress(KbootstrapError):
-                if run.connections[one.host].run(f"test -e {quote(one.volume.path)}").ok:
+                if run.connections[restore.host].run(f"test -e {quote(restore.volume.path)}").ok:
                     continue
-            claim = f"{one.volume.namespace}/{one.volume.claim}"
-            held[Key(*VOLUME, "", one.volume.name)] = f"not created without its data; the claim {claim} stays Pending"
+            claim = f"{restore.volume.namespace}/{restore.volume.claim}"
+            held[Key(*VOLUME, "", restore.volume.name)] = (
+                f"not created without its data; the claim {claim} stays Pending"
+            )
         return held
 
     @contextmanager

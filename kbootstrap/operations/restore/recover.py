@@ -250,7 +250,11 @@ def _etcd_binaries(run: Run, scratch: HostScratch) -> PurePath:
 def _warn_of_alternatives(run: Run, recovery: RecoverySummary, chosen: Survivor, needed: int) -> None:
     """Warn if starting the members may be enough, or if backups are newer than the chosen data."""
     cluster, emit = run.cluster, run.emit
-    intact = [one.host for one in recovery.survivors if not one.log_error and one.log.cluster == chosen.log.cluster]
+    intact = [
+        survivor.host
+        for survivor in recovery.survivors
+        if not survivor.log_error and survivor.log.cluster == chosen.log.cluster
+    ]
     if len(intact) >= needed and not recovery.record.attempt:
         advice = "starting etcd there may be enough; `kbootstrap status` shows what keeps it down"
         emit(Note(f"a quorum of members has etcd's data ({', '.join(intact)}): {advice}", level="warning"))

@@ -41,21 +41,23 @@ def open_snapshot(run: Run, name: str) -> OpenBackup:
     Its manifest has no cluster ID, and a version of Kubernetes only if the host's journal has the upgrade.
     """
     sources = [HostDirectory(run.connections[host.name], DIRECTORY) for host in run.cluster.etcd_members]
-    listed = [[file.removesuffix(".sha256") for file in one.names() if file.endswith(".sha256")] for one in sources]
-    matching = [sorted(one for one in names if f"{one}-".startswith(f"{name}-")) for names in listed]
+    listed = [
+        [file.removesuffix(".sha256") for file in source.names() if file.endswith(".sha256")] for source in sources
+    ]
+    matching = [sorted(snapshot for snapshot in names if f"{snapshot}-".startswith(f"{name}-")) for names in listed]
     if len(most := max(matching, key=len)) > 1:
         hint = f"pass one of them: {', '.join(most)}; a later one may be from the middle of the operation"
         raise InvalidInput(f"several snapshots are named {name}", hint=hint)
-    for source, found in ((one, names[0]) for one, names in zip(sources, matching, strict=True) if names):
-        check = f"cd {DIRECTORY} && sha256sum --check --status {quote(found)}.sha256"
+    for source, stem in ((source, names[0]) for source, names in zip(sources, matching, strict=True) if names):
+        check = f"cd {DIRECTORY} && sha256sum --check --status {quote(stem)}.sha256"
         if source.connection.run(check, timeout=READ_SECONDS).ok:
             with reported_phase(run.emit, "fetch"):
-                return OpenBackup(_fetch(run, source, found, run.resources.enter_context(private_dir())), source.name)
-        run.emit(Note(f"{found} is corrupt: its SHA-256 does not match", source.connection.name, "warning"))
+                return OpenBackup(_fetch(run, source, stem, run.resources.enter_context(private_dir())), source.name)
+        run.emit(Note(f"{stem} is corrupt: its SHA-256 does not match", source.connection.name, "warning"))
     raise BackupMissing(
         f"no etcd host has an intact snapshot {name}",
         output="\n".join(
-            f"{one.name}: {', '.join(names) or 'none'}" for one, names in zip(sources, listed, strict=True)
+            f"{source.name}: {', '.join(names) or 'none'}" for source, names in zip(sources, listed, strict=True)
         ),
         hint=Advice("pass another one, or one of the backups that {} shows", "backup list"),
     )
@@ -82,7 +84,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "files": {},
         }
     )
-    markers = tuple(one for one in MARKERS if source.connection.run(f"[ -e {one.path} ]").ok)
+    markers = tuple(marker for marker in MARKERS if source.connection.run(f"[ -e {marker.path} ]").ok)
     return Archive(manifest, directory, select_keys(read_members(directory / "keys")), markers)
 
 

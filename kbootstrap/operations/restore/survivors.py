@@ -155,9 +155,9 @@ def _reason(error: Unproven | CommandFailed) -> str:
 
 def choose_survivor(survivors: Sequence[Survivor], wanted: str | None = None) -> Survivor:
     """Return the survivor with the newest usable data, or that of the host `wanted`. Raises PreflightFailed."""
-    problems = [Problem(one.describe()) for one in survivors]
-    intact = [one for one in survivors if not one.damage]
-    usable = [one for one in intact if (one.host == wanted if wanted else not one.diverged)]
+    problems = [Problem(survivor.describe()) for survivor in survivors]
+    intact = [survivor for survivor in survivors if not survivor.damage]
+    usable = [survivor for survivor in intact if (survivor.host == wanted if wanted else not survivor.diverged)]
     if not usable:
         anyway = f"; `--from {intact[0].host}` uses the data of that host" if intact else ""
         raise PreflightFailed(
@@ -165,24 +165,26 @@ def choose_survivor(survivors: Sequence[Survivor], wanted: str | None = None) ->
             problems,
             hint=Advice("if a disk is not mounted, mount it; otherwise restore a backup ({})", "restore") + anyway,
         )
-    if len({one.log.cluster for one in usable} - {0}) > 1:
+    if len({survivor.log.cluster for survivor in usable} - {0}) > 1:
         raise PreflightFailed(
             "the hosts have the data of different etcd clusters",
             problems,
             hint="some were left out of an earlier restore or recovery: name a host with current data with `--from`",
         )
     # Not by revision: a deposed leader's log can be longer than the others, and still lack acknowledged writes.
-    replayed = [one for one in usable if not one.log_error]
-    elected = sorted(replayed, key=lambda one: (one.log.term, one.log.index), reverse=True)[:1]
-    return max((*elected, *(one for one in usable if one.log_error)), key=lambda one: one.revision)
+    replayed = [survivor for survivor in usable if not survivor.log_error]
+    elected = sorted(replayed, key=lambda survivor: (survivor.log.term, survivor.log.index), reverse=True)[:1]
+    return max(
+        (*elected, *(survivor for survivor in usable if survivor.log_error)), key=lambda survivor: survivor.revision
+    )
 
 
 def newer_backups(cluster: str, survivor: Survivor, sources: Sequence[Source], emit: Sink) -> str:
     """Say where backups are newer than the survivor's data, and by how much; empty if they are not known to be."""
     for source in sources:
         try:
-            if found := _newer_at(cluster, survivor, source, emit):
-                return f"{source.name} has {found}"
+            if newer := _newer_at(cluster, survivor, source, emit):
+                return f"{source.name} has {newer}"
         except KbootstrapError as error:
             emit(Note(f"{source.name} is not checked for newer backups: {error.message}", level="warning"))
     return ""
@@ -192,7 +194,11 @@ def _newer_at(cluster: str, survivor: Survivor, source: Source, emit: Sink) -> s
     segments = [segment for segment in map(parse_segment, source.segments()) if segment]
     times: list[datetime] = [segment.until for segment in segments]
     recent = max(times, default=survivor.written) - _MARGIN  # a recreated cluster has the same ID as its predecessor
-    own = (one.last for one in segments if one.until > recent and int(one.cluster_id, 16) == survivor.log.cluster)
+    own = (
+        segment.last
+        for segment in segments
+        if segment.until > recent and int(segment.cluster_id, 16) == survivor.log.cluster
+    )
     if 0 < survivor.revision < (revision := max(own, default=0)):
         return f"changes up to revision {revision}, {revision - survivor.revision} more than {survivor.host}"
     times += filter(None, (backup_time(cluster, name) for name in list_complete(source, emit)))

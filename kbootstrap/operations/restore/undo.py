@@ -115,7 +115,7 @@ def _joined_since(run: Run, earlier: Earlier) -> list[str]:
     if not (untouched and earlier.is_replaced and earlier.moved):
         return []
     ids = previous_clusters(run, earlier)
-    return [name for name in untouched if ids[name] not in {ids[one] for one in earlier.aside}]
+    return [name for name in untouched if ids[name] not in {ids[host] for host in earlier.aside}]
 
 
 def _advice_without(run: Run, hosts: list[str]) -> Advice:

@@ -28,8 +28,8 @@ def version_for(run: Run, manifest: Manifest) -> str:
     wanted = run.cluster.kubernetes
     if wanted != Version.parse(manifest.kubernetes) or _is_from_upgrade(run, manifest):
         return ""
-    seen = on_all(run.connections, lambda _name, host: read_facts(host, (VERSIONS,)))
-    installed = min(skew.control_plane_versions(installed_versions(seen)), default=wanted)
+    facts = on_all(run.connections, lambda _name, host: read_facts(host, (VERSIONS,)))
+    installed = min(skew.control_plane_versions(installed_versions(facts)), default=wanted)
     return "" if can_read(installed, wanted) else str(wanted)
 
 
@@ -59,5 +59,5 @@ def require_compatible(run: Run, manifest: Manifest) -> None:
 
 def _is_from_upgrade(run: Run, manifest: Manifest) -> bool:
     """Whether a backup is from an unfinished upgrade. It names its host's versions, but older hosts read it too."""
-    upgrades = (one for one in run.unfinished if one.kind == Kind.UPGRADE and one.since)
-    return any(manifest.made >= datetime.fromisoformat(one.since) for one in upgrades)
+    upgrades = (operation for operation in run.unfinished if operation.kind == Kind.UPGRADE and operation.since)
+    return any(manifest.made >= datetime.fromisoformat(upgrade.since) for upgrade in upgrades)

@@ -28,11 +28,13 @@ _OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"
 
 def clients(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """Describe the credentials that stop working when the old keys are dropped, and that only their users can renew."""
-    found = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
+    credentials = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
     if Key.SERVICE_ACCOUNT in record.pairs:
-        found += [f"the token in Secret {name}, which gets a new one" for name in old_token_secrets(hosts, record)]
-        found.append("tokens from `kubectl create token`")
-    return found
+        credentials += [
+            f"the token in Secret {name}, which gets a new one" for name in old_token_secrets(hosts, record)
+        ]
+        credentials.append("tokens from `kubectl create token`")
+    return credentials
 
 
 def renew_token_secrets(hosts: RotationHosts, record: RotationRecord) -> None:
@@ -106,5 +108,5 @@ def _secrets_with_certificates(hosts: RotationHosts, record: RotationRecord) -> 
     for secret in parse_printed_certificates(text.encode()):
         with suppress(ValueError):
             held = list(certificates(secret.pem))
-            for key in (key for key, issuers in old.items() if any(is_signed_by(one, issuers) for one in held)):
+            for key in (key for key, issuers in old.items() if any(is_signed_by(leaf, issuers) for leaf in held)):
                 yield f"Secret {secret.path}, which has a certificate from the old {key}"

@@ -51,8 +51,8 @@ def rotation_playbook() -> Playbook:
 
 def read_pki(hosts: RotationHosts) -> Pki:
     """Read the cluster's keys. Raises PreflightFailed if it has none."""
-    seen = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
-    pki = gather_pki(hosts.cluster, seen, datetime.now(UTC))
+    facts = on_all(hosts.connections, lambda name, host: read_facts(host, pki_facts(hosts.cluster.host(name))))
+    pki = gather_pki(hosts.cluster, facts, datetime.now(UTC))
     if pki is None:
         raise PreflightFailed(
             "the control-plane hosts have no keys: there is no cluster yet", hint=Advice("{} creates it", "up")
@@ -97,6 +97,6 @@ def _plugin_changes(pki: Pki, cluster: Cluster) -> Iterator[str]:
 def _replaced(record: RotationRecord) -> Iterator[str]:
     for key in keys_named(record.name):
         old = parse_certificates(record.pairs[key].old) if key in record.pairs else ()
-        yield from (f"{key}: {one.subject}, valid until {one.not_after:%Y-%m-%d}" for one in old)
+        yield from (f"{key}: {ca.subject}, valid until {ca.not_after:%Y-%m-%d}" for ca in old)
         if not old:
             yield f"{key} key"

@@ -47,16 +47,21 @@ def reencrypt(hosts: RotationHosts, config: Encryption, key: Provider, former_pl
     Return their number. An empty patch suffices, as the apiserver stores a value again if its key is not the first.
     Raises CheckFailed if etcd still has such a value, since dropping its key would lose it.
     """
-    old = {header(one) for providers in config.rules.values() for one in providers if one.secret and one != key}
+    old = {
+        header(provider)
+        for providers in config.rules.values()
+        for provider in providers
+        if provider.secret and provider != key
+    }
     old.update(map(header, former_plugins))
     prefixes, rewritten = _read_prefixes(hosts), set[str]()
     stored = stored_headers(hosts)
     for _ in range(_ROUNDS):
         stale = [
-            found.path
+            location.path
             for name, begins in stored.items()
-            if (found := locate(name, prefixes))
-            and (begins in old or (not begins and config.providers(found.resource)[0] != IDENTITY))
+            if (location := locate(name, prefixes))
+            and (begins in old or (not begins and config.providers(location.resource)[0] != IDENTITY))
         ]
         if not stale:
             break
@@ -82,7 +87,7 @@ def refresh_kms_values(hosts: RotationHosts, config: Encryption) -> Sequence[str
         return ()
     prefixes = _read_prefixes(hosts)
     objects = (locate(name, prefixes) for name, begins in stored_headers(hosts).items() if begins in current)
-    return hosts.patch([found.path for found in objects if found], {})
+    return hosts.patch([location.path for location in objects if location], {})
 
 
 def _read_prefixes(hosts: RotationHosts) -> dict[str, tuple[str, Resource]]:

@@ -122,8 +122,8 @@ class Rotate:
         """Raise PreflightFailed if a host of the cluster would keep the old keys."""
         if run.maintenance:
             raise maintenance_error([*run.maintenance.values()])
-        seen = gather_facts_over(run.cluster, run.connections, membership_facts).seen
-        if not self.force and (problems := unlisted_hosts(run.cluster, seen)):
+        facts = gather_facts_over(run.cluster, run.connections, membership_facts).seen
+        if not self.force and (problems := unlisted_hosts(run.cluster, facts)):
             raise PreflightFailed(
                 "the rotation would cut off hosts that the inventory lacks",
                 problems,

@@ -43,21 +43,21 @@ def updating_baseline(connections: Mapping[str, Connection], plan_ctx: PlanConte
 
 def used_credentials(phases: HostSteps) -> dict[str, PhaseCredentials]:
     """Return the certificates and kubeconfigs of each phase, and its units that use one. A unit appears only once."""
-    found: dict[str, PhaseCredentials] = {}
+    credentials: dict[str, PhaseCredentials] = {}
     issued: set[PurePosixPath] = set()
     for name, steps in phases.items():
         paths = [step.cert_path for step in steps if isinstance(step, Certificate)]
         paths += [step.path for step in steps if isinstance(step, Kubeconfig)]
         issued.update(paths)
-        known = {unit[0] for phase in found.values() for unit in phase.units}
+        known = {unit[0] for phase in credentials.values() for unit in phase.units}
         units = tuple(
             (step.name, step.inputs, step.on_change, step.wait)
             for step in steps
             if isinstance(step, Unit) and step.name not in known and not issued.isdisjoint(step.inputs)
         )
         if paths or units:
-            found[name] = PhaseCredentials(tuple(paths), units)
-    return found
+            credentials[name] = PhaseCredentials(tuple(paths), units)
+    return credentials
 
 
 def managed_paths(steps: Iterable[Step]) -> set[PurePosixPath]:

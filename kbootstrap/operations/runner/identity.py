@@ -28,21 +28,21 @@ def identify_hosts(run: Run, required: Collection[str]) -> Run:
     this cluster does not, unless it is being removed: it would go on running while the run takes it for lost.
     """
     request = run.request
-    found = identify(run.cluster, run.records, request.renamed_from)
+    identified = identify(run.cluster, run.records, request.renamed_from)
     leaving = request.hosts if request.kind == Kind.NODE_REMOVE else ()
     required = {*required, *(request.hosts if request.kind in (Kind.NODE_REPLACE, Kind.NODE_FENCE) else ())}
-    if found.is_other_cluster or any(
+    if identified.is_other_cluster or any(
         name in required or (problem.code == WRONG_HOST and name not in leaving and request.kind != Kind.ABANDON)
-        for name, problem in found.mismatches.items()
+        for name, problem in identified.mismatches.items()
     ):
-        raise refusal(found.mismatches.values())
-    for name, problem in found.mismatches.items():
+        raise refusal(identified.mismatches.values())
+    for name, problem in identified.mismatches.items():
         run.emit(Note(f"{problem.message}; that machine is left alone", name, "warning"))
-    identity = replace(found.identity, id=found.identity.id or str(uuid.uuid4()))
+    identity = replace(identified.identity, id=identified.identity.id or str(uuid.uuid4()))
     run = replace(
-        run.with_unreachable({name: as_failure(problem) for name, problem in found.mismatches.items()}),
+        run.with_unreachable({name: as_failure(problem) for name, problem in identified.mismatches.items()}),
         cluster=replace(run.cluster, former_names=identity.former_names),
-        records={name: facts for name, facts in run.records.items() if name not in found.mismatches},
+        records={name: facts for name, facts in run.records.items() if name not in identified.mismatches},
         identity=identity,
     )
     if request.renamed_from in run.identity.former_names and run.cluster.settings.backup.on:
@@ -54,10 +54,10 @@ def identify_hosts(run: Run, required: Collection[str]) -> Run:
 def with_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath, bytes]) -> Run:
     """Give bare hosts the ID of the backup that is restored. Raises PreflightFailed if they are of another cluster."""
     backup = Membership(keys)
-    installed = [one for one in map(Membership.of, run.records.values()) if one.keys]
+    installed = [membership for membership in map(Membership.of, run.records.values()) if membership.keys]
     if not installed:
         return replace(run, identity=replace(run.identity, id=cluster_uid or derived_id(run.cluster.name, backup)))
-    if cluster_uid not in ("", run.identity.id) and all(agreement(one, backup) < 0 for one in installed):
+    if cluster_uid not in ("", run.identity.id) and all(agreement(membership, backup) < 0 for membership in installed):
         raise PreflightFailed(
             f"the keys on the hosts do not match the backup, which is of another cluster named {run.cluster.name}"
             f" (ID {cluster_uid}, not {run.identity.id})",
@@ -85,13 +85,15 @@ def require_current_inventory(run: Run) -> Run:
     if history is None or run.request.kind in (Kind.ABANDON, Kind.ACCESS):
         return run
     if run.request.kind not in RESTORES and history.current.hosts.keys() - {host.name for host in cluster.hosts}:
-        planes = {name: one for name, one in run.connections.items() if cluster.host(name).is_control_plane}
+        planes = {
+            name: connection for name, connection in run.connections.items() if cluster.host(name).is_control_plane
+        }
         nodes = gather_facts_over(cluster, planes, lambda _host: (ApiState(),)).seen
         run = run.with_records(nodes)
     problems = inventory_problems(cluster, run.records, run.request)
     if any(problem.fatal for problem in problems) and not run.request.reverts and run.mode != Mode.PLAN:
         message = "the inventory is older than the cluster"
-        raise PreflightFailed(message, sorted(problems, key=lambda one: one.warning), code="inventory-outdated")
+        raise PreflightFailed(message, sorted(problems, key=lambda problem: problem.warning), code="inventory-outdated")
     for problem in problems:
         full = f"{'would block the run: ' * problem.fatal}{problem.text}; {problem.hint}"
         run.emit(Note(problem.text if run.request.reverts else full, level="warning"))

@@ -141,7 +141,7 @@ class Recorder:
         with self._writing:
             # The clock orders the copies of hosts that no run could reach together.
             self._serial = max(self._serial + 1, int(time.time()))
-            operations = [one for one in run.unfinished if one not in run.taken_over]
+            operations = [operation for operation in run.unfinished if operation not in run.taken_over]
             if self._entry:
                 progress = "" if self._entry.paused else str(self._progress)
                 rollback = () if ONE_WAY in self._memory else run.request.rollback

@@ -78,16 +78,16 @@ def registering_certificates(
         return
     yield
     others = {name: connections[name] for name, ctx in contexts.items() if is_on and not ctx.host.is_control_plane}
-    seen = gather_facts_over(cluster, others, lambda _host: (_FILES,)).seen
-    entries = {name: config_map(name, plan_ctx.steps[name], facts[_FILES], pki) for name, facts in seen.items()}
-    entries = {name: one for name, one in entries.items() if one["data"]["issued"]}
-    absent = {host.name for host in cluster.hosts if is_on and not host.is_control_plane} - seen.keys()
+    host_facts = gather_facts_over(cluster, others, lambda _host: (_FILES,)).seen
+    entries = {name: config_map(name, plan_ctx.steps[name], facts[_FILES], pki) for name, facts in host_facts.items()}
+    entries = {name: entry for name, entry in entries.items() if entry["data"]["issued"]}
+    absent = {host.name for host in cluster.hosts if is_on and not host.is_control_plane} - host_facts.keys()
     try:
         _store_entries(cluster, connections, [*entries.values()], absent)
     except KbootstrapError as error:
         emit(Note(f"certificates were not registered for renewal: {error.last_line}; run `up` again", level="warning"))
         absent |= entries.keys()
-    names = {name: one["metadata"]["name"] for name, one in entries.items()}
+    names = {name: entry["metadata"]["name"] for name, entry in entries.items()}
     current = (name for name in contexts if is_on and name not in absent)
     records = {name: timer_record(contexts[name], plan_ctx.steps[name], names.get(name, "")) for name in current}
     reset = f"systemctl reset-failed {SERVICE} 2>/dev/null || true"
@@ -158,19 +158,23 @@ def _reloads(ctx: HostContext) -> dict[str, str]:
 
 def changes_script(existing: Sequence[Object], entries: Sequence[Object], absent: set[str]) -> str:
     """Return the script that leaves only `entries` and the ConfigMaps of the `absent` hosts; empty if that is so."""
-    stored = {one["metadata"]["name"]: one["data"] for one in existing if "host" in one.get("data", {})}
-    names = {one["metadata"]["name"] for one in entries} | {n for n, data in stored.items() if data["host"] in absent}
+    stored = {obj["metadata"]["name"]: obj["data"] for obj in existing if "host" in obj.get("data", {})}
+    names = {entry["metadata"]["name"] for entry in entries} | {
+        n for n, data in stored.items() if data["host"] in absent
+    }
     if not (names or stored):
         return ""
 
     def is_current(wanted: Object) -> bool:
         key = (wanted["kind"], wanted["metadata"]["name"])
-        live: Object = next((one for one in access if (one["kind"], one["metadata"]["name"]) == key), {})
+        live: Object = next((obj for obj in access if (obj["kind"], obj["metadata"]["name"]) == key), {})
         return all((live.get(field) or []) == wanted.get(field, []) for field in ("rules", "subjects"))
 
-    access = [one for one in existing if one["kind"] != "ConfigMap"]
-    outdated = [one for one in entries if not one["data"].items() <= stored.get(one["metadata"]["name"], {}).items()]
-    outdated += [one for one in _access(sorted(names)) if not is_current(one)]
+    access = [obj for obj in existing if obj["kind"] != "ConfigMap"]
+    outdated = [
+        entry for entry in entries if not entry["data"].items() <= stored.get(entry["metadata"]["name"], {}).items()
+    ]
+    outdated += [obj for obj in _access(sorted(names)) if not is_current(obj)]
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
     script = [*apply_objects([namespace, *outdated] if outdated else [])]
     if obsolete := " ".join(map(quote, sorted(stored.keys() - names))):
@@ -195,7 +199,7 @@ def _store_entries(
 ) -> None:
     """Update the API through the first control-plane host that it responds to. Raises KbootstrapError."""
     fact = RenewalObjects()
-    for host in (connections[one.name] for one in cluster.control_planes if one.name in connections):
+    for host in (connections[server.name] for server in cluster.control_planes if server.name in connections):
         if (existing := read_facts(host, (fact,))[fact]) is not None:
             if script := changes_script(existing, entries, absent):
                 with log_as("register the certificates for renewal"):

@@ -71,12 +71,12 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
         foreign = facts.mismatches
         failures |= {name: as_failure(problem) for name, problem in foreign.items()}
         status = replace(build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC)), mismatches=foreign)
-        own = {name: one for name, one in connections.items() if name not in foreign}
-        found = on_all(own, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
+        own = {name: connection for name, connection in connections.items() if name not in foreign}
+        results = on_all(own, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
     errors = {name: mask(failure.message) for name, failure in failures.items()}
-    errors |= {name: mask(one.error) for name, one in found.items() if one.error}
+    errors |= {name: mask(result.error) for name, result in results.items() if result.error}
     files = {"README.txt": _README, "inventory.yml": masked_inventory(cluster.inventory)}
-    files |= {f"hosts/{name}/{path}": text for name, one in found.items() for path, text in one.files.items()}
+    files |= {f"hosts/{name}/{path}": text for name, result in results.items() for path, text in result.files.items()}
     files |= {f"hosts/{name}/error.txt": f"{error}\n" for name, error in errors.items()}
     with suppress(OSError, RuntimeError):  # RuntimeError: the home directory is unknown
         for path in newest_files(log_directory(cluster), LOG_BYTES):

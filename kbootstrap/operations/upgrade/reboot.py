@@ -73,19 +73,19 @@ def rolling_playbook(name: str) -> Playbook:
 def _resumes(run: Run) -> bool:
     """Whether the run continues an unfinished reboot that had marked all of this run's hosts."""
     covering = [
-        one
-        for one in run.unfinished
-        if one.kind == Kind.REBOOT and _UNMARKED not in one.memory
-        if one == run.resumed or not one.hosts or run.targets.keys() <= {*one.hosts}
+        operation
+        for operation in run.unfinished
+        if operation.kind == Kind.REBOOT and _UNMARKED not in operation.memory
+        if operation == run.resumed or not operation.hosts or run.targets.keys() <= {*operation.hosts}
     ]
     if not covering:
         return False
-    seen = on_all(run.targets, lambda _name, host: read_facts(host, (RebootDue(),))[RebootDue()])
+    states = on_all(run.targets, lambda _name, host: read_facts(host, (RebootDue(),))[RebootDue()])
     # After a failure, the user may want to repair a single host with another reboot.
     is_retry = not run.resumed and len(run.request.hosts) == 1 and covering[-1].error
-    if marked := [name for name, state in seen.items() if state.run]:
+    if marked := [name for name, state in states.items() if state.run]:
         run.emit(Note(f"resuming an interrupted run: only {', '.join(marked)}"))
-    elif not is_retry and any(one in run.taken_over for one in covering):
+    elif not is_retry and any(operation in run.taken_over for operation in covering):
         run.emit(Note("resuming an interrupted run, which has rebooted all its hosts"))
     else:
         return False

@@ -30,11 +30,11 @@ def reverts(path: UpgradePath, operation: Unfinished) -> bool:
     return begun is not None and (path.target < begun.target or path.target == begun.origin != begun.target)
 
 
-def _path(one: Unfinished) -> UpgradePath | None:
-    if one.kind != Kind.UPGRADE or not one.target:
+def _path(operation: Unfinished) -> UpgradePath | None:
+    if operation.kind != Kind.UPGRADE or not operation.target:
         return None
-    origin = dict(pairwise(one.rollback)).get("--to", one.target)
-    return UpgradePath(Version.parse(origin), Version.parse(one.target))
+    origin = dict(pairwise(operation.rollback)).get("--to", operation.target)
+    return UpgradePath(Version.parse(origin), Version.parse(operation.target))
 
 
 def default_target(run: Run, versions: skew.Installed, *, rollback: bool) -> Version:

@@ -53,34 +53,34 @@ class UpdateFinder:
         """Return the updates of each host. Raises an error if those of any host are unknown."""
         facts = on_all(hosts, lambda _name, host: read_facts(host, (Identity(),)))
         supplied = hosts_supplied_from_here(self.cluster, facts, hosts, cluster_proxy(self.cluster), self.emit)
-        distros = {name: distro_of(seen[Identity()]) for name, seen in facts.items()}
+        distros = {name: distro_of(host_facts[Identity()]) for name, host_facts in facts.items()}
         if not self.dry_run:
             action = "wait for other package managers"
             on_all(hosts, lambda name, host: self._run(host, action, distros[name].wait_until_idle))
         with_sources = {name: host for name, host in hosts.items() if name not in supplied}
-        found = on_all(with_sources, lambda name, host: self._find_on_host(host, distros[name]))
+        by_host = on_all(with_sources, lambda name, host: self._find_on_host(host, distros[name]))
         self._distros.update(distros)
         identities = {name: facts[name][Identity()] for name in hosts if name in supplied}
         for (release, arch), names in grouped(
             identities, lambda n: (identities[n].codename, identities[n].arch)
         ).items():
             for name, (updates, debs) in self._find_here(release, arch, {name: hosts[name] for name in names}).items():
-                found[name], self._files[name] = updates, debs
-        if problems := [Problem(f"{name}: {updates.error}") for name, updates in found.items() if updates.error]:
-            commands = dict.fromkeys(f"`{distros[name].repair_command}`" for name in found if found[name].error)
+                by_host[name], self._files[name] = updates, debs
+        if problems := [Problem(f"{name}: {updates.error}") for name, updates in by_host.items() if updates.error]:
+            commands = dict.fromkeys(f"`{distros[name].repair_command}`" for name in by_host if by_host[name].error)
             hint = f"repair the packages on the host, starting with {' or '.join(commands)}"
             hint += "; or omit --security-only" if self.security_only else ""
             raise PreflightFailed("the updates cannot be determined", problems, hint=hint)
-        for held, names in grouped(found, lambda name: found[name].held).items():
+        for held, names in grouped(by_host, lambda name: by_host[name].held).items():
             if held:
                 why = "on hold, phased, or in need of another package's removal"
                 self.emit(Note(f"not updated on {named(names)} ({why}): {' '.join(held)}", level="warning"))
-        return {name: found[name] for name in hosts}
+        return {name: by_host[name] for name in hosts}
 
-    def download(self, hosts: Mapping[str, Connection], found: Mapping[str, Updates]) -> None:
+    def download(self, hosts: Mapping[str, Connection], updates: Mapping[str, Updates]) -> None:
         """Put the updates that `find` has returned on the hosts. Raises an error if they do not fit."""
-        due = {name: host for name, host in hosts.items() if found[name].is_due}
-        on_all(due, lambda name, host: self._download(host, self._distros[name], found[name], self._files.get(name)))
+        due = {name: host for name, host in hosts.items() if updates[name].is_due}
+        on_all(due, lambda name, host: self._download(host, self._distros[name], updates[name], self._files.get(name)))
 
     @property
     def _environment(self) -> Mapping[str, str]:
@@ -98,7 +98,7 @@ class UpdateFinder:
         """Resolve the updates of hosts with this machine's apt, once for all hosts that have the same packages."""
         script = f"{REPORT_INTERRUPTED}echo; {DPKG_STATUS}"
         states = on_all(hosts, lambda _name, host: self._run(host, "list the installed packages", script))
-        found: dict[str, tuple[Updates, Sequence[Artifact]]] = {}
+        by_host: dict[str, tuple[Updates, Sequence[Artifact]]] = {}
         cache, offline = default_cache(), self.cluster.settings.artifacts.source == "cache"
         arch = ARCHITECTURES.get(arch, arch)
         with private_apts(release, arch, cache, self.emit, self._environment, offline=offline) as (candidates, work):
@@ -110,9 +110,11 @@ class UpdateFinder:
                 fresh = f"rm -f {shlex.quote(str(local.home / 'pkgcache.bin'))}\n"  # apt compares only size and time
                 output = run_local("apt-get", ("sh", "-c", fresh + query), environment={**os.environ, "LC_ALL": "C"})
                 updates = replace(parse_updates(output), interrupted=state.startswith("interrupted"))
-                debs = [Deb(one.name, one.version, one.arch) for one in updates.packages if not self.dry_run]
-                found |= dict.fromkeys(names, (updates, collect_debs(local, debs, cache, work).debs))
-        return found
+                debs = [
+                    Deb(package.name, package.version, package.arch) for package in updates.packages if not self.dry_run
+                ]
+                by_host |= dict.fromkeys(names, (updates, collect_debs(local, debs, cache, work).debs))
+        return by_host
 
     def _first_refreshed(self, candidates: Sequence[Apt]) -> Apt:
         """Return the first apt that can read all of its sources. Raises ArtifactError or PreflightFailed."""

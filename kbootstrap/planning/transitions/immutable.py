@@ -64,7 +64,7 @@ def _conflicts(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
             yield from _compare("cluster.endpoint.port", port[0], wanted, f"kubeconfigs contain it; {NEW_CLUSTER_HINT}")
     for running, hint in other_cni(cluster, facts):
         yield Problem(f"network.cni: {network.cni} in the inventory, {running} in the cluster", hint=hint)
-    issuer = next((one for one in flags.get(ISSUER_FLAG, ()) if one.startswith(ISSUER_PREFIX)), None)
+    issuer = next((url for url in flags.get(ISSUER_FLAG, ()) if url.startswith(ISSUER_PREFIX)), None)
     if issuer and issuer not in cluster.token_issuers:
         yield from _compare("network.domain", issuer.removeprefix(ISSUER_PREFIX), network.domain, _DOMAIN_HINT)
     yield from issuer_conflicts(cluster, flags)

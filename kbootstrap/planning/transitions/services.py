@@ -43,8 +43,8 @@ def stranded_services(cluster: Cluster, facts: Facts) -> Iterator[Problem]:
     for old in known.cidrs if known else ():
         if known and old.terminating and (old.managed or old.name == DEFAULT):
             cidrs = [IPv4Network(cidr) for cidr in old.cidr.split(",") if ":" not in cidr]
-            found = [address for address in known.owners if any(address in cidr for cidr in cidrs)]
-            outside = [address for address in found if not any(address in cidr for cidr in cluster.service_ranges)]
+            addresses = [address for address in known.owners if any(address in cidr for cidr in cidrs)]
+            outside = [address for address in addresses if not any(address in cidr for cidr in cluster.service_ranges)]
             if outside:
                 names = ", ".join(sorted(known.owners[address] for address in outside)[:MAX_LISTED_SERVICES])
                 more = f" and {len(outside) - MAX_LISTED_SERVICES} more" if len(outside) > MAX_LISTED_SERVICES else ""

@@ -74,8 +74,8 @@ def write_targets(cluster: Cluster, routes: Routes, hurt: Collection[str]) -> li
     """
     members = [member for member in cluster.etcd_members if member.name in routes.connections]
     unaffected = [member for member in members if member.name not in hurt]
-    found = [routes.to_member(member, CLIENT_PORT, lasting=bool(unaffected)) for member in unaffected or members]
-    return [target for target in found if target is not None]
+    targets = [routes.to_member(member, CLIENT_PORT, lasting=bool(unaffected)) for member in unaffected or members]
+    return [target for target in targets if target is not None]
 
 
 def credentials(connection: Connection) -> Credentials:
@@ -86,8 +86,8 @@ def credentials(connection: Connection) -> Credentials:
 def apiserver_credentials(connection: Connection) -> Credentials:
     """Read the client certificate of another tool's apiserver: the key of its etcd CA may be on no such host."""
     files = [ApiserverFile(f"etcd-{name}file") for name in ("ca", "cert", "key")]
-    seen = read_facts(connection, files)
-    ca, certificate, key = (seen[file].decode() for file in files)
+    facts = read_facts(connection, files)
+    ca, certificate, key = (facts[file].decode() for file in files)
     if not (ca and certificate and key):
         raise CommandFailed("the apiserver's client certificate for etcd cannot be read", host=connection.name)
     return Credentials(SERVER_NAME, ca, certificate, key)

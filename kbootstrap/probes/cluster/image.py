@@ -73,10 +73,10 @@ def serve_image(cluster: Cluster, connections: Mapping[str, Connection], emit: S
     reference = release.image_reference(TEST_IMAGE)
     nodes = {node.name: connections[node.name] for node in cluster.nodes if node.name in connections}
     probed = {} if settings.images == "registry" else on_all(nodes, _read)
-    facts = {name: found for name, found in probed.items() if found is not None}
-    architectures = {name: architecture_of(name, found[Identity()].arch) for name, found in facts.items()}
+    facts = {name: values for name, values in probed.items() if values is not None}
+    architectures = {name: architecture_of(name, values[Identity()].arch) for name, values in facts.items()}
     installed, name = InstalledArtifacts(cluster, nodes, architectures, emit, facts=facts), ImageName.parse(reference)
-    lacking = [node for node, found in facts.items() if reference not in (found[_LISTING] or {})]
+    lacking = [node for node, values in facts.items() if reference not in (values[_LISTING] or {})]
     sources = ImageChooser(installed, {name: release.ref(TEST_IMAGE)}, _LISTING).choose(lacking)[name]
     artifacts = {node: archive for node, archive in sources.items() if archive}
     if not artifacts:

@@ -88,7 +88,7 @@ def probe_from_pod(
             stack.enter_context(probing(spec, own))
             recording.from_pods.append(own)
             urls = deployed.routes.cluster.settings.drills.urls
-            recording.budgets = {kinds.probe_name(kinds.URL, name): one.budget_seconds for name, one in urls.items()}
+            recording.budgets = {kinds.probe_name(kinds.URL, name): url.budget_seconds for name, url in urls.items()}
             emit(Note(f"probing from a pod on {node}"))
         except KbootstrapError as error:
             emit(Note(f"{NOT_PROBED}: {error}", level="warning"))
@@ -105,7 +105,9 @@ def _relayed_probes(deployed: Deployed, node: str, pace: PodPace, stack: ExitSta
         raise CommandFailed(f"the relay into the pod's network did not start: {line}", host=node)
     remotes = [(LOOPBACK, int(port)) for port in line.split()]
     ports = deployed.routes.open_isolated(cluster.host(node), remotes)
-    return {one.name: replace(one, targets=(Target(LOOPBACK, port),)) for one, port in zip(probes, ports, strict=True)}
+    return {
+        probe.name: replace(probe, targets=(Target(LOOPBACK, port),)) for probe, port in zip(probes, ports, strict=True)
+    }
 
 
 def _start_pod(deployed: Deployed, node: str) -> str:
@@ -117,7 +119,7 @@ def _start_pod(deployed: Deployed, node: str) -> str:
 
     def ready_container() -> str | None:
         ready = [*filter(is_ready, deployed.api.get(f"{NAMESPACES}/{client.namespace}/pods")["items"] or ())]
-        for container in (one for pod in ready for one in pod["status"]["containerStatuses"]):
+        for container in (status for pod in ready for status in pod["status"]["containerStatuses"]):
             if container["name"] == client.name and len(ready) > deployed.application.replicas:
                 return str(container["containerID"].rpartition("/")[2])
         return None

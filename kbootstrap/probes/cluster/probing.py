@@ -143,7 +143,10 @@ def probe_cluster(
             *_request_probes(here, stage, settings.rate),
             *(_request_probes(worker, stage, settings.worker_rate) if worker else ()),
             *(_etcd_probe(routes, hurt, stage, settings, emit) if settings.etcd else ()),
-            *(Probe(kinds.LOAD_BALANCER, (one,), APPLICATION_PATH, secure=False, rate=settings.rate) for one in public),
+            *(
+                Probe(kinds.LOAD_BALANCER, (target,), APPLICATION_PATH, secure=False, rate=settings.rate)
+                for target in public
+            ),
             *_ipv6_probes(routes, stage, settings.rate),
             *_ingress_probes(routes, settings, emit),
             *applications.probes(routes, settings.rate, emit),

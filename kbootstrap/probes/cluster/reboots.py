@@ -48,7 +48,9 @@ def probe_across_reboots(
     def sink(event: Event) -> None:
         if isinstance(event, PhaseStarted):
             with lock:
-                if event.host in last and any(one.rolling and one.phase == event.phase for one in plan.playbook.phases):
+                if event.host in last and any(
+                    phase.rolling and phase.phase == event.phase for phase in plan.playbook.phases
+                ):
                     move_to(client_node(cluster, connections.keys() - last))
                     last.clear()
         watched(event)

@@ -91,8 +91,10 @@ class Routes:
             return None
         connection = self.connections[host.name]
         targets = (here.endpoint, *here.ports)
-        own_ports = self.open_isolated(host, [(one.host, one.port) for one in targets])
-        endpoint, *ports = (replace(one, host=LOOPBACK, port=own) for one, own in zip(targets, own_ports, strict=True))
+        own_ports = self.open_isolated(host, [(target.host, target.port) for target in targets])
+        endpoint, *ports = (
+            replace(target, host=LOOPBACK, port=own) for target, own in zip(targets, own_ports, strict=True)
+        )
         return Origin(
             endpoint=endpoint,
             ports=tuple(ports),

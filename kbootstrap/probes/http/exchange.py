@@ -188,7 +188,7 @@ class ConnectionPool:
         for since, connection in still_open[:-1]:
             if since < cutoff:
                 connection.close()
-        self._idle = [one for one in still_open if one[1].is_open]
+        self._idle = [entry for entry in still_open if entry[1].is_open]
         return self._idle.pop()[1] if self._idle else None
 
     async def _send_on(self, connection: HttpConnection, request: bytes, deadline: float) -> Response:

@@ -96,33 +96,37 @@ class Drawing:
     @classmethod
     def of(
         cls,
-        seen: Observation,
+        observation: Observation,
         probes: Sequence[ProbeSummary],
         moments: Sequence[ChartEvent],
         zero: float | None = None,
     ) -> Self:
         """Lay out a whole observation. Axis times are relative to `zero`, by default the observation's start."""
-        column = max(plot.COLUMN_SECONDS, plot.COLUMN_REQUESTS * (interval(seen.samples) or 0.0))
-        axis = Axis(seen.began, seen.ended, seen.began if zero is None else zero, column)
+        column = max(plot.COLUMN_SECONDS, plot.COLUMN_REQUESTS * (interval(observation.samples) or 0.0))
+        axis = Axis(observation.began, observation.ended, observation.began if zero is None else zero, column)
         placed = _moments(moments, axis)
         top = GAP + (max(moment.row for moment in placed) + 1) * MARK_HEIGHT if placed else GAP
         outages = {probe.name: probe.outages for probe in probes}
         lanes, y = _stacked(
-            [(plot.lane(track, axis, outages[track.name]), plot.HEIGHT) for track in seen.samples.tracks], GAP, top
+            [(plot.lane(track, axis, outages[track.name]), plot.HEIGHT) for track in observation.samples.tracks],
+            GAP,
+            top,
         )
         replicas_y = y
-        most = max([1, seen.replicas_wanted, *(count for _, count in seen.samples.replica_counts)])
-        replicas = plot.replicas(seen, axis, most)
+        most = max([1, observation.replicas_wanted, *(count for _, count in observation.samples.replica_counts)])
+        replicas = plot.replicas(observation, axis, most)
         y += plot.REPLICAS_HEIGHT + GAP if replicas else 0
-        hosts, y = _stacked([(part, part.rows * (plot.BAR_HEIGHT + 3)) for part in plot.bars(seen.spans, axis)], 8, y)
-        longest = max((len(track.name) for track in seen.samples.tracks), default=0)
+        hosts, y = _stacked(
+            [(part, part.rows * (plot.BAR_HEIGHT + 3)) for part in plot.bars(observation.spans, axis)], 8, y
+        )
+        longest = max((len(track.name) for track in observation.samples.tracks), default=0)
         return cls(
             lanes=lanes,
             hosts=hosts,
             replicas=replicas,
             replicas_y=replicas_y,
             replicas_most=most,
-            replicas_budget_y=round(plot.REPLICAS_HEIGHT * (1 - seen.replicas_wanted / most), 1),
+            replicas_budget_y=round(plot.REPLICAS_HEIGHT * (1 - observation.replicas_wanted / most), 1),
             moments=placed,
             ticks=tuple(axis.ticks),
             height=y + GAP,
@@ -132,19 +136,19 @@ class Drawing:
         )
 
 
-def crop(seen: Observation, began: float, ended: float) -> Observation:
+def crop(observation: Observation, began: float, ended: float) -> Observation:
     """Return the part of an observation from `began` to `ended`."""
-    before = [count for at, count in seen.samples.replica_counts if at < began]
-    census = [(at, count) for at, count in seen.samples.replica_counts if began <= at <= ended]
+    before = [count for at, count in observation.samples.replica_counts if at < began]
+    census = [(at, count) for at, count in observation.samples.replica_counts if began <= at <= ended]
     return replace(
-        seen,
+        observation,
         began=began,
         ended=ended,
         samples=Samples(
-            [_cropped(track, began, ended) for track in seen.samples.tracks],
+            [_cropped(track, began, ended) for track in observation.samples.tracks],
             [*((began, count) for count in before[-1:]), *census],
         ),
-        spans=tuple(span for span in seen.spans if span.ended >= began and span.began <= ended),
+        spans=tuple(span for span in observation.spans if span.ended >= began and span.began <= ended),
     )
 
 
@@ -179,10 +183,10 @@ def _moments(moments: Sequence[ChartEvent], axis: Axis) -> tuple[PlacedEvent, ..
         x = axis.x(moment.at)
         anchor = "start" if x < plot.WIDTH * RUNS_LEFT else "end"
         rows = (PlacedEvent(x, row, moment.text, anchor, moment.tone) for row in range(len(moments)))
-        placed.append(next(one for one in rows if not any(_overlap(one, other) for other in placed)))
+        placed.append(next(event for event in rows if not any(_overlap(event, other) for other in placed)))
     return tuple(placed)
 
 
-def _overlap(one: PlacedEvent, other: PlacedEvent) -> bool:
-    (left, right), (other_left, other_right) = one.extent, other.extent
-    return one.row == other.row and left < other_right and other_left < right
+def _overlap(event: PlacedEvent, other: PlacedEvent) -> bool:
+    (left, right), (other_left, other_right) = event.extent, other.extent
+    return event.row == other.row and left < other_right and other_left < right

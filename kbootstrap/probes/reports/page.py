@@ -12,7 +12,7 @@ MAX_FAILURES = 400
 
 def html(report: Report) -> bytes:
     """Render the probe report as a self-contained HTML file."""
-    seen, summary = report.seen, report.summary
+    observation, summary = report.seen, report.summary
     failures = _failures(report)
     resolution = [("Resolution", f"{summary.resolution:.2f} s")] if summary.resolution else []
     return render_file(
@@ -20,12 +20,12 @@ def html(report: Report) -> bytes:
         title=report.title,
         verdict=report.verdict,
         summary=summary,
-        subtitle=f"{seen.started:%Y-%m-%d %H:%M:%S} UTC · {round(summary.seconds, 3)} s",
+        subtitle=f"{observation.started:%Y-%m-%d %H:%M:%S} UTC · {round(summary.seconds, 3)} s",
         facts=(*report.facts, *resolution),
         proofs=tuple(passed_checks(summary)),
         failures=tuple(failures[:MAX_FAILURES]),
         failures_left_out=max(0, len(failures) - MAX_FAILURES),
-        drawn=Drawing.of(seen, summary.probes, [ChartEvent(mark.at, mark.text) for mark in seen.marks]),
+        drawn=Drawing.of(observation, summary.probes, [ChartEvent(mark.at, mark.text) for mark in observation.marks]),
         prober=describe_prober(summary.account),
     )
 
@@ -37,18 +37,18 @@ def describe_prober(account: ProberStats) -> str:
 
 def _failures(report: Report) -> list[tuple[str, ...]]:
     """List the failed requests in chronological order: time, probe, latency, reason and running phases."""
-    seen = report.seen
-    found = sorted(
+    observation = report.seen
+    failures = sorted(
         ((failure, probe.name) for probe in report.summary.probes for failure in probe.failures),
         key=lambda pair: pair[0].began,
     )
     return [
         (
-            f"{failure.began - seen.began:.3f} s",
+            f"{failure.began - observation.began:.3f} s",
             name,
             milliseconds(failure.seconds),
             failure.reason,
-            ", ".join(phases_at(seen.spans, failure.began)),
+            ", ".join(phases_at(observation.spans, failure.began)),
         )
-        for failure, name in found
+        for failure, name in failures
     ]

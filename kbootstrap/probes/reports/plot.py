@@ -134,7 +134,9 @@ def lane(track: Track, axis: Axis, outages: Sequence[Outage]) -> Lane:
         median=_line_path(medians, axis),
         failures="".join(_column(x, max(MIN_FAILURE_HEIGHT, round(heights[x])), axis.width(x)) for x in sorted(failed)),
         moves="".join(f"M{x} 0v6h2v-6z" for x in sorted({axis.column(move.began) for move in track.retries})),
-        outages=tuple(_band(one, axis) for one in outages if one.ended >= axis.began and one.began <= axis.ended),
+        outages=tuple(
+            _band(outage, axis) for outage in outages if outage.ended >= axis.began and outage.began <= axis.ended
+        ),
     )
 
 
@@ -143,10 +145,10 @@ def _band(outage: Outage, axis: Axis) -> Band:
     return Band(x, round(max(axis.x(outage.ended) - x, 1.0), 1), f"{outage.failed:,} failed in {outage.seconds:.2f} s")
 
 
-def replicas(seen: Observation, axis: Axis, most: int) -> str:
+def replicas(observation: Observation, axis: Axis, most: int) -> str:
     """Return an SVG step path of the number of ready replicas over time, with `most` replicas at the top."""
     path, last = "", None
-    for at, count in sorted(seen.samples.replica_counts):
+    for at, count in sorted(observation.samples.replica_counts):
         if count != last:
             level = round(REPLICAS_HEIGHT * (1 - min(count, most) / most), 1)
             path += f"H{axis.x(at)}V{level}" if path else f"M{axis.x(at)} {level}"

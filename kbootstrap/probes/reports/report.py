@@ -31,8 +31,8 @@ class Report:
     summary: Summary
 
     @classmethod
-    def of(cls, title: str, facts: Sequence[tuple[str, str]], seen: Observation) -> Self:
-        return cls(title, tuple(facts), seen, summarize(seen))
+    def of(cls, title: str, facts: Sequence[tuple[str, str]], observation: Observation) -> Self:
+        return cls(title, tuple(facts), observation, summarize(observation))
 
     @property
     def verdict(self) -> str:
@@ -51,25 +51,29 @@ class Report:
 
 def as_json(report: Report) -> str:
     """Serialize the report without individual successful requests. Times are seconds since the start."""
-    seen, summary = report.seen, report.summary
+    observation, summary = report.seen, report.summary
     value = {
         "kind": "kbootstrap-probes/v1",
         "title": report.title,
         "facts": dict(report.facts),
-        "started": seen.started.isoformat(timespec="seconds"),
+        "started": observation.started.isoformat(timespec="seconds"),
         "seconds": round(summary.seconds, 3),
         "unnoticed": summary.unnoticed,
         "problems": summary.problems,
         "remarks": summary.remarks,
         "resolution": summary.resolution,
-        "probes": [_probe(probe, seen) for probe in summary.probes],
+        "probes": [_probe(probe, observation) for probe in summary.probes],
         "ledgers": [{**to_value(verdict), "good": verdict.good} for verdict in summary.ledgers],
         "replicas": to_value(summary.replicas),
         "phases": [
-            {**to_value(span), "began": round(span.began - seen.began, 3), "ended": round(span.ended - seen.began, 3)}
-            for span in seen.spans
+            {
+                **to_value(span),
+                "began": round(span.began - observation.began, 3),
+                "ended": round(span.ended - observation.began, 3),
+            }
+            for span in observation.spans
         ],
-        "marks": [{"at": round(mark.at - seen.began, 3), "text": mark.text} for mark in seen.marks],
+        "marks": [{"at": round(mark.at - observation.began, 3), "text": mark.text} for mark in observation.marks],
         "prober": to_value(summary.account),
     }
     return json.dumps(value, indent=2)
@@ -85,25 +89,29 @@ def probe_value(probe: ProbeSummary, began: float) -> dict[str, Any]:
         "latency": {"p50": probe.median, "p99": probe.p99, "max": probe.longest},
         "silence": {"began": round(probe.silence_began - began, DIGITS), "seconds": round(probe.silence, DIGITS)},
         "outages": [
-            {"began": round(one.began - began, DIGITS), "seconds": round(one.seconds, DIGITS), "failed": one.failed}
-            for one in probe.outages
+            {
+                "began": round(outage.began - began, DIGITS),
+                "seconds": round(outage.seconds, DIGITS),
+                "failed": outage.failed,
+            }
+            for outage in probe.outages
         ],
     }
 
 
-def _probe(probe: ProbeSummary, seen: Observation) -> dict[str, Any]:
+def _probe(probe: ProbeSummary, observation: Observation) -> dict[str, Any]:
     def since(at: float) -> float:
-        return round(at - seen.began, DIGITS)
+        return round(at - observation.began, DIGITS)
 
     return {
-        **probe_value(probe, seen.began),
+        **probe_value(probe, observation.began),
         "failures": [
             {
                 "at": since(failure.began),
                 "seconds": failure.seconds,
                 "reason": failure.reason,
                 "maybe_carried_out": failure.maybe_executed,
-                "during": phases_at(seen.spans, failure.began),
+                "during": phases_at(observation.spans, failure.began),
             }
             for failure in probe.failures
         ],

@@ -119,19 +119,23 @@ class Summary:
         return not self.problems
 
 
-def summarize(seen: Observation) -> Summary:
+def summarize(observation: Observation) -> Summary:
     """Compute each probe's statistics, and the problems and remarks, from the record of a probe run."""
-    probes = tuple(_summarize_probe(track, seen.began, seen.ended) for track in seen.samples.tracks)
-    replicas = _replicas(seen)
+    probes = tuple(
+        _summarize_probe(track, observation.began, observation.ended) for track in observation.samples.tracks
+    )
+    replicas = _replicas(observation)
     return Summary(
-        seconds=seen.ended - seen.began,
+        seconds=observation.ended - observation.began,
         probes=probes,
-        ledgers=seen.ledgers,
+        ledgers=observation.ledgers,
         replicas=replicas,
-        account=seen.account,
-        problems=tuple(_problems(seen, probes, replicas)),
-        remarks=(*_remarks(seen.account, replicas), *_pod_remarks(seen, probes)),
-        resolution=resolution(seen.samples, min((span.began for span in seen.spans), default=seen.began)),
+        account=observation.account,
+        problems=tuple(_problems(observation, probes, replicas)),
+        remarks=(*_remarks(observation.account, replicas), *_pod_remarks(observation, probes)),
+        resolution=resolution(
+            observation.samples, min((span.began for span in observation.spans), default=observation.began)
+        ),
     )
 
 
@@ -213,52 +217,54 @@ def _next_good(good: Sequence[float], after: float, ended: float) -> float:
     return good[index] if index < len(good) else max(ended, after)
 
 
-def _replicas(seen: Observation) -> Replicas | None:
-    census = sorted(seen.samples.replica_counts)
+def _replicas(observation: Observation) -> Replicas | None:
+    census = sorted(observation.samples.replica_counts)
     if not census:
         return None
-    moments = [seen.began, *(at for at, _ in census), max(seen.ended, census[-1][0])]
+    moments = [observation.began, *(at for at, _ in census), max(observation.ended, census[-1][0])]
     blind = max(later - earlier for earlier, later in pairwise(moments))
-    return Replicas(seen.replicas_wanted, min(count for _, count in census), len(census), blind)
+    return Replicas(observation.replicas_wanted, min(count for _, count in census), len(census), blind)
 
 
-def _problems(seen: Observation, probes: Sequence[ProbeSummary], replicas: Replicas | None) -> Iterator[str]:
-    if seen.account.problem:
-        yield f"the measurement is incomplete: {seen.account.problem}"
+def _problems(observation: Observation, probes: Sequence[ProbeSummary], replicas: Replicas | None) -> Iterator[str]:
+    if observation.account.problem:
+        yield f"the measurement is incomplete: {observation.account.problem}"
     for probe in probes:
         if not probe.requests:
             yield f"{probe.name}: no request was sent"
-        elif _is_over_budget(seen, probe):
-            yield _describe_failures(seen, probe)
-    if seen.unclear and any(_is_over_budget(seen, probe) for probe in probes):
-        yield f"{NOT_MEASURED}: {seen.unclear}"
-    for verdict in seen.ledgers:
+        elif _is_over_budget(observation, probe):
+            yield _describe_failures(observation, probe)
+    if observation.unclear and any(_is_over_budget(observation, probe) for probe in probes):
+        yield f"{NOT_MEASURED}: {observation.unclear}"
+    for verdict in observation.ledgers:
         yield from ledger_problems(verdict)
-    if replicas is None and seen.replicas_wanted:
+    if replicas is None and observation.replicas_wanted:
         yield "the number of ready application replicas is unknown: they could never be counted"
     elif replicas is not None and replicas.lowest < replicas.wanted:
         yield f"the application had {replicas.lowest} ready replicas; its budget is {replicas.wanted}"
 
 
-def _is_over_budget(seen: Observation, probe: ProbeSummary) -> bool:
+def _is_over_budget(observation: Observation, probe: ProbeSummary) -> bool:
     """Whether a probe's failures are a problem. Those in a pod are one only if the inventory sets a budget."""
     if not is_from_pod(probe.name):
         return bool(probe.failed)
-    return any(outage.seconds > seen.budgets.get(probe.name, math.inf) for outage in probe.outages)
+    return any(outage.seconds > observation.budgets.get(probe.name, math.inf) for outage in probe.outages)
 
 
-def _describe_failures(seen: Observation, probe: ProbeSummary) -> str:
+def _describe_failures(observation: Observation, probe: ProbeSummary) -> str:
     failed = f"{probe.failed:,} of {probe.requests:,} requests failed"
-    budget = f" (an outage may last {seen.budgets[probe.name]:g} s)" if probe.name in seen.budgets else ""
+    budget = f" (an outage may last {observation.budgets[probe.name]:g} s)" if probe.name in observation.budgets else ""
     return f"{probe.name}: {failed}, for {probe.outage:.2f} s{budget}; first: {probe.failures[0].reason}"
 
 
-def _pod_remarks(seen: Observation, probes: Sequence[ProbeSummary]) -> Iterator[str]:
+def _pod_remarks(observation: Observation, probes: Sequence[ProbeSummary]) -> Iterator[str]:
     for probe in (probe for probe in probes if is_from_pod(probe.name)):
-        if probe.failed and not _is_over_budget(seen, probe):
-            yield _describe_failures(seen, probe)
-    for track in (track for track in seen.samples.tracks if is_from_pod(track.name)):
-        missed = seen.ended - max([seen.began, *track.began, *(failure.began for failure in track.failures)])
+        if probe.failed and not _is_over_budget(observation, probe):
+            yield _describe_failures(observation, probe)
+    for track in (track for track in observation.samples.tracks if is_from_pod(track.name)):
+        missed = observation.ended - max(
+            [observation.began, *track.began, *(failure.began for failure in track.failures)]
+        )
         if missed > PARTIAL_OUTAGE_SECONDS:
             yield f"{track.name}: {NOT_MEASURED} in the last {missed:.0f} s: the pod could not be reached"
 

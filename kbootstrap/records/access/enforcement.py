@@ -63,5 +63,5 @@ def still_allowed(
         host.name: StillAllowed(f"{host.address}:{cluster.apiserver_port}", tuple(revoked))
         for host in cluster.control_planes
     }
-    seen = gather_facts_over(cluster, control_planes, lambda host: (queries[host.name],)).seen
-    return {name: allowed for name, facts in seen.items() if (allowed := facts[queries[name]])}
+    host_facts = gather_facts_over(cluster, control_planes, lambda host: (queries[host.name],)).seen
+    return {name: allowed for name, facts in host_facts.items() if (allowed := facts[queries[name]])}

@@ -44,10 +44,10 @@ def record_in_history(connections: Mapping[str, Connection], command: str, chang
 
 def require_records(cluster: Cluster, connections: Mapping[str, Connection]) -> Records:
     """Read the records of the cluster's kubeconfigs over these connections. Raises CheckFailed without a CA."""
-    found = read_records(cluster, connections)
-    if not found.ca_keys:
+    records = read_records(cluster, connections)
+    if not records.ca_keys:
         raise CheckFailed(
             "the cluster CA cannot be read from any control-plane host",
             hint=Advice("see {}; if the cluster does not exist yet, create it with {}", "status", "up"),
         )
-    return found
+    return records

@@ -71,7 +71,9 @@ class Bindings(CommandFact[Mapping[str, Binding] | None]):
         if response is None:
             return None
         return {
-            record.id: Binding(record, any(one.get("name") == record.subject for one in item.get("subjects") or ()))
+            record.id: Binding(
+                record, any(subject.get("name") == record.subject for subject in item.get("subjects") or ())
+            )
             for item in items(response)
             if (record := IssuedKubeconfig.parse(item["metadata"].get("annotations", {}).get(RECORD, "")))
         }
@@ -119,15 +121,15 @@ def read_records(cluster: Cluster, connections: Mapping[str, Connection]) -> Rec
     """Read all copies of the records, through the control-plane hosts among `connections` that respond."""
     hosts = {host.name: connections[host.name] for host in cluster.control_planes if host.name in connections}
     bundle = PathState(CA_CERTIFICATE)
-    seen = gather_facts_over(cluster, hosts, lambda _host: (HostRecords(), Bindings(), bundle, UNCHECKED)).seen
+    host_facts = gather_facts_over(cluster, hosts, lambda _host: (HostRecords(), Bindings(), bundle, UNCHECKED)).seen
     ca_keys: set[str] = set()
-    for facts in seen.values():
+    for facts in host_facts.values():
         with suppress(ValueError):  # damaged on this host
             ca_keys.update(key_ids(facts[bundle].content))
-    installed = (name for name, facts in seen.items() if facts[bundle].exists or facts[HostRecords()])
-    on_hosts = {name: seen[name][HostRecords()] for name in installed}
-    api_hosts = tuple(name for name, facts in seen.items() if facts[Bindings()] is not None)
-    bindings = seen[api_hosts[0]][Bindings()] if api_hosts else None
+    installed = (name for name, facts in host_facts.items() if facts[bundle].exists or facts[HostRecords()])
+    on_hosts = {name: host_facts[name][HostRecords()] for name in installed}
+    api_hosts = tuple(name for name, facts in host_facts.items() if facts[Bindings()] is not None)
+    bindings = host_facts[api_hosts[0]][Bindings()] if api_hosts else None
     copies = [
         *(binding.record for binding in (bindings or {}).values()),
         *(record for record in _local_records(cluster) if record.ca_key in ca_keys),  # clusters may share a name
@@ -135,27 +137,27 @@ def read_records(cluster: Cluster, connections: Mapping[str, Connection]) -> Rec
     ]
     by_id = {record.id: record for record in sorted(copies, key=lambda record: record.revoked)}
     merged = tuple(sorted(by_id.values(), key=lambda record: (record.issued, record.id)))
-    unchecked = tuple(name for name, facts in seen.items() if facts[UNCHECKED])
+    unchecked = tuple(name for name, facts in host_facts.items() if facts[UNCHECKED])
     return Records(merged, on_hosts, bindings, api_hosts, frozenset(ca_keys), unchecked)
 
 
 def valid_kubeconfigs(cluster: Cluster, connections: Mapping[str, Connection]) -> list[IssuedKubeconfig]:
     """Return the issued kubeconfigs that have not expired, been revoked or lost their CA."""
-    found = read_records(cluster, connections)
-    return [record for record in found.unexpired() if found.state(record) == "valid"]
+    stored = read_records(cluster, connections)
+    return [record for record in stored.unexpired() if stored.state(record) == "valid"]
 
 
-def write_bindings(connections: Mapping[str, Connection], found: Records, records: Sequence[IssuedKubeconfig]) -> None:
+def write_bindings(connections: Mapping[str, Connection], stored: Records, records: Sequence[IssuedKubeconfig]) -> None:
     """Store records in the API, which grants or revokes their permissions. Raises KbootstrapError."""
-    objects = [one for record in records for one in rbac_objects(record)]
-    _change_api(connections, found, apply_objects(objects, FIELD_MANAGER))
+    objects = [item for record in records for item in rbac_objects(record)]
+    _change_api(connections, stored, apply_objects(objects, FIELD_MANAGER))
 
 
 def write_to_hosts(
-    connections: Mapping[str, Connection], found: Records, records: Sequence[IssuedKubeconfig]
+    connections: Mapping[str, Connection], stored: Records, records: Sequence[IssuedKubeconfig]
 ) -> list[str]:
     """Store records on the hosts that lack them, and delete long-expired ones. Return the hosts that succeeded."""
-    expired = [f"rm -f {DIRECTORY}/{record.id}.*" for record in _long_expired(found)]
+    expired = [f"rm -f {DIRECTORY}/{record.id}.*" for record in _long_expired(stored)]
 
     def store(name: str, present: Collection[IssuedKubeconfig]) -> bool:
         files = {DIRECTORY / _file_name(record): record.to_json() for record in records if record not in present}
@@ -171,7 +173,7 @@ def write_to_hosts(
         except KbootstrapError:
             return False
 
-    return [name for name, is_stored in on_all(found.on_hosts, store).items() if is_stored]
+    return [name for name, is_stored in on_all(stored.on_hosts, store).items() if is_stored]
 
 
 def write_locally(cluster: Cluster, records: Iterable[IssuedKubeconfig]) -> None:
@@ -189,20 +191,20 @@ def sync_records(
 
     A missing binding is created only if it was deferred or etcd was just `restored`: otherwise somebody deleted it.
     """
-    found = read_records(cluster, connections)
-    records = found.unexpired()
-    write_to_hosts(connections, found, records)
-    revived = [record for record in records if record.revoked and found.is_bound(record)]
+    stored = read_records(cluster, connections)
+    records = stored.unexpired()
+    write_to_hosts(connections, stored, records)
+    revived = [record for record in records if record.revoked and stored.is_bound(record)]
     missing = [
-        record for record in records if (restored or record.deferred) and record.id not in (found.bindings or {})
+        record for record in records if (restored or record.deferred) and record.id not in (stored.bindings or {})
     ]
-    if found.bindings is None:
+    if stored.bindings is None:
         if any(record.revoked for record in records):
             emit(Note("revoked kubeconfigs could not be checked: run `kbootstrap access list`", level="warning"))
         return
     try:
-        write_bindings(connections, found, [*revived, *missing])
-        _delete_expired_bindings(connections, found)
+        write_bindings(connections, stored, [*revived, *missing])
+        _delete_expired_bindings(connections, stored)
     except KbootstrapError as error:
         reason = error.last_line
         text = f"the permissions of kubeconfigs were not updated; check `kbootstrap access list`: {reason}"
@@ -210,8 +212,8 @@ def sync_records(
         return
     if revived:
         emit(Note(f"revoked kubeconfigs that still had permissions: {describe(revived)}"))
-    recorded = {record.id for on_host in found.on_hosts.values() for record in on_host}
-    unsure = [record for record in records if found.state(record) == "valid" and record.id not in recorded]
+    recorded = {record.id for on_host in stored.on_hosts.values() for record in on_host}
+    unsure = [record for record in records if stored.state(record) == "valid" and record.id not in recorded]
     if restored and unsure:
         text = f"these kubeconfigs work as in the backup: {describe(unsure)}. No host knows if they were revoked later"
         emit(Note(f"{text}; if so, repeat `kbootstrap access revoke`", level="warning"))
@@ -222,19 +224,19 @@ def describe(records: Iterable[IssuedKubeconfig]) -> str:
     return ", ".join(f"{record.user} ({record.id})" for record in records)
 
 
-def _delete_expired_bindings(connections: Mapping[str, Connection], found: Records) -> None:
-    names = " ".join(record.object_name for record in _long_expired(found) if record.id in (found.bindings or {}))
+def _delete_expired_bindings(connections: Mapping[str, Connection], stored: Records) -> None:
+    names = " ".join(record.object_name for record in _long_expired(stored) if record.id in (stored.bindings or {}))
     if names:
-        _change_api(connections, found, [kubectl(f"delete clusterrole,clusterrolebinding --ignore-not-found {names}")])
+        _change_api(connections, stored, [kubectl(f"delete clusterrole,clusterrolebinding --ignore-not-found {names}")])
 
 
-def _change_api(connections: Mapping[str, Connection], found: Records, lines: Iterable[str]) -> None:
+def _change_api(connections: Mapping[str, Connection], stored: Records, lines: Iterable[str]) -> None:
     """Run a script, unless it is empty, on the first host where it succeeds."""
     script = "\n".join(lines)
     failure: KbootstrapError = CommandFailed("the API does not respond")
     if not script:
         return
-    for name in found.api_hosts:
+    for name in stored.api_hosts:
         try:
             with log_as("change the permissions of kubeconfigs"):
                 result = connections[name].run_script(f"set -eu\n{scale_assignment(connections[name].scale)}{script}")
@@ -246,9 +248,9 @@ def _change_api(connections: Mapping[str, Connection], found: Records, lines: It
     raise failure
 
 
-def _long_expired(found: Records) -> list[IssuedKubeconfig]:
+def _long_expired(stored: Records) -> list[IssuedKubeconfig]:
     limit = datetime.now(UTC) - KEPT_AFTER_EXPIRY
-    return [record for record in found.merged if record.is_expired(limit)]
+    return [record for record in stored.merged if record.is_expired(limit)]
 
 
 def _file_name(record: IssuedKubeconfig) -> str:

@@ -34,7 +34,9 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
         yield f"{_SYMBOLS[_worst(outcomes)]} [bold]{escape(named(names)):<{width}}[/]  {_suites(outcomes)}"
         if verbose:
             yield from (_line(outcome) for outcome in outcomes)
-    for first, *others in grouped(report.failures, lambda one: _what_and_where(one)[0] if brief else id(one)).values():
+    for first, *others in grouped(
+        report.failures, lambda failure: _what_and_where(failure)[0] if brief else id(failure)
+    ).values():
         yield ""
         yield from _failure_lines(first)
         if others:

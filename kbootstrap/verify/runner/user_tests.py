@@ -110,8 +110,8 @@ class _UserReporter(OutcomeReporter):
     def _last_frame(self, error: BaseException) -> traceback.FrameSummary | None:
         """Return the innermost frame of the error that is in the user's own files."""
         frames = reversed(traceback.extract_tb(error.__traceback__))
-        own = (one for one in frames if Path(one.filename).is_relative_to(self.directory))
-        return next((one for one in own if "site-packages" not in one.filename), None)
+        own = (frame for frame in frames if Path(frame.filename).is_relative_to(self.directory))
+        return next((frame for frame in own if "site-packages" not in frame.filename), None)
 
 
 @dataclass(eq=False)
@@ -131,7 +131,9 @@ class _HostSelection:
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         self.collected = len(items)
         modules = {item.path: getattr(item, "module", None) for item in items}
-        wanted = {path for path, one in modules.items() if self._selects(path, getattr(one, "testinfra_hosts", "all"))}
+        wanted = {
+            path for path, module in modules.items() if self._selects(path, getattr(module, "testinfra_hosts", "all"))
+        }
         items[:] = [item for item in items if item.path in wanted]
 
     def _selects(self, path: Path, value: object) -> bool:

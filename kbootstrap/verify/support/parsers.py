@@ -20,7 +20,7 @@ class Listener:
 
 def listeners(text: str) -> list[Listener]:
     """Parse the output of `ss --no-header --listening --tcp --numeric --processes`."""
-    found = []
+    sockets = []
     for line in text.splitlines():
         fields = line.split()
         if len(fields) < 5:
@@ -29,8 +29,8 @@ def listeners(text: str) -> list[Listener]:
         address = address.partition("%")[0]
         program = fields[5].partition('(("')[2].partition('"')[0] if len(fields) > 5 else ""
         address = ANYWHERE if address in _WILDCARDS else address.strip("[]").removeprefix("::ffff:")
-        found.append(Listener(address, int(port), program))
-    return found
+        sockets.append(Listener(address, int(port), program))
+    return sockets
 
 
 def is_loopback(address: str) -> bool:

@@ -60,8 +60,8 @@ def failed_targets(probes: Sequence[Probe], kind: str, output: str) -> Mapping[s
     rows = [line.split("\t") for line in output.splitlines()]
     results = {row[0]: row[1:] for row in rows if len(row) > 1}
     lost = output.strip()[-200:] or "no response"
-    found = {probe.target: results.get(probe.key, ["", lost]) for probe in probes if probe.kind == kind}
-    return {target: " ".join(words[1:]) or "no response" for target, words in found.items() if words[:1] != ["ok"]}
+    responses = {probe.target: results.get(probe.key, ["", lost]) for probe in probes if probe.kind == kind}
+    return {target: " ".join(words[1:]) or "no response" for target, words in responses.items() if words[:1] != ["ok"]}
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,7 +53,10 @@ def module_commands(cluster: Cluster, host: Host) -> Iterator[str]:
         "stat -Lc %U": private,
         "stat -Lc %a": private,
         "realpath": [f"/opt/kbootstrap/{name}/current" for name in versioned],
-        "cat --": [*layout.cas(cluster, host), *(one.path for one in layout.certificates(cluster, host))],
+        "cat --": [
+            *layout.cas(cluster, host),
+            *(certificate.path for certificate in layout.certificates(cluster, host)),
+        ],
         "systemctl is-active": units,
         "systemctl show": (*units, "nginx", "keepalived"),
     }

@@ -185,8 +185,8 @@ def wait_for_pods(api: Kube, namespace: str, nodes: Collection[str], scale: floa
     deadline = time.monotonic() + PODS_SECONDS * scale_for_nodes(scale, len(nodes))
     unready_nodes = {name for name, is_up in _node_readiness(api).items() if not is_up}
     while True:
-        found = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
-        pods = {_node_of(pod): pod for pod in found}
+        items = api.items(f"{NAMESPACES}/{namespace}/pods", labelSelector=f"app={app}")
+        pods = {_node_of(pod): pod for pod in items}
         ready = {node: _parse_pod(pod) for node, pod in pods.items() if is_ready(pod)}
         missing = [node for node in nodes if node not in ready]
         if set(missing) <= unready_nodes or time.monotonic() > deadline:
