@@ -51,3 +51,12 @@ def apply_limit(cluster: Cluster, limit: Sequence[str]) -> tuple[Host, ...]:
     if without and not hosts:
         raise InvalidInput(f"--limit: no host is left after excluding {', '.join(without)}", hint="exclude fewer hosts")
     return hosts
+
+
+def named_host(cluster: Cluster, name: str) -> Host:
+    """Return the host with this name. Raises InvalidInput."""
+    try:
+        return cluster.host(name)
+    except KeyError:
+        hosts = ", ".join(host.name for host in cluster.hosts)
+        raise InvalidInput(f"the inventory has no host {name}", hint=f"hosts: {hosts}") from None

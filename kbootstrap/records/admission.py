@@ -11,6 +11,10 @@ RESTORES = frozenset({Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER})
 DEPARTURES = frozenset({Kind.NODE_REMOVE, Kind.NODE_REPLACE})
 REPAIRS = frozenset({Kind.UP, Kind.NODE_FENCE, *DEPARTURES, *RESTORES})
 ROLLOUTS = frozenset({Kind.UPGRADE, Kind.ROTATE, Kind.PATCH, Kind.REBOOT})
+NEED_MEMBERS = frozenset({Kind.REBOOT, Kind.PATCH, Kind.ETCD})
+"""These can be resumed only when the etcd hosts among their hosts are in service."""
+WITHOUT_RECORD = frozenset({*REPAIRS, Kind.RESET, Kind.RESET_HOSTS, Kind.ETCD, Kind.REGISTRY})
+"""These go on if no host can store the record, as when all disks are full."""
 
 _NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
 _ADOPTIONS = frozenset({Kind.ADOPT, Kind.ADOPT_UNDO})

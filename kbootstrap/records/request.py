@@ -8,7 +8,10 @@ from kbootstrap.errors import Command
 
 
 class Kind(StrEnum):
-    """The kinds of operation. The values are stored on the hosts, and begin with the name of the command."""
+    """The kinds of operation. The values are stored on the hosts, and begin with the name of the command.
+
+    A run takes over an unfinished one of its kind, so commands share a kind only if each makes the other obsolete.
+    """
 
     UP = "up"
     PLAYBOOK = "playbook run"

@@ -12,7 +12,7 @@ class Restarts:
 
 @dataclass(frozen=True, slots=True)
 class Stops:
-    """Takes a daemon on the host out of service for a while, and leaves its settings as they are."""
+    """Takes a daemon on the host out of service for a while, as a plain restart does. Its settings stay."""
 
     unit: str
 

@@ -12,7 +12,7 @@ from tests.support.simulated.matrix.operator import unattended
 from tests.support.simulated.world import etcd
 
 SOUND = {"same_cluster", "known_members", "no_corruption"}
-QUORUM = {"quorum_without_unknown", "quorum_without_away"}
+QUORUM = {"quorum_without_unknown", "quorum_without_away", "quorum_of_healthy"}
 REQUIRED = {
     "stops a member": SOUND | QUORUM,
     "reconfigures a member": {"within_quota"},
@@ -23,6 +23,10 @@ EXEMPT = {
     **dict.fromkeys(("restore", "undo", "recover", "reset"), SOUND | QUORUM | {"within_quota", "quorum_after_removal"}),
     "replace": SOUND | QUORUM | {"within_quota"},  # its member is stopped only after it was removed
     "fence etcd": SOUND,
+    **{
+        name: {"quorum_of_healthy"}
+        for name in ("change etcd", "upgrade", "rollback", "reboot", "patch", "rotate", "renew")
+    },
 }
 
 
@@ -99,8 +103,8 @@ def test_an_operation_gets_the_checks_for_what_it_does(name):
 @pytest.mark.long
 @pytest.mark.parametrize("row", preconditions.PRECONDITIONS, ids=lambda row: row.check.__name__)
 def test_that_fails_without_a_row(row, monkeypatch):
-    name = {"quorum_after_removal": "replace", "drains_possible": "replace"}.get(row.check.__name__, "change etcd")
-    observe(name)
+    check = row.check.__name__
+    name = next(name for name in ("change etcd", "replace", "fence etcd") if check in missing_checks(name, set()))
     monkeypatch.setattr(
         preconditions, "PRECONDITIONS", [other for other in preconditions.PRECONDITIONS if other != row]
     )

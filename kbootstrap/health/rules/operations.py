@@ -7,10 +7,9 @@ from kbootstrap.components.etcd.unknown_hosts import recover_command
 from kbootstrap.errors import Advice, Problem, advised_commands
 from kbootstrap.health.rules.causes import is_expiry
 from kbootstrap.health.status.status import Status
-from kbootstrap.records.admission import DEPARTURES, RESTORES, ROLLOUTS, are_admitted, way_on
+from kbootstrap.records.admission import DEPARTURES, NEED_MEMBERS, RESTORES, ROLLOUTS, are_admitted, way_on
 from kbootstrap.records.request import Kind, request_of
 
-_STOP_MEMBERS = frozenset({Kind.REBOOT, Kind.PATCH, Kind.ETCD})
 _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
 
 
@@ -71,7 +70,7 @@ def _needs_in_service(status: Status, host: str) -> bool:
     newest = status.unfinished[-1]
     if newest.kind.command in ("node", "reset"):
         return False
-    stops_members = newest.kind in _STOP_MEMBERS and not status.members.keys().isdisjoint(newest.hosts or status.hosts)
+    stops_members = newest.kind in NEED_MEMBERS and not status.members.keys().isdisjoint(newest.hosts or status.hosts)
     return newest.kind == Kind.ROTATE or host in newest.hosts or (stops_members and host in status.members)
 
 

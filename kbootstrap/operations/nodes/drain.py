@@ -15,7 +15,8 @@ from kbootstrap.components.control_plane import kube_apiserver, kube_controller_
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.components.etcd.members import members, query_members, read_members
 from kbootstrap.engine.runner import wait_for_check
-from kbootstrap.errors import Advice, InvalidInput, KbootstrapError, PreflightFailed, Problem
+from kbootstrap.engine.selectors import named_host
+from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.maintenance import Maintenance
@@ -40,15 +41,6 @@ from kbootstrap.transport.parallel import on_all
 PHASE = "drain"
 
 _OTHERS_HINT = Advice("{} shows which other hosts are down or in maintenance; bring them back first", "status")
-
-
-def named_host(cluster: Cluster, name: str) -> Host:
-    """Return the host with this name. Raises InvalidInput."""
-    try:
-        return cluster.host(name)
-    except KeyError:
-        hosts = ", ".join(host.name for host in cluster.hosts)
-        raise InvalidInput(f"the inventory has no host {name}", hint=f"hosts: {hosts}") from None
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import chain
 
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.engine.selectors import named_host
 from kbootstrap.errors import Advice, CheckFailed, CommandFailed, InvalidInput, KbootstrapError, PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.facts.fact import read_facts
@@ -27,7 +28,7 @@ from kbootstrap.hosts.power import expand_command, means_off, run_power_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.ports import KUBELET
-from kbootstrap.operations.nodes.drain import named_host, require_redundancy, warn_of_absence
+from kbootstrap.operations.nodes.drain import require_redundancy, warn_of_absence
 from kbootstrap.operations.nodes.out_of_service import PAUSE_SECONDS, read_node, set_taint, wait_for_pods
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
 from kbootstrap.operations.runner.run import Run

@@ -10,6 +10,7 @@ from functools import partial
 
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.selectors import named_host
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import Note
 from kbootstrap.guards.balancers import return_to_proxies
@@ -18,7 +19,6 @@ from kbootstrap.guards.drain import uncordon_drained
 from kbootstrap.guards.lvs import return_to_lvs
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.nodes.drain import named_host
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, remove_taint
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action

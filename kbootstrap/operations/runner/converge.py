@@ -61,7 +61,7 @@ class PlaybookRequest:
 def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     """Gather all facts for a playbook and build its plan. Raises PreflightFailed if it must not be applied.
 
-    It also makes the checks that the plan's effects select, since trial plans and late ones never reach the runner.
+    It also makes the checks that the plan's effects on etcd select, since trial and late plans never reach the runner.
     """
     cluster, connections, emit = run.cluster, run.connections, run.emit
     wanted = {host.name for host in apply_limit(cluster, request.limit)}

@@ -1,6 +1,9 @@
 """The safety checks of all operations. A plan's effects select them, so an operation never has to ask for one.
 
-To add a check, write a function that raises PreflightFailed, and give it a row in PRECONDITIONS.
+To add a check, write a function that raises PreflightFailed, give it a row in PRECONDITIONS, and name it in
+tests/simulated/test_preconditions.py. The runner checks the proposal. A stage that is planned only later declares its
+drains as `Evicts`, and `check_and_plan` checks its effects on etcd. The `up` that ends a restore is not checked: a
+refusal would leave the control plane stopped.
 """
 
 from collections.abc import Callable, Mapping
@@ -22,7 +25,7 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.operations.runner.proposal import Proposal
 from kbootstrap.operations.runner.run import Mode, Run
-from kbootstrap.records.admission import DEPARTURES, RESTORES
+from kbootstrap.records.admission import DEPARTURES, RESTORES, ROLLOUTS
 from kbootstrap.records.request import Kind
 from kbootstrap.steps.effects import Evicts, RemovesMember, Restarts, Stops, Wipes
 
@@ -128,14 +131,31 @@ def quorum_without_unknown(prospect: Prospect) -> None:
 
 
 def quorum_without_away(prospect: Prospect) -> None:
-    """While a member is stopped, the quorum does not depend on hosts that are in maintenance or unreachable."""
+    """While a member is stopped, the quorum does not depend on hosts that the run skips, as for their maintenance."""
     members, away = len(prospect.run.cluster.etcd_members), prospect.run.cluster.away_members
     if away and members - len(away) - 1 < quorum(members):
+        spare = (
+            "; until then, skip the etcd hosts with --limit '!etcd', or keep etcd's settings and its version in"
+            " `artifacts.versions` as they are"
+        )
         raise PreflightFailed(
             f"etcd would restart on {', '.join(prospect.stopped)}, but without {', '.join(away)} its quorum needs every"
             " other member",
-            hint=_bring_back(prospect.run) + "; until then, skip the etcd hosts"
-            " with --limit '!etcd', or keep etcd's settings and its version in `artifacts.versions` as they are",
+            hint=_bring_back(prospect.run) + (spare if prospect.run.request.kind in _GATED else ""),
+        )
+
+
+def quorum_of_healthy(prospect: Prospect) -> None:
+    """While a healthy member is stopped, the quorum does not depend on members that are down."""
+    voters, _ = unknown_hosts.voters_and_unknown(prospect.run.cluster, prospect.members)
+    down = [member.host for member in voters if not member.is_healthy_voter]
+    stopped = [name for name in prospect.stopped if name not in down]
+    if down and stopped and len(voters) - len(down) - 1 < quorum(len(voters)):
+        raise PreflightFailed(
+            f"etcd would stop on {', '.join(stopped)}, but without {', '.join(down)} its quorum needs every"
+            " other member",
+            hint=Advice(f"first bring back {', '.join(down)}: {{}} shows how", "status"),
+            code="node-needed",
         )
 
 
@@ -179,6 +199,8 @@ _REPLACE_DATA = RESTORES | {Kind.RESET, Kind.RESET_HOSTS}
 """These give up etcd's current state on purpose, so they depend on none of it."""
 _REPAIR_MEMBERS = _REPLACE_DATA | DEPARTURES | {Kind.NODE_FENCE}
 """These take the faulty member out. `node remove` and `node replace` check the cluster that is left in a trial plan."""
+_GATED = ROLLOUTS | DEPARTURES | {Kind.UP, Kind.PLAYBOOK, Kind.RENEW, Kind.NODE_RESUME}
+"""Their playbooks wait for a healthy etcd between members, and most of them start a member that is down."""
 
 PRECONDITIONS = (
     Precondition(same_cluster, _CHANGES_MEMBER, exempt=_REPAIR_MEMBERS),
@@ -187,6 +209,7 @@ PRECONDITIONS = (
     Precondition(within_quota, Impact.CONFIGURES_MEMBER, exempt=_REPLACE_DATA),
     Precondition(quorum_without_unknown, Impact.STOPS_MEMBER, exempt=_REPLACE_DATA),
     Precondition(quorum_without_away, Impact.STOPS_MEMBER, exempt=_REPLACE_DATA),
+    Precondition(quorum_of_healthy, Impact.STOPS_MEMBER, exempt=_REPLACE_DATA | _GATED),
     Precondition(quorum_after_removal, Impact.REMOVES_MEMBER),
     Precondition(drains_possible, Impact.DRAINS_NODE),
 )

@@ -16,9 +16,8 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.operations.runner.identity import identity_script
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.records.admission import REPAIRS
+from kbootstrap.records.admission import WITHOUT_RECORD
 from kbootstrap.records.record import RECORD, OperationRecord, Unfinished, current_record, parse_record, write_record
-from kbootstrap.records.request import Kind
 from kbootstrap.steps.effects import Wipes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
@@ -29,9 +28,6 @@ PROGRESS_SECONDS = 5
 WRITE_SECONDS = 20
 ONE_WAY = "last-step"
 """The key that a stage sets in the run's memory when the operation can no longer be rolled back."""
-
-_WITHOUT_RECORD = frozenset({*REPAIRS, Kind.RESET, Kind.RESET_HOSTS, Kind.ETCD, Kind.REGISTRY})
-"""These go on if no host can store the record, as when all disks are full."""
 
 
 class Progress:
@@ -109,7 +105,7 @@ class Recorder:
             target=request.target,
         )
         failures = self._store(run.connections, identify=True, claimed=changing)
-        if request.kind not in _WITHOUT_RECORD and self._holders and failures.keys() >= {*self._holders}:
+        if request.kind not in WITHOUT_RECORD and self._holders and failures.keys() >= {*self._holders}:
             raise CommandFailed(
                 f"no host can store {RECORD.path}",
                 output="\n".join(f"{name}: {reason}" for name, reason in failures.items()),

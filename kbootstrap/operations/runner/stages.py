@@ -60,7 +60,11 @@ def script_stage(
     checks: Checks = lambda _: (),
     guards: Callable[[Run, Task], Sequence[AbstractContextManager[None]]] = lambda *_: (),
 ) -> Stage:
-    """Return the stage that applies a plan whose scripts need no artifacts."""
+    """Return the stage that applies a plan whose scripts need no artifacts.
+
+    `checks` are awaited after each task. `guards` are held only around a task that is `serving` and has a change that
+    `disrupts`. playbooks/up.yml shows which of them each daemon needs.
+    """
 
     def apply(run: Run, confirmed: Plan) -> None:
         scale, of_task = run.cluster.settings.timeouts.scale, partial(guards, run)

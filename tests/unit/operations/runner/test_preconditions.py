@@ -26,6 +26,18 @@ RESTART, STOP, REMOVAL = Restarts("etcd.service"), Stops("etcd.service"), Remove
 
 RESTORES = (Kind.RESTORE, Kind.RESTORE_UNDO, Kind.RECOVER, Kind.RESET, Kind.RESET_HOSTS)
 REPAIRS = (*RESTORES, Kind.NODE_REPLACE, Kind.NODE_REMOVE, Kind.NODE_FENCE)
+GATED = (
+    Kind.UP,
+    Kind.PLAYBOOK,
+    Kind.UPGRADE,
+    Kind.PATCH,
+    Kind.REBOOT,
+    Kind.ROTATE,
+    Kind.RENEW,
+    Kind.NODE_RESUME,
+    Kind.NODE_REMOVE,
+    Kind.NODE_REPLACE,
+)
 
 
 def with_status(**changed):
@@ -40,6 +52,7 @@ FINDINGS = {
     "etcd.quota_bytes is": (THREE, with_status(db_bytes=2**40), RESTART, RESTORES),
     "outside the inventory: cp4 cp5": (THREE, world(count=5).facts(THREE), STOP, RESTORES),
     "without cp3 its quorum needs every other": (AWAY, world().facts(AWAY), STOP, RESTORES),
+    "would stop on cp1, but without cp3": (THREE, with_status(leader=0), STOP, (*RESTORES, *GATED)),
     "quorum would depend on cp3": (AWAY, world().facts(AWAY), REMOVAL, ()),
 }
 """For each refusal: a cluster, its facts, an effect that selects the check, and the operations that are exempt."""
