@@ -96,7 +96,7 @@ def kms_apiserver(small, directory):
     scratch = LocalScratch(directory)
     try:
         api = start_apiserver(scratch, small.programs["kube-apiserver"], keys, pki, small.member)
-        yield replace(small, api=api, maker=replace(small.maker, keys=pki))
+        yield replace(small, api=api, maker=replace(small.maker, pki=pki))
     finally:
         scratch.stop()
 

@@ -259,6 +259,7 @@ def test_a_returning_host_syncs_before_it_serves_clients(registries) -> None:
     subprocess.run(["bash", program, "catch-up"], check=True, timeout=10)
     peerless = first.directory / "config/alone"
     peerless.write_text(program.read_text().replace("in-step() {", "in-step() { return 1;"))
+    peerless.with_suffix(".env").symlink_to(f"{program}.env")
     late = subprocess.run(["timeout", "3", "bash", peerless, "catch-up"], check=False)
     assert late.returncode == 124, "others are there, and have more"
 

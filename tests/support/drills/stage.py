@@ -1,7 +1,6 @@
 """Test fixture for drills: a steady cluster of fake hosts."""
 
 import re
-import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
@@ -108,8 +107,3 @@ def track(name: str, good: Sequence[float], failed: Sequence[float] = (), second
 def observation(*tracks: Track, ended: float = 10.0, **overrides: Any) -> Observation:
     """A run from 0 to `ended`."""
     return Observation(datetime.now(UTC), 0.0, ended, Samples(list(tracks)), **overrides)
-
-
-def no_sleep(_seconds: float) -> None:
-    """A sleep that returns at once."""
-    assert time
