@@ -58,7 +58,8 @@ def _is_cordoned_by_others(ctx: GuardContext) -> bool:
     """Whether the node has a cordon that is not kbootstrap's. If so, a note tells the user."""
     jsonpath = r'{.spec.unschedulable}{"\t"}{.metadata.annotations.kbootstrap\.io/cordoned}'
     result = ctx.api.run(kubectl(f"get node {ctx.host.name} --output=jsonpath='{jsonpath}'"))
-    unschedulable, _, by = result.require("the node cannot be read from the API").text.partition("\t")
+    hint = Advice("{} shows why", "status")
+    unschedulable, _, by = result.require("the node cannot be read from the API", hint=hint).text.partition("\t")
     if unschedulable == "true" and not by:
         ctx.note("is already cordoned and stays cordoned")
         return True
@@ -118,3 +119,11 @@ def _blocking_budgets(ctx: GuardContext) -> list[str]:
         return []
     pods = workload.evicted_from({ctx.host.name})
     return [budget.description for budget in workload.budgets if any(budget.blocks_eviction(pod) for pod in pods)]
+
+
+def has_node(ctx: GuardContext) -> bool:
+    """Whether the host's Node exists. An interrupted run may have deleted it."""
+    if not ctx.host.is_node:
+        return False
+    result = ctx.api.run(kubectl(f"get node {ctx.host.name} --ignore-not-found --output=name"))
+    return bool(result.require("the node cannot be read from the API").text.strip())

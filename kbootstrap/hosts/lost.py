@@ -2,8 +2,11 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
+from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.etcd.members import HAS_DATA, member_list, read_members
 from kbootstrap.errors import Advice
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.transport.connection import Connection
@@ -16,6 +19,13 @@ def is_removable(cluster: Cluster, names: Collection[str]) -> bool:
         for hosts in (cluster.etcd_members, cluster.control_planes, cluster.load_balancers)
     )
     return bool(members % 2 and control_planes and (balancers or not cluster.load_balancers))
+
+
+def lacks_apiservers(cluster: Cluster, connections: Mapping[str, Connection]) -> bool:
+    """Whether control-plane hosts can be read, and none of them has an apiserver yet."""
+    state = layout_of(cluster).state(kube_apiserver.UNIT)
+    hosts = [connections[host.name] for host in cluster.control_planes if host.name in connections]
+    return bool(hosts) and not any(read_facts(host, (state,))[state].loaded for host in hosts)
 
 
 def lost_host_advice(
@@ -40,6 +50,6 @@ def lost_host_advice(
         without = (word for name in names for word in ("--without", name))
         return Advice("{} restores etcd's quorum", ("recover", *without))
     advice = Advice(machines, ("node", "replace", *names))
-    if is_removable(cluster, names):
+    if is_removable(cluster, names) and not (connections and lacks_apiservers(cluster, connections)):
         advice += Advice("; without one, {}", ("node", "remove", *names, "--gone"))
     return advice

@@ -29,6 +29,11 @@ SEED = int(os.environ.get("KBOOTSTRAP_MATRIX_SEED", "0"))
 UNRECORDED_PHASES = ("health", "workloads")
 ONCE_BROKEN = [
     ("install", "packages", "cp1", "resume --abandon"),
+    ("install", "packages", USUAL, "node resume cp1"),
+    ("install", "controllers", USUAL, "node drain cp1"),
+    ("install", "packages", USUAL, "node replace cp2 --force"),
+    ("install", "backup", "w2", "up"),
+    ("upgrade", "deliver-control-plane", YESTERDAY, "restore"),
     ("reboot", "workers", "cp2", "adopt"),
     ("drain", "drain", "cp1", "status"),
     ("undrain", "apiservers", "cp1", "node remove w1"),

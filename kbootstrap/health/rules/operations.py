@@ -48,7 +48,7 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
         request = request_of(problem.commands[0]) if problem.commands and _is_admitted(status, problem) else None
         kind = request and request.kind
         has_lost_data = problem.code in _LOST_DATA and kind in DEPARTURES | RESTORES
-        is_stopped = problem.code == "unit-stopped" and newest.kind in ROLLOUTS
+        is_stopped = problem.code in ("unit-stopped", "node-missing") and newest.kind in ROLLOUTS
         if kind and (is_stopped or has_lost_data) and newest.kind not in (*RESTORES, Kind.RESET):
             yield Advice(f"first repair {problem.where}: {{}}", problem.commands[0])
     for problem in problems:

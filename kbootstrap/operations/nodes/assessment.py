@@ -15,13 +15,14 @@ from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.guards.drain_checks import Drains, drain_blockers
 from kbootstrap.health.rules.diagnosis import degraded
 from kbootstrap.health.status.status import Status, read_basic_status
-from kbootstrap.hosts.lost import is_removable, lost_host_advice
+from kbootstrap.hosts.lost import is_removable, lacks_apiservers, lost_host_advice
 from kbootstrap.hosts.remaining import cluster_without, with_stacked_etcd
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, removal_order
 from kbootstrap.operations.nodes.volumes import LostClaim, lost_claims
 from kbootstrap.operations.reset.steps import ResetOptions, managed_host_guard
 from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.admission import way_on
 from kbootstrap.records.request import Kind
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -156,6 +157,8 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     healthy = {member.host for member in current if member.is_healthy_voter} - {*(corrupt or ())}
     broken = {host.name for host in cluster.etcd_members} - healthy
     unhealthy = [] if has_alarm or recovering else _health_problems(cluster, status, request, current)
+    if unhealthy and any(operation.kind == Kind.UP for operation in run.unfinished) and not status.api:
+        unhealthy = _unfinished_installation(run) or unhealthy
     # Giving up a worker or a lost host costs no redundancy, and `up` then repairs the other hosts.
     needs_api = bool(request.removes or alive or not current)
     needs_health = (needs_api and not status.api) or any(not cluster.host(name).is_only_worker for name in alive)
@@ -186,6 +189,15 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     return NodeAssessment(
         request, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost
     )
+
+
+def _unfinished_installation(run: Run) -> list[Problem]:
+    """Report a first `up` that has not reached the apiservers. What it lacks is no damage to recover from."""
+    if not lacks_apiservers(run.cluster, run.connections):
+        return []
+    lost = [*run.unreachable]
+    advice = lost_host_advice(run.cluster, lost, run.connections) if lost else way_on(run.unfinished)
+    return [Problem.of("runs", "operation-unfinished", "the cluster is not installed yet", advice)]
 
 
 def member_sequence(current: Collection[Member], request: NodeRequest) -> tuple[str, ...]:

@@ -3,7 +3,6 @@
 from collections.abc import Collection, Mapping
 from contextlib import ExitStack, suppress
 
-from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.etcd.alarms import DISARM
 from kbootstrap.components.etcd.members import HAS_DATA, RETRY_HINT, query_members, remove_members
 from kbootstrap.errors import Advice, PreflightFailed, Problem
@@ -12,6 +11,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.guards.catalogue import GUARDS
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.drain import has_node
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.reset.reset import plan_reset
 from kbootstrap.operations.reset.steps import ResetOptions
@@ -38,7 +38,7 @@ def decommission(run: Run, ctx: GuardContext, *, graceful: bool) -> None:
     with suppress(_SkipCleanup), ExitStack() as stack:
         if graceful:
             # The drain comes first, so that nothing else has changed if it fails.
-            drain = ("drained",) if _has_node(ctx) else ()
+            drain = ("drained",) if has_node(ctx) else ()
             apiserver = "apiserver-stopped" if ctx.host.is_etcd else "out-of-balancers"
             for guard in (*drain, "out-of-lvs", "vips-moved", apiserver):
                 stack.enter_context(GUARDS[guard](ctx))
@@ -65,14 +65,6 @@ def require_keys_elsewhere(cluster: Cluster, leaving: Host, connections: Mapping
             hint=Advice("{} copies them to the other hosts in its first phase; then run this command again", "up"),
             code="node-has-last-key",
         )
-
-
-def _has_node(ctx: GuardContext) -> bool:
-    """Whether the host's Node exists. An interrupted run may have deleted it."""
-    if not ctx.host.is_node:
-        return False
-    result = ctx.api.run(kubectl(f"get node {ctx.host.name} --ignore-not-found --output=name"))
-    return bool(result.require("the node cannot be read from the API").text.strip())
 
 
 def disarm(cluster: Cluster, connections: Mapping[str, Connection], corrupt: Collection[str], emit: Sink) -> None:

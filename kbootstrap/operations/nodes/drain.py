@@ -23,7 +23,7 @@ from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.renewal import pause_timer
 from kbootstrap.guards.balancers import is_apiserver_ready, out_of_balancers, return_to_proxies
 from kbootstrap.guards.context import GuardContext
-from kbootstrap.guards.drain import drained
+from kbootstrap.guards.drain import drained, has_node
 from kbootstrap.guards.lvs import out_of_lvs
 from kbootstrap.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.health.preflight.software import IS_MANAGED
@@ -67,6 +67,7 @@ class Drain:
             hint = Advice("{} installs it", "up")
             raise PreflightFailed(f"{name} is not installed", hint=hint, code="node-not-installed")
         require_redundancy(ctx)
+        require_node(ctx)
         warn_of_absence(ctx)
 
         def record() -> None:
@@ -79,6 +80,13 @@ class Drain:
         steps = {**dict(_steps(ctx, guards)), "record it as in maintenance": record}
         stage = steps_stage(PHASE, name, steps, [Evicts((frozenset({name}),))] if ctx.host.is_node else [])
         return Proposal(run, [stage], around=lambda _run: guards)
+
+
+def require_node(ctx: GuardContext) -> None:
+    """Raise unless the API has the host's Node, if it should have one."""
+    if ctx.host.is_node and not has_node(ctx):
+        hint = Advice("{} joins it", "up")
+        raise PreflightFailed(f"{ctx.host.name} is not a node of the cluster", hint=hint, code="node-not-installed")
 
 
 def require_redundancy(ctx: GuardContext) -> None:

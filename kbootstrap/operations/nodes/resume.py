@@ -19,6 +19,7 @@ from kbootstrap.guards.drain import uncordon_drained
 from kbootstrap.guards.lvs import return_to_lvs
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.nodes.drain import require_node
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, remove_taint
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
@@ -59,6 +60,8 @@ class Resume:
         untaint = [action("untaint", title, lambda _run: remove_taint(ctx), host=name)] if may_be_fenced(ctx) else []
         if not (entry or untaint):
             run.emit(Note("is not in maintenance, and not fenced", name))
+        if not entry and any(operation.kind == Kind.UP for operation in run.unfinished):
+            require_node(ctx)  # one host cannot finish an installation
         if not layout_of(cluster).supports("up"):
             return Proposal(run, untaint)
         request = PlaybookRequest(resume_playbook(), limit=run.limit, including=(name,) if entry else ())

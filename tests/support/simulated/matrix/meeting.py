@@ -105,7 +105,7 @@ class Meeting:
         return "reset" in self.requested and not any(host.is_on and host.disk.find(str(STATE_DIR)) for host in hosts)
 
     def _run_advised(self, sim, line, *more):
-        provide_machines(sim, line)
+        provide_machines(sim, line, "freshly installed machine" in self.log[-1].text)
         outcome = self.run(sim, line, *more)
         self.require(outcome.code not in REFUSALS, f"advice is admitted: {line}")
         self.require(more or outcome.code != UNREACHABLE, f"the first advice needs no lost host: {line}")

@@ -52,10 +52,10 @@ def advice(outcome):
     return [*collect(outcome.json.get("error") or outcome.json)]
 
 
-def provide_machines(sim, line):
-    """Put bare hosts in the place of the lost ones that an advised command is to install."""
+def provide_machines(sim, line, is_asked=False):
+    """Put bare hosts in the place of the lost ones that an advised command is to install, or that its text asks for."""
     words, lost = shlex.split(line), [name for name, host in sim.world.hosts.items() if not host.is_on]
     if words[:2] == ["node", "replace"]:
         sim.swap(*(name for name in lost if name in words))
-    elif words == ["restore"]:
+    elif words == ["restore"] or (words == ["up"] and is_asked):
         sim.swap(*lost)

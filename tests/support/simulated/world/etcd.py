@@ -216,6 +216,9 @@ def settle(world):
         if newest.index > server.database.index and any(peer.leader for peer in server.peers):
             store(host, server.directory, server.id, newest)
     for server in servers(world):
+        if server.leader and server.process.unit == "etcd.service" and not server.process.is_registered:
+            server.host.processes[server.process.pid] = server.process._replace(is_registered=True)
+            systemd.run_commands(server.host, server.process.unit, "ExecStartPost")
         if (leader := server.leader) and (server.id not in server.database.started or leader != server.database.leader):
             server.commit(leader=leader, started=(*{*server.database.started, server.id},))
 

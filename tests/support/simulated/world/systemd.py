@@ -10,8 +10,8 @@ from tests.support.simulated.shell.syntax import Unsupported
 
 _DIRECTORIES = ("/usr/lib/systemd/system", "/run/systemd/system", "/etc/systemd/system")
 _WANTS = "/etc/systemd/system/multi-user.target.wants"
-_LATE = ("flanneld.service",)
-"""The units that report readiness only once they reach the API."""
+_LATE = ("flanneld.service", "etcd.service")
+"""The units that report readiness only once they reach the API, or have a quorum."""
 
 
 def _file(host, unit):
