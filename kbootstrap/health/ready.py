@@ -13,7 +13,8 @@ from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink, reported_
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.facts.installed.renewal import RecordedCredentials
-from kbootstrap.health.rules.diagnosis import diagnose, diagnose_backups, failed_requests, failures
+from kbootstrap.health.rules.backups import diagnose_backups
+from kbootstrap.health.rules.diagnosis import diagnose, failed_requests, failures
 from kbootstrap.health.status.foreign import further_facts
 from kbootstrap.health.status.new_service import new_service_check
 from kbootstrap.health.status.runtime import without_drift

@@ -43,8 +43,8 @@ def status(
     json_: options.Json = False,
 ) -> int:
     """Show cluster health and suggested next steps."""
+    from kbootstrap.health.rules.backups import claims_without_backup
     from kbootstrap.health.rules.diagnosis import diagnose
-    from kbootstrap.health.rules.volumes import claims_without_backup
     from kbootstrap.health.rules.weak_points import weak_points
     from kbootstrap.health.status.status import read_status
 

@@ -10,7 +10,7 @@ from kbootstrap.components.etcd import backup
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.status.advice import SHOW_DNS_ENDPOINTS
+from kbootstrap.health.rules.advice import SHOW_DNS_ENDPOINTS
 from kbootstrap.health.status.foreign import ForeignChecks, is_loopback
 from kbootstrap.health.status.status import Status
 from kbootstrap.hosts.gather import SSH_HINT

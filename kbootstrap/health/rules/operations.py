@@ -7,7 +7,9 @@ from kbootstrap.components.etcd.unknown_hosts import recover_command
 from kbootstrap.errors import Advice, Problem, advised_commands
 from kbootstrap.health.rules.causes import is_expiry
 from kbootstrap.health.status.status import Status
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.records.admission import DEPARTURES, NEED_MEMBERS, RESTORES, ROLLOUTS, are_admitted, way_on
+from kbootstrap.records.history import CUT_SHORT
 from kbootstrap.records.request import Kind, request_of
 
 _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
@@ -100,3 +102,10 @@ def _is_admitted(status: Status, problem: Problem) -> bool:
 
 def _postponed(problem: Problem) -> Problem:
     return replace(problem, hint="end the unfinished operation first")
+
+
+def interrupted_drill(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report a drill that has not ended. It is not an unfinished operation, because the hosts revert its fault."""
+    if (run := status.last_run) and run.drill and run.outcome == CUT_SHORT and status.lock is None:
+        what = f"the last run (`{run.command}` by {run.who}, {run.at}) was interrupted"
+        yield Problem.of("runs", "drill-interrupted", what, "the next drill cleans up after it")

@@ -8,7 +8,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.grouping import named
 from kbootstrap.health.rules.foreign import foreign_design, foreign_expiries
-from kbootstrap.health.rules.hangs import past_hangs
+from kbootstrap.health.rules.units import past_hangs
 from kbootstrap.health.status.certificates import renewal_advice
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings

@@ -36,7 +36,7 @@ from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.facts.system.updates import Updates
-from kbootstrap.health.status.advice import RESTORE_FILES
+from kbootstrap.health.rules.advice import RESTORE_FILES
 from kbootstrap.health.status.backups import Overview, summarize
 from kbootstrap.health.status.balancing import (
     Forwarding,

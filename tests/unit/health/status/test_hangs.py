@@ -9,7 +9,7 @@ from kbootstrap.components.monitoring.watchdog import HANGS, UNIT
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.rules.hangs import hung_units
+from kbootstrap.health.rules.units import hung_units
 from kbootstrap.health.rules.weak_points import weak_points
 from kbootstrap.health.status.status import build_full_status
 from tests.support.status.basic import CLUSTER, NOW

@@ -5,7 +5,7 @@ from datetime import timedelta
 
 from kbootstrap.facts.installed.volume_backups import VolumeResult, VolumeRun
 from kbootstrap.facts.kubernetes.claims import ClaimsToBackUp
-from kbootstrap.health.rules.volumes import claims_without_backup, diagnose_volume_backups
+from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volume_backups
 from kbootstrap.health.status.backups import Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.backup import Backup

@@ -1,0 +1,113 @@
+"""Diagnose the cluster DNS. Its queries also reveal faults of the network between the nodes."""
+
+from collections.abc import Iterator
+
+from kbootstrap.components.node import kube_proxy
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
+from kbootstrap.grouping import named
+from kbootstrap.health.rules.advice import REVERT_OBJECTS, SHOW_DNS_ENDPOINTS
+from kbootstrap.health.status.new_service import stale_pods
+from kbootstrap.health.status.status import Status
+from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.model.sections.settings import Settings
+
+_IPV6_ADVICE = Advice(
+    "allow ICMPv6, forwarding and the pod network's ports in the IPv6 firewalls of these nodes; {}"
+    " checks their IPv6 addresses",
+    "preflight",
+)
+
+
+def unready_dns(status: Status, _: Settings) -> Iterator[Problem]:
+    replicas, runtime = status.api.dns if status.api else None, status.runtime
+    if runtime is not None and runtime.missing_objects:
+        what = f"objects of CoreDNS or RBAC were deleted: {', '.join(runtime.missing_objects)}"
+        yield Problem.of("kube-system", "core-objects-missing", what, Advice("{} recreates them", "up"))
+    elif replicas is not None and not replicas.wanted:
+        yield Problem.of("CoreDNS", "dns-not-ready", "it is scaled to 0", Advice("{} scales it up", "up"))
+    elif replicas is not None and replicas.ready < replicas.wanted:
+        what = f"{replicas.ready} of {replicas.wanted} pods are ready"
+        yield Problem.of(
+            "CoreDNS",
+            "dns-not-ready",
+            what,
+            REVERT_OBJECTS + "kubectl -n kube-system describe pods -l k8s-app=kube-dns",
+        )
+
+
+def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Report failed DNS queries. They reveal network faults between nodes that no single host can detect."""
+    if status.api and status.api.dns and status.dns_responses and not any(status.dns_responses.values()):
+        yield Problem.of(
+            "CoreDNS",
+            "dns-no-endpoints",
+            "its pods are ready, but the API listed no endpoint of its Service, so no query was sent",
+            Advice("{} reverts changes to the Service; otherwise: ", "up") + SHOW_DNS_ENDPOINTS,
+        )
+    for host, responses in status.dns_responses.items():
+        lost = [response for response in responses if _is_lost(response)]
+        nodes = sorted({response.node for response in lost if response.node is not None})
+        if nodes:
+            sender = "its pods" if all(response.source == "pod" for response in lost) else "it"
+            what = f"{sender} cannot reach the CoreDNS pods on {named(nodes)}"
+            if all(":" in response.address for response in lost):
+                yield Problem.of(host, "dns-pods-unreachable", f"{what} over IPv6", _IPV6_ADVICE)
+            else:
+                yield Problem.of(host, "dns-pods-unreachable", what, _path_advice(settings, remote=nodes != [host]))
+        elif any(response.unroutable for response in lost):
+            what = f"it has no route to the Service CIDR {settings.network.services}"
+            yield Problem.of(
+                host,
+                "service-route-missing",
+                what,
+                "restore the host's default route, or reboot if its network configuration has it",
+            )
+        elif lost:
+            what = f"the DNS Service at {lost[0].address} does not respond here, though its pods do"
+            agent = f"kubectl -n kube-system delete pod -l k8s-app=cilium --field-selector=spec.nodeName={host}"
+            if settings.network.cni != CILIUM:
+                agent = "your network plugin forwards Services: read the log of its agent on this node, and restart it"
+            yield Problem.of(
+                host,
+                "dns-service-unreachable",
+                what,
+                status.restart_advice(host, kube_proxy.UNIT) if settings.has_kube_proxy else agent,
+            )
+    if any(
+        response.rcode not in (None, NOERROR) for responses in status.dns_responses.values() for response in responses
+    ):
+        what = f"cannot resolve {api_service_name(settings.network.domain)}"
+        yield Problem.of(
+            "CoreDNS",
+            "dns-not-resolving",
+            what,
+            Advice("{} restores its configuration; its pods reload it within 2 min", "up"),
+        )
+    else:
+        yield from stale_pods(response for host in status.host_runtimes.values() for response in host.newest_service)
+
+
+def _is_lost(response: DnsResponse) -> bool:
+    """Whether a query failed. A host may lack a route to IPv6 Services: `preflight` only warns of that."""
+    is_optional = response.unroutable and response.node is None and ":" in response.address
+    return response.rcode is None and not is_optional
+
+
+def _path_advice(settings: Settings, *, remote: bool) -> str:
+    if remote and settings.network.cni == "none":
+        return "look at the pod network's agents on these nodes, and for a firewall or a NetworkPolicy between them"
+    if not remote or not settings.is_tunnelled:
+        return "look for a firewall or a NetworkPolicy that drops traffic between pods"
+    if settings.network.cni != "flannel":
+        return Advice(
+            "open Cilium's UDP port between all nodes ({} tests it), or look for a NetworkPolicy", "preflight"
+        )
+    if settings.flannel.backend == "wireguard":
+        port = settings.flannel.wireguard_port
+        return Advice(f"open UDP port {port} between all nodes ({{}} tests it); `wg show` lists the peers", "preflight")
+    return Advice(
+        f"open UDP port {settings.flannel.port} between all nodes ({{}} tests it); VMware NSX drops VXLAN"
+        " on port 8472, so choose another there: flannel: {port: 8473}",
+        "preflight",
+    )

@@ -1,0 +1,94 @@
+"""Diagnose the nodes as the API knows them."""
+
+from collections.abc import Iterator
+
+from kbootstrap.checks.catalogue import node_journal
+from kbootstrap.components.etcd.unknown_hosts import removal_hint, role_change_hint
+from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED
+from kbootstrap.health.status.status import Status
+from kbootstrap.model.sections.settings import Settings
+
+MAX_LOST_HOSTS = 10
+"""With more, the network is the likelier cause, and no fence is advised."""
+
+
+def unready_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
+    if status.api is None:
+        if any(status.endpoint.responded):
+            yield Problem.of(
+                "nodes",
+                "nodes-unlisted",
+                "the API did not list the nodes",
+                "on a control-plane host: kubectl get nodes",
+            )
+        return
+    for name in status.missing_nodes:
+        yield Problem.of(name, "node-missing", "is not a node of the cluster", Advice("{} joins it", "up"))
+    for node in status.api.nodes:
+        if node.ready != "True" and node.name not in status.unreachable:
+            what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
+            advice = f"on the host: {node_journal(settings)} -n 50"
+            yield Problem.of(
+                node.name,
+                "node-not-ready",
+                what,
+                _removal_advice(status, node.name) if node.name in status.foreign_nodes else advice,
+            )
+
+
+def unusable_nodes(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report Ready nodes that accept no pods, or are not nodes in the inventory."""
+    for node in status.api.nodes if status.api else ():
+        if node.ready != "True":
+            continue
+        if node.name in status.foreign_nodes:
+            yield Problem.of(
+                node.name,
+                "node-unknown",
+                "is a node in the cluster, but not in the inventory",
+                _removal_advice(status, node.name),
+            )
+        elif any(taint.key == UNINITIALIZED for taint in node.taints):
+            advice = "install the cloud controller, or see its log: it must know the node by its name and `address`"
+            yield Problem.of(node.name, "node-uninitialized", "no cloud controller has initialized the node", advice)
+        elif node.pressures:
+            advice = f"relieve the pressure, and it clears within 5 minutes; see kubectl describe node {node.name}"
+            yield Problem.of(node.name, "node-pressure", f"the node reports {', '.join(node.pressures)}", advice)
+
+
+def _removal_advice(status: Status, node: str) -> str:
+    return role_change_hint(node) if node in status.hosts else removal_hint(node)
+
+
+def leftover_cordons(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report nodes that a kbootstrap run left cordoned."""
+    for node in status.api.nodes if status.api and status.lock is None else ():
+        if node.cordoned_by:
+            yield Problem.of(
+                node.name,
+                "node-cordoned",
+                f"the node accepts no new pods: the run {node.cordoned_by} left it cordoned",
+                Advice("{} uncordons it", "up"),
+            )
+
+
+def diagnose_fencing(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Report fenced nodes, and dead ones that run workloads. The advice works on other tools' clusters too."""
+    names = {*status.hosts} - {*status.maintenance, *status.mismatches, *status.leaving}
+    lost = status.unreachable if len(status.unreachable) <= MAX_LOST_HOSTS else ()
+    for node in status.api.nodes if status.api else ():
+        if (name := node.name) not in names:
+            continue
+        resume = Advice("{} returns it to service", ("node", "resume", name))
+        if node.is_fenced and name in status.unreachable:
+            yield Problem.of(name, "node-fenced", "is fenced", "once it is repaired and powered on, " + resume)
+        elif node.is_fenced:
+            yield Problem.of(name, "node-fenced-back", "is back, but accepts no pods: it is still fenced", resume)
+        elif name in lost and node.ready == "Unknown" and CONTROL_PLANE_TAINT not in node.taints:
+            what = "its kubelet has stopped reporting; pods of StatefulSets and attached volumes stay bound to it"
+            advice = f"make sure that it is off; `kbootstrap node fence {name} --powered-off` then releases them"
+            if settings.power.status:
+                advice = Advice("{} makes sure that it is off, and releases them", ("node", "fence", name))
+            yield Problem.of(name, "node-unfenced", what, advice)

@@ -1,0 +1,123 @@
+"""Diagnose the systemd units of hosts: stopped, crashing, unhealthy or hung."""
+
+import re
+from collections.abc import Iterator
+from operator import attrgetter
+
+from kbootstrap.components import disks
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
+from kbootstrap.components.monitoring import watchdog
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.system.hangs import WINDOW_HOURS
+from kbootstrap.facts.system.restarts import WINDOW_MINUTES
+from kbootstrap.grouping import grouped
+from kbootstrap.health.rules.advice import RESTORE_FILES
+from kbootstrap.health.rules.etcd import replacement_advice
+from kbootstrap.health.rules.foreign import unit_advice
+from kbootstrap.health.status.status import Status, describe_response
+from kbootstrap.model.sections.settings import Settings
+
+_DAMAGED_DATA = re.compile(
+    r'^(panic|fatal error):|"level":"panic"|corrupt|inconsisten|crc mismatch|\bwal(pb)?\b|\bsnap(shot)?\b|database'
+    r"|has already been bootstrapped|permanently removed|has no data any more",
+    re.IGNORECASE,
+)
+"""Matches the errors with which etcd exits when its data directory is damaged."""
+_OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
+
+
+_SHARED = f"several hang: look for a common cause, such as an authorization webhook, in journalctl -u {APISERVER}"
+
+
+def stopped_units(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report units that are not running or keep crashing."""
+    crashing = dict(_crashing(status))
+    yield from crashing.values()
+    stopped = (service for service in status.stopped if (service.host, service.unit) not in crashing)
+    for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
+        names = ", ".join(service.unit.removesuffix(".service") for service in services)
+        unit = services[0].unit
+        own = Advice(f"{{}} installs and starts missing services; on the host: journalctl -u {unit} -n 50", "up")
+        advice = unit_advice(status, host, unit, own)
+        if status.is_removed_member(host):
+            advice = "its member was removed from etcd: " + replacement_advice(status, host)  # `up` refuses its data
+        yield Problem.of(host, "unit-stopped", f"{state}: {names}", advice)
+
+
+def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
+    for host, runtime in status.host_runtimes.items():
+        for unit, restarts in runtime.restarts.items():
+            if not status.is_crashing(host, unit):
+                continue
+            what = (
+                f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"
+            )
+            is_removed = unit == etcd.UNIT and host in status.non_members
+            cause = "its member was removed from etcd" if is_removed else restarts.error
+            what += f": {cause}" if cause else ""
+            yield (
+                (host, unit),
+                Problem.of(host, "unit-crashing", what, _crash_advice(status, host, unit, restarts.error)),
+            )
+
+
+def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
+    if disks.NOT_MOUNTED in error:
+        return (
+            "mount the disk on the host, and it starts by itself; if it is lost: `kbootstrap manual host-setup disks`"
+        )
+    if status.has_damaged_files(host):
+        return RESTORE_FILES
+    is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
+    if unit == etcd.UNIT and (is_damaged or host in status.non_members):
+        return replacement_advice(status, host)
+    if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
+        return "it needs etcd: repair that first"
+    return Advice(f"{{}}, after correcting the inventory if a setting is the cause; see journalctl -u {unit}", "up")
+
+
+def _etcd_is_down_for(status: Status, host: str) -> bool:
+    """Whether etcd is down for a host's API server, which uses the local member if there is one."""
+    members = [status.members[host]] if host in status.members else status.members.values()
+    return not any(member and member.leader and not member.active_alarms for member in members)
+
+
+def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report running units whose health endpoint fails."""
+    responses = [(part.host, part.unit, part.health) for part in status.daemons if part.active == "active"]
+    responses += [
+        (host, *entry) for host, runtime in status.host_runtimes.items() for entry in runtime.unhealthy.items()
+    ]
+    crashing = dict(_crashing(status))
+    for host, unit, health in responses:
+        if health is None or health.ok or (host, unit) in crashing:
+            continue
+        needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
+        own = status.restart_advice(host, unit)
+        restart = unit_advice(status, host, unit, own)
+        advice = "it needs etcd: repair that first" if needs_etcd else restart
+        if unit == kube_apiserver.UNIT and host in status.host_runtimes and status.host_runtimes[host].kms:
+            advice = "it needs its KMS plugin: repair that first"
+        yield Problem.of(host, "unit-unhealthy", f"{unit} is not healthy: {describe_response(health)}", advice)
+
+
+def hung_units(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report daemons that hang now."""
+    apiservers = [runtime.hangs.current.get(APISERVER) for runtime in status.host_runtimes.values()]
+    for host, runtime in status.host_runtimes.items():
+        for unit, how in runtime.hangs.current.items():
+            what = f"{unit.removesuffix('.service')} hangs: it is {how}"
+            is_shared = (unit, how) == (APISERVER, "unresponsive") and apiservers.count(how) > 1
+            yield Problem.of(host, "unit-hung", what, _SHARED if is_shared else status.restart_advice(host, unit))
+
+
+def past_hangs(status: Status) -> Iterator[Problem]:
+    """Warn of daemons that a watchdog has restarted recently."""
+    for host, runtime in status.host_runtimes.items():
+        for unit, times in runtime.hangs.restarts.items():
+            what = f"{unit.removesuffix('.service')} hung and was restarted at {times[-1]:%Y-%m-%d %H:%M:%S} UTC"
+            what += f" ({len(times)} times in {WINDOW_HOURS} h)" if len(times) > 1 else ""
+            until = f"--until=@{times[-1].timestamp() + 1:.0f}"
+            advice = f"on the host: journalctl -u {unit} -u {watchdog.UNIT} {until} | tail -n 50"
+            yield Problem.of(host, "unit-restarted", what, advice, warning=True)
