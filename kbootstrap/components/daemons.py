@@ -171,7 +171,7 @@ DAEMONS = (
     Daemon(
         fitness.UNIT, holds_vip, files=(fitness.JOB.config, fitness.ALIVE_SCRIPT, fitness.USEFUL_SCRIPT), optional=True
     ),
-    Daemon(keepalived.UNIT, holds_vip, files=(keepalived.CONFIG, keepalived.MASQUERADE)),
+    Daemon(keepalived.UNIT, holds_vip, files=(keepalived.CONFIG, keepalived.MASQUERADE, keepalived.FIND_LINKS)),
     Daemon(
         containerd.UNIT,
         _on_nodes,

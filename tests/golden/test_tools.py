@@ -153,29 +153,27 @@ def test_keepalived_accepts_its_configuration(topology: str, name: str, tmp_path
     found = {file.path: file for file in files(topology, name)}
     if keepalived.CONFIG in found:
         file = tmp_path / "keepalived.conf"
-        file.write_text(keepalived_text(found[keepalived.CONFIG]))
+        file.write_text(keepalived_text(found[keepalived.CONFIG], tmp_path / "interfaces.conf"))
         assert run("keepalived", "--config-test", f"--use-file={file}") == ""
 
 
-def keepalived_text(config: File) -> str:
-    """On an interface of this machine (not the loopback: keepalived refuses it), with scripts that are there.
-
-    As root: keepalived 2.2 ends itself in its configuration test when it looks at scripts of another user.
-    """
+def keepalived_text(config: File, included: Path) -> str:
+    """With interfaces that only the included file names correctly: one of this machine, other than the loopback."""
     interface = next((name for _, name in socket.if_nameindex() if name != "lo"), None)
     if interface is None:
         pytest.skip("this machine has no network interface")
-    text = re.sub(r"(interface|dev) \w+", rf"\1 {interface}", config.content.decode())
-    text = re.sub(r"lvs_sync_daemon \w+", f"lvs_sync_daemon {interface}", text)
-    text = text.replace("script_user nobody nogroup", "script_user root")
-    return re.sub(r'script "/opt[^"]*"', 'script "/bin/true"', text)
+    text = re.sub(r"^(\$\w+)=.*", r"\1=renamed0", config.content.decode(), flags=re.MULTILINE)
+    included.write_text("".join(f"{name}={interface}\n" for name in re.findall(r"^\$\w+", text, re.MULTILINE)))
+    return re.sub(r"dev \w+", f"dev {interface}", text).replace(str(keepalived.CURRENT_LINKS), str(included))
 
 
 @needs("keepalived")
 def test_keepalived_would_refuse_a_wrong_configuration(tmp_path: Path) -> None:
     config = next(file for file in files("vip", "cp1") if file.path == keepalived.CONFIG)
     file = tmp_path / "keepalived.conf"
-    file.write_text(keepalived_text(config).replace("virtual_router_id 100", "virtual_router_id 300"))
+    file.write_text(
+        keepalived_text(config, tmp_path / "interfaces.conf").replace("virtual_router_id 100", "virtual_router_id 300")
+    )
     with pytest.raises(AssertionError, match="300"):
         run("keepalived", "--config-test", f"--use-file={file}")
 

@@ -6,6 +6,7 @@ from ipaddress import IPv4Address, IPv6Address
 from math import ceil
 from pathlib import PurePosixPath
 
+from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.endpoint import edge, fitness, nginx
 from kbootstrap.components.endpoint.handover import drain_vips
@@ -26,6 +27,8 @@ from kbootstrap.steps.unit import Unit, UnitAbsent
 UNIT = "kube-endpoint-keepalived.service"
 PROGRAM = "/usr/sbin/keepalived"
 CONFIG = CONFIG_DIR / "keepalived.conf"
+FIND_LINKS = LIBEXEC / "endpoint-interfaces"
+CURRENT_LINKS = PurePosixPath("/run/kube-endpoint-keepalived-interfaces.conf")
 ENDPOINT_VIP = VirtualAddress(CONFIG, "kube_endpoint")
 VRRP_STATES = VrrpStates(UNIT)
 
@@ -45,6 +48,15 @@ PREEMPT_DELAY_SECONDS = 10
 SYNCED_PREEMPT_DELAY_SECONDS = 45
 """The preemption delay with connection sync. The holder syncs a connection when a packet arrives; on an idle one, that
 is the reply to Nginx's keepalive after 30 s (nginx.NginxConfig)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Link:
+    """An interface that keepalived uses: its `variable` there, its present name, and the address that identifies it."""
+
+    variable: str
+    name: str
+    address: IPv4Address
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +118,8 @@ class KeepalivedConfig:
     instances: tuple[VrrpInstance, ...]
     track_files: Mapping[str, PurePosixPath]
     lvs: "LvsConfig | None"
+    links: tuple[Link, ...] = ()
+    current_links: PurePosixPath = CURRENT_LINKS
     scale: float = 1.0
     """The factor for `rt_microseconds`; at least 1."""
     rt_priority: int = 50
@@ -136,10 +150,10 @@ def keepalived(ctx: HostContext) -> list[Step]:
             "--vrrp_pid=/run/kube-endpoint-keepalived-vrrp.pid",
         ),
         after=(nginx.UNIT, edge.UNIT),
-        before_start=(fitness.MAKE_DIRECTORIES, *load_rules),
+        before_start=(fitness.MAKE_DIRECTORIES, str(FIND_LINKS), *load_rules),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
         type="notify",
-        reload=(fitness.MAKE_DIRECTORIES, *load_rules, "/bin/kill -HUP $MAINPID"),
+        reload=(fitness.MAKE_DIRECTORIES, str(FIND_LINKS), *load_rules, "/bin/kill -HUP $MAINPID"),
         stop_seconds=10,
         oom_score=NODE_OOM_SCORE,
         options={"KillMode": "mixed", **NETWORK_SANDBOX},
@@ -147,6 +161,7 @@ def keepalived(ctx: HostContext) -> list[Step]:
     return [
         *fitness.watch(ctx),
         *masquerade,
+        File(FIND_LINKS, render_file("keepalived/interfaces.sh.j2", links=_links(ctx), output=CURRENT_LINKS), 0o755),
         service.file(UNIT),  # before the configuration, whose directories it creates
         File(CONFIG, render("keepalived/keepalived.conf.j2", _config(ctx))),
         *_unit_steps(ctx, (unit_path(UNIT), CONFIG, *(file.path for file in masquerade))),
@@ -181,7 +196,8 @@ def _config(ctx: HostContext) -> KeepalivedConfig:
         host=ctx.host.name,
         address=ctx.host.address,
         peers=tuple(peer.address for peer in holders if peer != ctx.host),
-        interface=_interface(ctx),
+        interface=_reference(ctx, _interface(ctx)),
+        links=_links(ctx),
         advert_interval=settings.advert_interval,
         instances=tuple(_instances(ctx)),
         track_files=fitness.track_files(ctx.cluster, ctx.host),
@@ -226,7 +242,7 @@ def _instances(ctx: HostContext) -> Iterator[VrrpInstance]:
             vip=vip,
             router_id=identifier,
             priority=TOP_PRIORITY - step * ((holders.index(ctx.host) - first) % len(holders)),
-            device=_device(ctx, vip),
+            device=_reference(ctx, _device(ctx, vip)),
             preempts=preferred is not None,
             vip6=cluster.vips6.get(vip),
             scope="site" if ctx.host.is_node and not cluster.settings.has_kube_proxy else None,
@@ -245,6 +261,21 @@ def interface_in_subnet(identity: HostIdentity, host: Host, vip: IPv4Address) ->
     ]
     own = identity.interface_of(host.address)
     return own if own in interfaces else next(iter(interfaces), None)
+
+
+def _links(ctx: HostContext) -> tuple[Link, ...]:
+    """The interface with the host's address, and the others that hold a VIP, unless the inventory names one."""
+    links = {(own := _interface(ctx)): Link("INTERFACE", own, ctx.host.address)}
+    for vip in () if ctx.cluster.settings.keepalived.interface else ctx.cluster.vips:
+        if (other := interface_in_subnet(ctx.facts[Identity()], ctx.host, vip)) and other.name not in links:
+            address = next(address.ip for address in other.addresses if vip in address.network and address.ip != vip)
+            links[other.name] = Link(f"DEVICE{len(links)}", other.name, address)
+    return tuple(links.values())
+
+
+def _reference(ctx: HostContext, name: str) -> str:
+    """Return how keepalived.conf refers to an interface."""
+    return next((f"${{{link.variable}}}" for link in _links(ctx) if link.name == name), name)
 
 
 def _device(ctx: HostContext, vip: IPv4Address) -> str:

@@ -211,7 +211,7 @@ def test_priorities_and_peers_differ_from_host_to_host() -> None:
     first, second = (text(keepalived.keepalived(ctx(VIP, name)), "keepalived.conf") for name in ("cp1", "cp2"))
     assert "priority 254" in first
     assert "priority 244" in second
-    assert "interface eth0" in first
+    assert "$INTERFACE=eth0" in first
     assert "unicast_src_ip 198.18.0.12" in second
     assert "    198.18.0.11\n    198.18.0.13\n" in second
 

@@ -52,8 +52,9 @@ def test_a_vip_on_a_second_interface(named: str | None, tmp_path: Path) -> None:
     of, interfaces = with_vip(SECOND_VIP, named), (link("lo", f"{SECOND_VIP}/32"), ETH0, ETH1)
     assert found(of, *interfaces) == []
     text = config(of, *interfaces)
-    assert "  interface eth0\n" in text
-    assert f"    {SECOND_VIP}/32 dev eth1\n" in text
+    assert "$INTERFACE=eth0\n" in text
+    assert ("$DEVICE1=eth1\n" in text) == (named is None)
+    assert f"    {SECOND_VIP}/32 dev {named or '${DEVICE1}'}\n" in text
     (tmp_path / "conf").write_text(text)
     fact = replace(keepalived.ENDPOINT_VIP, config=PurePosixPath(tmp_path / "conf"))
     assert read_here(fact)[fact] == SECOND_VIP
