@@ -14,6 +14,7 @@ from kbootstrap.facts.curl import CURL
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import ETCD_CLIENT, REGISTRY_SYNC
+from kbootstrap.model.reference.thresholds import ETCD_RAFT_LAG
 from kbootstrap.model.sections.addons import CILIUM, PART_OF, EnabledAddon, enabled_addons
 from kbootstrap.model.sections.settings import Settings
 
@@ -21,9 +22,6 @@ KUBECTL = OWN.kubectl
 CA = "/etc/kubernetes/pki/ca.crt"
 LIBEXEC = "/opt/kbootstrap/libexec"
 
-RAFT_ENTRIES_BEHIND = 1000
-"""Maximum lag between etcd members, which are queried in sequence while clients keep writing. A follower that is 5000
-entries behind (etcd's --experimental-snapshot-catch-up-entries) would need a full snapshot."""
 
 _CURL = f"{CURL} --show-error --fail"
 _IN_SYNC = (
@@ -108,7 +106,7 @@ def _sync_check(scope: CheckContext, name: str, health: str) -> Check:
     return Check(
         name,
         f"{health} && {_on_members(scope.cluster, 'status')} |"
-        f" awk -F', ' '{_IN_SYNC}' members={members} bound={RAFT_ENTRIES_BEHIND} -",
+        f" awk -F', ' '{_IN_SYNC}' members={members} bound={ETCD_RAFT_LAG} -",
         deadline=60,
         hint=Advice("{} shows every etcd member; on the lagging one: journalctl -u etcd", "status"),
         run_on=tuple(member.name for member in (scope.host, *scope.cluster.etcd_members) if member.is_etcd),

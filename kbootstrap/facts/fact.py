@@ -4,7 +4,7 @@ import logging
 import re
 import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt
@@ -20,6 +20,9 @@ READ_TIMEOUT = 60.0
 """Timeout in seconds for a batch, before scaling. A batch only reads, so a host that needs longer is stuck."""
 
 READ_TRIES = 3
+
+PATIENCE = 5
+"""The factor for the timeouts of facts that are read again because their answers were late."""
 
 _LOW_PRIORITY = """\
 renice -n 10 -p $$ >/dev/null 2>&1 || :
@@ -58,6 +61,11 @@ class Fact(ABC, Generic[T]):
 
     concurrent: ClassVar[bool] = False
     """Whether the script waits for responses that may be slow. If so, it runs concurrently with the other scripts."""
+
+    @property
+    def batch(self) -> Hashable:
+        """What the facts have in common that one script reads."""
+        return type(self)
 
     @classmethod
     @abstractmethod
@@ -101,16 +109,22 @@ class IncompleteOutput(CommandFailed):
 
 
 @retry(retry=retry_if_exception_type(IncompleteOutput), stop=stop_after_attempt(READ_TRIES), reraise=True)
-def read_facts(connection: Connection, facts: Sequence[Fact[Any]]) -> Facts:
-    """Read facts from a host with one script. Raises CommandFailed if that script does not complete."""
+def read_facts(connection: Connection, facts: Sequence[Fact[Any]], *, patient: bool = False) -> Facts:
+    """Read facts from a host with one script. Raises CommandFailed if that script does not complete.
+
+    If `patient`, the timeouts are PATIENCE times as long, and the script does not yield the CPU to other processes.
+    """
     groups = group_by_class(facts)
     if not groups:
         return Facts()
     boundary = secrets.token_hex(16)
-    script = batch_script(groups, boundary, connection.scale)
+    scale = connection.scale * (PATIENCE if patient else 1)
+    script = batch_script(groups, boundary, scale, patient)
     try:
-        with log_as(f"read facts: {', '.join(type(group[0]).__name__ for group in groups)}"):
-            result = connection.run_script(script, timeout=READ_TIMEOUT * connection.scale)
+        with log_as(
+            f"read facts: {', '.join(dict.fromkeys(type(fact).__name__ for group in groups for fact in group))}"
+        ):
+            result = connection.run_script(script, timeout=READ_TIMEOUT * scale)
     except CommandNotStarted:
         raise
     except KbootstrapError as error:
@@ -129,14 +143,14 @@ def _hang_hint(groups: Sequence[Sequence[Fact[Any]]], completed: int) -> str:
 
 def group_by_class(facts: Iterable[Fact[Any]]) -> list[list[Fact[Any]]]:
     """Group facts by class, in the order in which `batch_script` prints them: `concurrent` classes come last."""
-    by_class = grouping.grouped(dict.fromkeys(facts), type)
+    by_class = grouping.grouped(dict.fromkeys(facts), lambda fact: fact.batch)
     return sorted(by_class.values(), key=lambda group: group[0].concurrent)
 
 
-def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: float = 1.0) -> str:
+def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: float = 1.0, urgent: bool = False) -> str:
     """Return one script for all groups from `group_by_class`. Each group's output ends with the `boundary` line.
 
-    `scale` is the factor for the `scaled` timeouts in the scripts.
+    `scale` is the factor for the `scaled` timeouts in the scripts. Unless `urgent`, it runs at a low priority.
     """
     end = f"printf '\\n%s\\n' {boundary}"
     body = ":"
@@ -146,7 +160,7 @@ def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: fl
         # Both ends of a pipe run concurrently, and the pipe buffers the output until it is read. This avoids a
         # temporary file, which would fail on a full disk.
         body = f"{subshell} | {{\n{body}\ncat\n{end}\n}}" if group[0].concurrent else f"{body}\n{subshell}\n{end}"
-    return f"{_LOW_PRIORITY}{scale_assignment(scale)}{body}\n"
+    return f"{'' if urgent else _LOW_PRIORITY}{scale_assignment(scale)}{body}\n"
 
 
 def parse_batch(groups: Sequence[Sequence[Fact[Any]]], boundary: str, result: Result) -> dict[Fact[Any], object]:

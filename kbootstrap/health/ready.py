@@ -1,13 +1,14 @@
 """The health check at the end of each operation and in `verify`, which waits for the cluster to stabilize."""
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
 
+from kbootstrap.components.cluster.cordons import uncordon
 from kbootstrap.errors import Advice, KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink, reported_phase
 from kbootstrap.facts.fact import Facts
@@ -15,12 +16,11 @@ from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.facts.installed.renewal import RecordedCredentials
 from kbootstrap.health.rules.backups import diagnose_backups
 from kbootstrap.health.rules.diagnosis import diagnose, failed_requests, failures
-from kbootstrap.health.status.foreign import further_facts
 from kbootstrap.health.status.new_service import new_service_check
 from kbootstrap.health.status.runtime import without_drift
-from kbootstrap.health.status.status import Status, all_facts, build_full_status
+from kbootstrap.health.status.status import Status, all_facts, build_full_status, second_facts
 from kbootstrap.hosts import backup_program
-from kbootstrap.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
+from kbootstrap.hosts.gather import SSH_HINT, ReadFailure, follow_up, gather_facts_over
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.planning.planner import PlanContext
@@ -40,10 +40,13 @@ PAUSE_SECONDS = 1
 
 _WARNINGS = frozenset(
     {"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable", "node-fenced-back"}
+    | {"nodes-closed", "boot-mount-missing"}
 )
 """The problems that `up` reports without failing, since it cannot repair them."""
-_IGNORED = frozenset({"host-drained", "volume-backup-failed", "volume-backup-overdue"})
-"""The run has warned of drained hosts at its start, and a tenant's backup hook must not fail `up`."""
+_IGNORED = frozenset(
+    {"host-drained", "resources-swap", "system-sysctl", "volume-backup-failed", "volume-backup-overdue"}
+)
+"""The run has warned of the first three at its start, and a tenant's backup hook must not fail `up`."""
 
 _LAST_UP = RecordedCredentials()
 _NOT_CONNECTED = ReadFailure("there is no connection to it", SSH_HINT)
@@ -114,6 +117,9 @@ def _require_healthy(
         first = _read_status(cluster, connections, {})
     # Wait long only for failures: waiting does not fix a drifted file or an expiring certificate.
     status = first or _poll_status(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
+    cordoned = [problem.where for problem in remaining(status) if problem.code == "node-cordoned"]
+    if cordoned and status.ready_apiservers and not first:
+        _uncordon(connections[status.ready_apiservers[0]], cordoned, emit)
     status = _poll_status(cluster, connections, except_backups, RETRY_SECONDS, status)
     if not is_limited and not except_backups(status) and (due := _backups_due(cluster, status)):
         is_running = [_back_up(connections[name], emit) for name in due]
@@ -130,6 +136,13 @@ def _require_healthy(
     if unresolved:
         raise Unhealthy(message, unresolved)
     return status
+
+
+def _uncordon(api: Connection, nodes: Sequence[str], emit: Sink) -> None:
+    """Remove an earlier run's cordons. The plan lacks that if it was made while the API was down."""
+    for node in nodes:
+        if api.run(uncordon(node)).ok:  # otherwise the next status reports it
+            emit(Note("uncordoned: an earlier run had left it cordoned", node))
 
 
 def _await_first_changes(cluster: Cluster, connections: Mapping[str, Connection]) -> bool:
@@ -200,11 +213,9 @@ def _read_status(cluster: Cluster, connections: Mapping[str, Connection], known:
     responses = gather_facts_over(
         cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in known_facts(h.name)]
     )
-    host_facts = {name: known_facts(name).merged(facts) for name, facts in responses.seen.items()}
-    if queries := further_facts(cluster, host_facts):
-        nodes = {name: connections[name] for name in queries}
-        answers = gather_facts_over(cluster, nodes, lambda host: queries[host.name]).seen
-        host_facts |= {name: host_facts[name].merged(facts) for name, facts in answers.items()}
+    responses = replace(responses, seen={name: known_facts(name).merged(new) for name, new in responses.seen.items()})
+    responses = follow_up(cluster, connections, responses, partial(second_facts, cluster))
+    host_facts = responses.seen
     unread = {host.name: responses.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
     unread = {name: why for name, why in unread.items() if name not in host_facts}
     return replace(build_full_status(cluster, host_facts, unread, datetime.now(UTC)), lock=None, last_run=None)

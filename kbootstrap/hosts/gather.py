@@ -4,11 +4,12 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import islice
 from typing import Any, TypeVar
 
 from kbootstrap.errors import KbootstrapError, Problem
-from kbootstrap.facts.fact import Fact, Facts, read_facts
+from kbootstrap.facts.fact import PATIENCE, Fact, Facts, read_facts
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.hosts.connect import connect_unidentified
 from kbootstrap.hosts.identity import ClusterIdentity, as_failure, identify
@@ -52,23 +53,35 @@ class GatheredFacts:
 
 
 def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambda _seen: {}) -> GatheredFacts:
-    """Read facts in one round trip per reachable host, and those of `then` in a second one.
+    """Read facts in one round trip per reachable host, and then those of `then`.
 
     Never raises because of the cluster's state.
     """
     with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
         read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
         outcomes = {**failures, **_query_with_timeout(cluster, connections, read)}
-        first = without_mismatches(cluster, _answers(outcomes))
-        facts = first.seen
-        more = then(facts)
-        second = _query_with_timeout(
-            cluster,
-            {name: connections[name] for name in more},
-            lambda host: facts[host.name].merged(read_facts(host, more[host.name])),
-        )
-    both = _answers({**facts, **second})
-    return replace(first, seen=both.seen, unread={**first.unread, **both.unread})
+        return follow_up(cluster, connections, without_mismatches(cluster, _answers(outcomes)), then)
+
+
+def follow_up(
+    cluster: Cluster, connections: Mapping[str, Connection], gathered: GatheredFacts, then: FollowUp
+) -> GatheredFacts:
+    """Patiently read the facts that `then` asks for, until it asks for no others. None is read a third time."""
+    asked: set[tuple[str, Fact[Any]]] = set()
+    while True:
+        wanted = {name: [f for f in facts if (name, f) not in asked] for name, facts in then(gathered.seen).items()}
+        if not any(wanted.values()):
+            return gathered
+        asked |= {(name, fact) for name, facts in wanted.items() for fact in facts}
+        hosts = {name: connections[name] for name, facts in wanted.items() if facts}
+        more = _answers(_query_with_timeout(cluster, hosts, partial(_read_patiently, wanted), PATIENCE))
+        kept = {name: facts for name, facts in gathered.seen.items() if name not in more.unread}
+        merged = {name: facts.merged(more.seen[name]) if name in hosts else facts for name, facts in kept.items()}
+        gathered = replace(gathered, seen=merged, unread={**gathered.unread, **more.unread})
+
+
+def _read_patiently(wanted: Mapping[str, Sequence[Fact[Any]]], host: Connection) -> Facts:
+    return read_facts(host, wanted[host.name], patient=True)
 
 
 def without_mismatches(cluster: Cluster, facts: GatheredFacts) -> GatheredFacts:
@@ -118,7 +131,7 @@ def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> GatheredFacts:
 
 
 def _query_with_timeout(
-    cluster: Cluster, connections: Mapping[str, Connection], query: Callable[[Connection], T]
+    cluster: Cluster, connections: Mapping[str, Connection], query: Callable[[Connection], T], patience: int = 1
 ) -> Mapping[str, T | KbootstrapError]:
     """Query every host, and give up on those that take much longer than most."""
     if not connections:
@@ -128,7 +141,7 @@ def _query_with_timeout(
         futures = {name: pool.submit(_query, host, query) for name, host in connections.items()}
         for _ in islice(as_completed(futures.values()), len(futures) // 2 + 1):
             elapsed = time.monotonic() - began
-        timeout = max(MIN_WAIT_SECONDS * cluster.settings.timeouts.of_daemons, SLOW_HOST_FACTOR * elapsed)
+        timeout = max(patience * MIN_WAIT_SECONDS * cluster.settings.timeouts.of_daemons, SLOW_HOST_FACTOR * elapsed)
         late = wait(futures.values(), timeout=timeout - elapsed).not_done
         for name in (name for name, future in futures.items() if future in late):
             connections[name].close()  # aborts the query

@@ -7,7 +7,7 @@ from typing import Any
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
 from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import not_found
 from kbootstrap.layouts.setup import yaml_mapping
 
 Object = Mapping[str, Any]
@@ -58,6 +58,6 @@ class KubeadmObjects(CommandFact[SystemObjects | None]):
         if not {"NodeList/", "PodList/"} <= objects.keys():
             return None
         # A failed request must not look like a cluster without that object, such as kube-proxy.
-        if len(objects) + len(MissingObjects(_QUERIES).value(output)) < len(_QUERIES):
+        if len(objects) + len(not_found(output)) < len(_QUERIES):
             return None
         return SystemObjects(tuple(items(objects.pop("NodeList/"))), tuple(items(objects.pop("PodList/"))), objects)

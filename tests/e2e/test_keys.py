@@ -84,6 +84,7 @@ def test_a_key_in_one_file_and_a_new_ca_in_a_bundle(testbed: Testbed) -> None:
     require_readable(testbed, "first", "second", "third")
     assert issued_by(testbed.ssh("cp1", f"cat {paths.PKI}/apiserver.crt").encode(), new)
     assert set(testbed.on_all("curl -sk https://127.0.0.1:10257/healthz", testbed.control_planes).values()) == {"ok"}
+    testbed.kubectl("-n local-path-storage rollout restart deployments")  # a pod reads the CA only at its start
     testbed.run("certs", "check").expect()
     testbed.run("kubeconfig", "--output", str(testbed.directory / "admin.conf")).expect()
     testbed.require_converged()

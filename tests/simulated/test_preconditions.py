@@ -10,6 +10,7 @@ from tests.support.simulated.clusters import NEW, inventory, running
 from tests.support.simulated.matrix import cells
 from tests.support.simulated.matrix.operator import unattended
 from tests.support.simulated.world import etcd
+from tests.support.simulated.world.host import BOOT_ID
 
 SOUND = {"same_cluster", "known_members", "no_corruption"}
 QUORUM = {"quorum_without_unknown", "quorum_without_away", "quorum_of_healthy"}
@@ -17,11 +18,13 @@ REQUIRED = {
     "stops a member": SOUND | QUORUM,
     "reconfigures a member": {"within_quota"},
     "removes a member": SOUND | {"quorum_after_removal"},
-    "drains a node": {"drains_possible"},
+    "drains a node": {"drains_possible", "writes_admitted"},
+    "reboots a host": {"daemons_startable"},
 }
 EXEMPT = {
     **dict.fromkeys(("restore", "undo", "recover", "reset"), SOUND | QUORUM | {"within_quota", "quorum_after_removal"}),
-    "replace": SOUND | QUORUM | {"within_quota"},  # its member is stopped only after it was removed
+    **{name: {"writes_admitted"} for name in ("drain", "remove")},
+    "replace": SOUND | QUORUM | {"within_quota", "writes_admitted"},  # its member is stopped only after it was removed
     "fence etcd": SOUND,
     **{
         name: {"quorum_of_healthy"}
@@ -71,6 +74,7 @@ def observe(name):
     """Return what an operation has done to the hosts, and the checks that it has got."""
     sim, deeds = before(name), set()
     members, cordons = set(sim.members()), cordoned(sim)
+    boots = {name: host.disk.text(BOOT_ID) for name, host in sim.world.hosts.items() if host.is_on}
     daemons = {host.name: process for host, process in sim.world.processes("etcd") if host.name in members}
 
     def after_phase(_point):
@@ -86,6 +90,8 @@ def observe(name):
             deeds.add("removes a member")
         if cordoned(now) - cordons:
             deeds.add("drains a node")
+        if any(now[host].disk.text(BOOT_ID) != boot for host, boot in boots.items() if now[host].is_on):
+            deeds.add("reboots a host")
 
     return deeds, run_recording(name, sim, after_phase=after_phase, inside=True)
 
@@ -104,7 +110,9 @@ def test_an_operation_gets_the_checks_for_what_it_does(name):
 @pytest.mark.parametrize("row", preconditions.PRECONDITIONS, ids=lambda row: row.check.__name__)
 def test_that_fails_without_a_row(row, monkeypatch):
     check = row.check.__name__
-    name = next(name for name in ("change etcd", "replace", "fence etcd") if check in missing_checks(name, set()))
+    name = next(
+        name for name in ("change etcd", "replace", "fence etcd", "reboot") if check in missing_checks(name, set())
+    )
     monkeypatch.setattr(
         preconditions, "PRECONDITIONS", [other for other in preconditions.PRECONDITIONS if other != row]
     )

@@ -94,7 +94,7 @@ def _obstacles(api: ObjectApi, item: Object) -> Iterator[str]:
     )
     pods = [item]
     if key.group_kind != kinds.POD:
-        labels = ",".join(map("=".join, item["spec"]["template"]["metadata"].get("labels", {}).items()))
+        labels = ",".join(map("=".join, item["spec"]["template"].get("metadata", {}).get("labels", {}).items()))
         pods = api.list(_resource(kinds.POD), key.namespace, labelSelector=labels)
     for pod in pods:
         if not (_count(pod).ready or kinds.is_finished(pod) or kinds.is_terminating(pod)):

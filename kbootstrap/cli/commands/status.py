@@ -148,7 +148,10 @@ def _show_list(heading: str, mark: str, problems: list[Problem], console: Output
     if problems:
         console.print(heading)
     for problem in problems:
-        console.print(f"  {mark} [bold]{escape(problem.where)}[/]: {escape(problem.message)}{code_label(problem.code)}")
+        symbol = UNKNOWN if problem.code == "state-unknown" else mark
+        console.print(
+            f"  {symbol} [bold]{escape(problem.where)}[/]: {escape(problem.message)}{code_label(problem.code)}"
+        )
         console.print(f"    [dim]next: {escape(problem.hint or '')}[/]")
 
 
@@ -191,7 +194,8 @@ def _etcd(status: "Status") -> Iterator[str]:
         if member is None:
             unreachable = host in status.unreachable
             reason = "the host is unreachable" if unreachable else "the member does not respond"
-            yield f"{UNKNOWN if unreachable else BAD} {escape(host):<{width}} unknown: {reason}"
+            mark = UNKNOWN if unreachable or host in status.late_members else BAD
+            yield f"{mark} {escape(host):<{width}} unknown: {reason}"
             continue
         role = "leader" if member.member == member.leader else "learner" if member.learner else "member"
         alarms = f"  [red]{escape('; '.join(member.alarms))}[/]" if member.alarms else ""
@@ -211,7 +215,9 @@ def _control_plane(status: "Status", *, brief: bool) -> Iterator[str]:
 
 
 def _symbol(part: "DaemonStatus") -> str:
-    return UNKNOWN if part.health is None else GOOD if part.active == "active" and part.health.ok else BAD
+    if part.health is None or (part.active == "active" and part.health.is_late):
+        return UNKNOWN
+    return GOOD if part.active == "active" and part.health.ok else BAD
 
 
 def _unreachable(status: "Status") -> Iterator[str]:
@@ -276,9 +282,9 @@ def _certificates(status: "Status") -> Iterator[str]:
 def _updates(status: "Status") -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
     findings = [finding for host, updates in status.updates.items() for finding in _update_findings(host, updates)]
-    findings += [
-        ("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in status.reboot_reasons
-    ]
+    unstartable = {host for host, runtime in status.host_runtimes.items() if runtime.missing}
+    due = (host for host in status.reboot_reasons if host not in unstartable)
+    findings += [("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in due]
     for what, same in grouped(findings, itemgetter(0)).items():
         yield escape(f"{what}: {named(host for _, host in same)}")
 

@@ -9,6 +9,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.cilium import NODE_LABEL
 from kbootstrap.components.objects import deep_merge
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.reference import thresholds
 from kbootstrap.model.sections.addons import DIRECTORY, INGRESS_PORTS, EnabledAddon, enabled_addons, replicas
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.render.renderer import render_in, template_names
@@ -55,6 +56,7 @@ def _render(template: str, cluster: Cluster, addon: EnabledAddon, release: Relea
         replicas=replicas(addon.settings, len(cluster.nodes)),
         images={image: release.image_reference(image) for image in addon.addon.images},
         cluster=cluster,
+        thresholds=thresholds,
         ingress_namespaces=sorted(
             {each.addon.namespace for each in enabled_addons(cluster.settings.addons) if each.addon.ingress}
         ),

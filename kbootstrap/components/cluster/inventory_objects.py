@@ -39,8 +39,8 @@ from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import is_builtin, request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api import is_builtin
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 from kbootstrap.grouping import grouped
 from kbootstrap.masking.data import register_data
@@ -103,11 +103,7 @@ class LastAppliedRecords(ApiList[Mapping[str, LastApplied]]):
 
     subject = "the records of applied objects"
 
-    @property
-    def command(self) -> str:
-        return request_script(
-            [f"/api/v1/namespaces/{RECORD_NAMESPACE}/secrets?labelSelector={RECORD_LABEL}"], retry=True
-        )
+    requests = (Get(f"/api/v1/namespaces/{RECORD_NAMESPACE}/secrets?labelSelector={RECORD_LABEL}"),)
 
     def from_items(self, listed: Items) -> Mapping[str, LastApplied]:
         return {item["metadata"]["name"]: _parse_record(item) for item in listed}

@@ -19,8 +19,8 @@ from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api import NODES, request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
@@ -80,9 +80,7 @@ class ClusterNodes(ApiList[Mapping[str, NodeMetadata]]):
 
     subject = "nodes"
 
-    @property
-    def command(self) -> str:
-        return request_script([NODES], retry=True, seconds=LIST_TIMEOUT)
+    requests = (Get(NODES, seconds=LIST_TIMEOUT),)
 
     def from_items(self, listed: Items) -> Mapping[str, NodeMetadata]:
         return {node["metadata"]["name"]: node_metadata(node) for node in listed}

@@ -14,8 +14,7 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, ClusterNodes, wait_for_registration
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api import request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 from kbootstrap.model.values.cidrs import free_subnets
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
@@ -105,11 +104,7 @@ class SavedNodes(ApiList[frozenset[str]]):
 
     subject = "saved Node objects"
 
-    @property
-    def command(self) -> str:
-        return request_script(
-            [f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={SAVED_NODE_LABEL.replace('/', '%2F')}"]
-        )
+    requests = (Get(f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={SAVED_NODE_LABEL.replace('/', '%2F')}"),)
 
     def from_items(self, listed: Items) -> frozenset[str]:
         return frozenset(item["metadata"]["labels"][SAVED_NODE_LABEL] for item in listed)

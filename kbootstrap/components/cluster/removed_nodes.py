@@ -11,8 +11,7 @@ from dataclasses import dataclass
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import apply_objects, with_retries
 from kbootstrap.components.cluster.tenant_admission import binding
-from kbootstrap.facts.kubernetes.api import request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.steps.step import quote
 
@@ -26,9 +25,7 @@ class RefusedNodes(ApiList[frozenset[str]]):
 
     subject = "admission policies"
 
-    @property
-    def command(self) -> str:
-        return request_script([f"/apis/{_API}/validatingadmissionpolicies"], retry=True)
+    requests = (Get(f"/apis/{_API}/validatingadmissionpolicies"),)
 
     def from_items(self, listed: Items) -> frozenset[str]:
         names = (item["metadata"]["name"] for item in listed)

@@ -125,9 +125,9 @@ def require_members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Membe
     current = members(cluster, facts)
     if not current:
         raise CheckFailed(
-            "no etcd member returned the member list: there is no quorum",
+            "no etcd member returned the member list: there is no quorum, or the hosts are too busy",
             hint=f"start stopped members with `systemctl start {etcd.UNIT}`; "
-            + Advice("{} shows what else is wrong with them; if they are permanently lost: {}", "status", "recover"),
+            + Advice("{} waits longer for them, and shows how to get a lost quorum back", "status"),
             code="etcd-no-quorum",
         )
     return current

@@ -1,5 +1,6 @@
 """containerd with runc: runs the pods' containers."""
 
+import re
 from pathlib import PurePosixPath
 
 from kbootstrap.components.binaries import CONTAINERD, CRICTL, LOCAL_BIN, RUNC
@@ -10,6 +11,7 @@ from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
 from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
 from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
+from kbootstrap.errors import Advice
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
@@ -25,6 +27,14 @@ CRICTL_CONFIG = PurePosixPath("/etc/crictl.yaml")
 CNI_CONFIG = PurePosixPath("/etc/cni/net.d")
 PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where containerd looks up shims."""
+
+DAMAGED_DATABASE = re.compile(r"^(panic|fatal error):|bolt|meta(data)?\.db|invalid database|freelist|page \d+")
+"""Matches the errors with which containerd exits when one of its databases is damaged, as after a power loss."""
+DAMAGE_ADVICE = Advice(
+    "if its database is damaged, as after a power loss, set its images and containers aside; on the host: `systemctl"
+    " stop kubelet containerd && cd /var/lib/containerd && mv io.containerd.* $(mktemp -d damaged.XXXX)`; then {}",
+    "up",
+)
 
 
 def containerd(ctx: HostContext) -> list[Step]:

@@ -38,7 +38,7 @@ class ClusterHealth:
 
 def status_problems(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[str, ...]:
     """Return the problems that `status` currently reports."""
-    return tuple(_problems(cluster, read_basic_status(cluster, connections)))
+    return tuple(_problems(cluster, read_basic_status(cluster, connections, asks_again=False)))
 
 
 def _problems(cluster: Cluster, status: Status) -> list[str]:
@@ -48,7 +48,7 @@ def _problems(cluster: Cluster, status: Status) -> list[str]:
 def check_health(cluster: Cluster, connections: Mapping[str, Connection], at_once: int = MAX_PARALLEL) -> ClusterHealth:
     """Check the cluster's health once, querying `at_once` hosts in parallel, and return its status and problems."""
     began = time.monotonic()
-    status = read_basic_status(cluster, connections, at_once=at_once)
+    status = read_basic_status(cluster, connections, at_once=at_once, asks_again=False)
     problems = _problems(cluster, status) + _misplaced_vip(cluster, status)
     problems += [
         f"the apiserver {unused.server} is {unused.state} for the proxies of {', '.join(unused.hosts)}: {unused.reason}"

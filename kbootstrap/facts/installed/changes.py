@@ -11,8 +11,6 @@ from kbootstrap.facts.fact import CommandFact
 
 MAX_LAG_SECONDS = 60
 """The most that continuous backups may lose."""
-MAX_WAITING_SECONDS = 900
-"""How long a recorder may wait for a snapshot: the hosts' turns, and minutes for the largest database."""
 
 _EPOCH = datetime.fromtimestamp(0, UTC)
 

@@ -12,6 +12,7 @@ from kbootstrap.facts.fact import CommandFact, scaled
 from kbootstrap.model.policy.membership import quorum
 
 REQUEST_TIMEOUT = 2
+SLOW_SYNC_SECONDS = 60
 HASH_SECONDS = 40
 """Timeout for hashing the key space, which reads the whole database."""
 
@@ -203,3 +204,16 @@ def diverged_hosts(
         return None
     differing = tuple(host for host, value in known.items() if value != majority)
     return differing or tuple(host for host, status in statuses.items() if status and status.member in named)
+
+
+@dataclass(frozen=True, slots=True)
+class SlowSyncs(CommandFact[tuple[str, ...]]):
+    """The durations of the writes that the host's etcd has logged as slow (over 1 s) in the last SLOW_SYNC_SECONDS."""
+
+    command = (
+        f"journalctl --quiet --no-pager --boot --since=-{SLOW_SYNC_SECONDS}s --output=cat _SYSTEMD_UNIT=etcd.service |"
+        " grep -F 'slow fdatasync'"
+    )
+
+    def value(self, output: bytes) -> tuple[str, ...]:
+        return tuple(f"{float(took):.1f} s" for took in re.findall(rb'"took":"([\d.]+)s"', output))

@@ -11,7 +11,7 @@ from typing import Self
 from kbootstrap.facts.fact import Fact, scaled
 
 REQUEST_TIMEOUT = 2
-"""Timeout after which a daemon counts as unreachable; scaled."""
+"""Timeout after which a response is late; scaled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +25,11 @@ class HealthResult:
     @property
     def ok(self) -> bool:
         return self.code == HTTPStatus.OK
+
+    @property
+    def is_late(self) -> bool:
+        """Whether curl gave up waiting, as opposed to a refusal or an error."""
+        return not self.code and bool(re.search("timed out|timeout", self.error, re.IGNORECASE))
 
 
 NOT_CHECKED = HealthResult(0, 0.0, "not checked")

@@ -1,8 +1,11 @@
 """Kubernetes API requests from a control-plane host. They use curl, which starts ten times faster than kubectl."""
 
+import base64
+import gzip
 import json
 import re
 import shlex
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
@@ -20,7 +23,7 @@ KUBELET_CONF = KUBERNETES / "kubelet.conf"
 
 NODES = "/api/v1/nodes"
 
-_LOCAL_SERVER = (
+LOCAL_SERVER = (
     f"[ ! -e {KUBERNETES}/manifests/kube-apiserver.yaml ] ||"
     f" server=$(sed -n 's/^ *server: //p' {KUBERNETES}/scheduler.conf | tr -d '\"')"
 )
@@ -59,21 +62,36 @@ def request_script(
     retry: bool = False,
     seconds: int = REQUEST_TIMEOUT,
     local: bool = False,
+    options: str = "",
 ) -> str:
     """Return a script that prints the response to each query (a path with optional parameters) as one JSON line.
 
     The script fails if no apiserver responds. With `retry`, curl retries every second, and prints the bodies of the
     failed attempts first, on the same line. All requests together time out after `seconds` times `timeouts.scale`.
     With `local`, they go to the host's own apiserver also under kubeadm, whose admin.conf names the load balancer.
+    `options` are further arguments of curl.
     """
     limit = scaled(seconds)
     retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if retry else ""
     # The apiserver pretty-prints by default when the client is curl.
     compact = (with_parameter(query, "pretty=0") for query in queries)
     urls = " ".join(f'"$server"{shlex.quote(query)}' for query in compact)
-    options = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
-    request = f"timeout {limit} {CURL}{retries} {options} {urls}"
-    return with_credentials(f"{_LOCAL_SERVER}\n{request}" if local else request, kubeconfig)
+    access = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
+    request = " ".join(filter(None, (f"timeout {limit} {CURL}{retries}", access, options, urls)))
+    return with_credentials(f"{LOCAL_SERVER}\n{request}" if local else request, kubeconfig)
+
+
+def compressed(script: str) -> str:
+    """Return a script that prints another's output compressed, for lists that can be long."""
+    return f"(\n{script}) | gzip -1 | base64"
+
+
+def decompressed(output: bytes) -> bytes:
+    """Return the output of the script inside `compressed`; empty if it is cut off."""
+    try:
+        return gzip.decompress(base64.b64decode(output))
+    except (ValueError, OSError, EOFError, zlib.error):
+        return b""
 
 
 def with_parameter(query: str, parameter: str) -> str:

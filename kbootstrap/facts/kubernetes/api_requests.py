@@ -5,19 +5,20 @@ import re
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any, NamedTuple, Self
 
 from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.fact import CommandFact, Fact, scaled
+from kbootstrap.facts.fact import Fact, scaled
 from kbootstrap.facts.kubernetes.api import (
     AS_DISCOVERY,
     TRIES,
     items,
     last_json,
     parse_responses,
-    request_script,
     with_credentials,
 )
+from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get
 from kbootstrap.pki.paths import CA_CERTIFICATE
 
 BATCH_SECONDS = 40
@@ -52,13 +53,12 @@ class Resource(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Resources(CommandFact[Mapping[tuple[str, str], Resource] | None]):
+class Resources(ApiQuery[Mapping[tuple[str, str], Resource] | None]):
     """The kinds that the API serves, by group and kind; None if it does not respond."""
 
-    concurrent = True
-    command = request_script(["/api", "/apis"], accept=AS_DISCOVERY, retry=True)
+    requests = (Get("/api", AS_DISCOVERY), Get("/apis", AS_DISCOVERY))
 
-    def value(self, output: bytes) -> Mapping[tuple[str, str], Resource] | None:
+    def value(self, output: bytes, now: datetime) -> Mapping[tuple[str, str], Resource] | None:
         core_and_others = [*parse_responses(output)]
         if len(core_and_others) != 2:
             return None

@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from kbootstrap.facts.kubernetes.api import request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
+from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,7 +20,8 @@ class ClaimsToBackUp(ApiList[tuple[BoundClaim, ...]]):
     """The bound claims of all storage classes, except for ephemeral ones and those that opt out of backups."""
 
     subject = "PersistentVolumeClaims"
-    command = request_script(["/api/v1/persistentvolumeclaims"])
+    is_probe = True
+    requests = (Get("/api/v1/persistentvolumeclaims", seconds=LIST_TIMEOUT),)
 
     def from_items(self, listed: Items) -> tuple[BoundClaim, ...]:
         claims = []

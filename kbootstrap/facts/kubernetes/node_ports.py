@@ -3,8 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from kbootstrap.facts.kubernetes.api import request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 
 
 @dataclass(frozen=True, slots=True)
@@ -12,7 +11,7 @@ class NodePorts(ApiList[Mapping[int, str]]):
     """The Service (namespace/name) of each node port. Read on a control-plane host."""
 
     subject = "Services"
-    command = request_script(["/api/v1/services"])
+    requests = (Get("/api/v1/services"),)
 
     def from_items(self, listed: Items) -> Mapping[int, str]:
         owners: dict[int, str] = {}

@@ -6,12 +6,11 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses
+from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
 from kbootstrap.model.cluster import Taint
 
-STATUS_TIMEOUT = 3
 LIST_TIMEOUT = 30
 """For the list of nodes, once the API has responded: with 1,000 nodes, that is more than 10 MB."""
 
@@ -32,12 +31,12 @@ PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailabl
 LOCAL_DNS = "coredns-local"
 """The DaemonSet of CoreDNS. A node reaches its own pod through the Service, and does not query those of the others."""
 
-_LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
+LEADER_LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 _API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 _LOCAL_DNS = f"/apis/apps/v1/namespaces/kube-system/daemonsets/{LOCAL_DNS}"
 _KUBE_PROXY = "/apis/apps/v1/namespaces/kube-system/daemonsets?fieldSelector=metadata.name%3Dkube-proxy"
-_SMALL_QUERIES = (_LEASES, _API_SERVICES, _DNS, _LOCAL_DNS, _KUBE_PROXY)
+_SMALL_QUERIES = (LEADER_LEASES, _API_SERVICES, _DNS, _LOCAL_DNS, _KUBE_PROXY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,17 +106,13 @@ class ApiView:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiState(CommandFact[ApiView | None]):
+class ApiState(ApiQuery[ApiView | None]):
     """Nodes, leases, APIServices and CoreDNS replicas; None without an API response. Read on a control-plane host."""
 
-    concurrent = True
-    # The long timeout is only for an apiserver that has just responded, so no load balancer may choose another.
-    command = (
-        f"(\n{request_script(_SMALL_QUERIES, seconds=STATUS_TIMEOUT, local=True)}) &&"
-        f" (\n{request_script([NODES], seconds=LIST_TIMEOUT, local=True)})"
-    )
+    is_probe = True
+    requests = (*quick(*_SMALL_QUERIES), Get(NODES, seconds=LIST_TIMEOUT))
 
-    def value(self, output: bytes) -> ApiView | None:
+    def value(self, output: bytes, now: datetime) -> ApiView | None:
         responses = {response.get("kind"): response for response in parse_responses(output)}
         if not {"NodeList", "LeaseList"} <= responses.keys():
             return None
@@ -132,13 +127,12 @@ class ApiState(CommandFact[ApiView | None]):
 
 
 @dataclass(frozen=True, slots=True)
-class UnavailableServices(CommandFact[tuple[ApiService, ...] | None]):
+class UnavailableServices(ApiQuery[tuple[ApiService, ...] | None]):
     """The APIServices that are not available; None without an API response. Read on a control-plane host."""
 
-    concurrent = True
-    command = request_script([_API_SERVICES], retry=True)
+    requests = (Get(_API_SERVICES),)
 
-    def value(self, output: bytes) -> tuple[ApiService, ...] | None:
+    def value(self, output: bytes, now: datetime) -> tuple[ApiService, ...] | None:
         return next(map(_unavailable_services, parse_responses(output)), None)
 
 

@@ -1,15 +1,14 @@
 """API objects read from a control-plane host: which expected objects are missing, and all Ingresses."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import list_path, request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
-from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT
+from kbootstrap.facts.kubernetes.api import list_path
+from kbootstrap.facts.kubernetes.api_query import ApiList, ApiQuery, Get, Items, quick
 
 
 def object_path(manifest: Mapping[str, Any]) -> str:
@@ -21,25 +20,30 @@ def object_path(manifest: Mapping[str, Any]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class MissingObjects(CommandFact[tuple[str, ...]]):
+class MissingObjects(ApiQuery[tuple[str, ...]]):
     """The objects among the API `paths` that do not exist, as RESOURCE/NAME. Read on a control-plane host."""
 
-    concurrent = True
+    is_probe = True
 
     paths: tuple[str, ...]
 
     @property
-    def command(self) -> str:
-        return request_script(self.paths, seconds=STATUS_TIMEOUT)
+    def requests(self) -> Sequence[Get]:
+        return quick(*self.paths)
 
-    def value(self, output: bytes) -> tuple[str, ...]:
-        missing = []
-        for line in output.splitlines():
-            with suppress(ValueError, LookupError, TypeError):
-                status = json.loads(line)
-                if (status["kind"], status["reason"]) == ("Status", "NotFound"):
-                    missing.append(f"{status['details']['kind']}/{status['details']['name']}")
-        return tuple(missing)
+    def value(self, output: bytes, now: datetime) -> tuple[str, ...]:
+        return not_found(output)
+
+
+def not_found(output: bytes) -> tuple[str, ...]:
+    """Return the objects, as RESOURCE/NAME, of which responses say that they do not exist."""
+    missing = []
+    for line in output.splitlines():
+        with suppress(ValueError, LookupError, TypeError):
+            status = json.loads(line)
+            if (status["kind"], status["reason"]) == ("Status", "NotFound"):
+                missing.append(f"{status['details']['kind']}/{status['details']['name']}")
+    return tuple(missing)
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +51,7 @@ class Ingresses(ApiList[Items]):
     """All Ingress objects. Read on a control-plane host."""
 
     subject = "Ingresses"
-    command = request_script(["/apis/networking.k8s.io/v1/ingresses"])
+    requests = (Get("/apis/networking.k8s.io/v1/ingresses"),)
 
     def from_items(self, listed: Items) -> Items:
         return listed

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script, with_parameter
+from kbootstrap.facts.kubernetes.api import compressed, items, parse_responses, request_script, with_parameter
 from kbootstrap.grouping import grouped
 
 ALL_PODS = "/api/v1/pods"
@@ -89,7 +89,7 @@ class PodStates(CommandFact[tuple[PodState, ...] | None]):
         # A consistent read waits for the watch cache to catch up with etcd, so only the first query needs to.
         first, *others = self.queries
         cached = (with_parameter(query, "resourceVersion=0") for query in others)
-        return f"(\n{request_script([first, *cached], retry=True, seconds=LIST_SECONDS)}) | gzip -1 | base64"
+        return compressed(request_script([first, *cached], retry=True, seconds=LIST_SECONDS))
 
     def value(self, output: bytes) -> tuple[PodState, ...] | None:
         try:
@@ -100,6 +100,25 @@ class PodStates(CommandFact[tuple[PodState, ...] | None]):
         if len(lists) != len(self.queries):
             return None
         return tuple({(pod.namespace, pod.name): pod for pods in lists for pod in pods}.values())
+
+
+@dataclass(frozen=True, slots=True)
+class LastLogLine(CommandFact[str]):
+    """The last line that a pod's only container has logged; empty if there is none. Read on a control-plane host."""
+
+    concurrent = True
+
+    namespace: str
+    name: str
+
+    @property
+    def command(self) -> str:
+        return request_script(
+            [f"/api/v1/namespaces/{self.namespace}/pods/{self.name}/log?tailLines=1"], "*/*", seconds=2
+        )
+
+    def value(self, output: bytes) -> str:
+        return "" if output.startswith(b'{"kind":"Status"') else output.decode(errors="replace").strip()
 
 
 def _parse_pod(item: Mapping[str, Any]) -> PodState:

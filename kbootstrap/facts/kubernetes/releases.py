@@ -8,8 +8,8 @@ from urllib.parse import quote_plus
 
 from kbootstrap.facts.fact import CommandFact, Facts
 from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, parse_responses, request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
-from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT
+from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
+from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 
 CHART_LABEL = "kbootstrap.io/chart"
@@ -17,7 +17,6 @@ CHART_LABEL = "kbootstrap.io/chart"
 CONTENT_LABEL = "kbootstrap.io/chart-content"
 """Label that identifies a release's inputs and their revision, because Helm copies labels to later revisions."""
 
-_ANY_OBJECT = "/api/v1/namespaces/kube-system"
 _CURRENT = "/api/v1/secrets?labelSelector=" + quote_plus("owner=helm,status!=superseded")
 _METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
@@ -66,7 +65,7 @@ class HelmReleases(ApiList[tuple[Revision, ...]]):
     """The revisions of all Helm releases, except superseded ones."""
 
     subject = "Helm releases"
-    command = request_script([_CURRENT], accept=_METADATA, retry=True)
+    requests = (Get(_CURRENT, _METADATA),)
 
     def from_items(self, listed: Items) -> tuple[Revision, ...]:
         return tuple(_parse_revision(item["metadata"]) for item in listed if "name" in item["metadata"]["labels"])
@@ -76,7 +75,8 @@ class HelmReleases(ApiList[tuple[Revision, ...]]):
 class StatusReleases(HelmReleases):
     """The same for `status`, which gives up early on an API that hangs, as one does without etcd's quorum."""
 
-    command = f"(\n{request_script([_ANY_OBJECT], seconds=STATUS_TIMEOUT)}) >/dev/null && (\n{HelmReleases.command})"
+    is_probe = True
+    requests = (Get(_CURRENT, _METADATA, LIST_TIMEOUT),)
 
 
 RELEASES = HelmReleases()
@@ -144,7 +144,7 @@ class ApiVersions(ApiList[Sequence[str]]):
     """The cluster's API versions and kinds that are not built in, as Helm's `.Capabilities.APIVersions` lists them."""
 
     subject = "API versions"
-    command = request_script(["/apis"], accept=AS_DISCOVERY, retry=True)
+    requests = (Get("/apis", AS_DISCOVERY),)
 
     def from_items(self, listed: Items) -> Sequence[str]:
         apis: dict[str, None] = {}

@@ -1,10 +1,11 @@
 """The objects through which the control plane gives other hosts their renewed certificates."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
-from kbootstrap.facts.kubernetes.api_list import Items
+from kbootstrap.facts.kubernetes.api import items, parse_responses
+from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, Items
 
 NAMESPACE = "kbootstrap-renewal"
 OFFERS = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
@@ -12,15 +13,15 @@ OFFERS = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 
 
 @dataclass(frozen=True, slots=True)
-class RenewalObjects(CommandFact[Items | None]):
+class RenewalObjects(ApiQuery[Items | None]):
     """The objects in the renewal's namespace, with their kinds; None if the API did not list them."""
 
     @property
-    def command(self) -> str:
+    def requests(self) -> Sequence[Get]:
         rbac = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}"
-        return request_script([OFFERS, f"{rbac}/roles", f"{rbac}/rolebindings"], retry=True)
+        return Get(OFFERS), Get(f"{rbac}/roles"), Get(f"{rbac}/rolebindings")
 
-    def value(self, output: bytes) -> Items | None:
+    def value(self, output: bytes, now: datetime) -> Items | None:
         lists = list(parse_responses(output))
         objects = [{**item, "kind": listed["kind"].removesuffix("List")} for listed in lists for item in items(listed)]
         return objects if len(lists) == 3 else None

@@ -10,8 +10,8 @@ from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, r
 from kbootstrap.facts.kubernetes.budgets import selects
 from kbootstrap.facts.kubernetes.pods import PodState, with_labels
 
-_GROUP = "admissionregistration.k8s.io/v1"
-_CONFIGURATIONS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
+GROUP = "admissionregistration.k8s.io/v1"
+CONFIGURATIONS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 _ANY = "*"
 
 
@@ -67,7 +67,7 @@ class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
             for namespace, name in self.services
         ]
         namespaces = ["/api/v1/namespaces"] if services else []
-        return [*(list_path(_GROUP, kind) for kind in _CONFIGURATIONS), *namespaces, *services]
+        return [*(list_path(GROUP, kind) for kind in CONFIGURATIONS), *namespaces, *services]
 
     @property
     def command(self) -> str:
@@ -88,7 +88,7 @@ class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
         }
         return tuple(
             webhook
-            for kind in _CONFIGURATIONS
+            for kind in CONFIGURATIONS
             for configuration in listed(kind)
             for webhook in _parse_webhooks(kind, configuration, namespaces, selectors)
         )

@@ -1,12 +1,13 @@
 """Replica counts of workloads."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import NamedTuple
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import parse_responses, request_script
-from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
+from kbootstrap.facts.kubernetes.api import parse_responses
+from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
+from kbootstrap.facts.kubernetes.nodes import Replicas, replicas
 
 
 class Workload(NamedTuple):
@@ -17,19 +18,18 @@ class Workload(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class WorkloadReplicas(CommandFact[Mapping[Workload, Replicas]]):
+class WorkloadReplicas(ApiQuery[Mapping[Workload, Replicas]]):
     """Replica counts of the `workloads` that exist; empty if no apiserver responds. Read on a control-plane host."""
 
-    concurrent = True
+    is_probe = True
 
     workloads: tuple[Workload, ...]
 
     @property
-    def command(self) -> str:
-        paths = [f"/apis/apps/v1/namespaces/{item.namespace}/{item.name}" for item in self.workloads]
-        return request_script(paths, seconds=STATUS_TIMEOUT)
+    def requests(self) -> Sequence[Get]:
+        return quick(*(f"/apis/apps/v1/namespaces/{item.namespace}/{item.name}" for item in self.workloads))
 
-    def value(self, output: bytes) -> Mapping[Workload, Replicas]:
+    def value(self, output: bytes, now: datetime) -> Mapping[Workload, Replicas]:
         workloads = {}
         for item in parse_responses(output):
             name = f"{item['kind'].lower()}s/{item['metadata']['name']}"

@@ -16,6 +16,7 @@ from kbootstrap.model.values.families import IpAddress
 
 TIMEOUT_SECONDS = 2
 NOERROR, NXDOMAIN = 0, 3
+FULL_SIZE = "full-size"
 SETTLED_SECONDS = 15
 """The age from which every DNS pod must know a Service."""
 
@@ -38,11 +39,14 @@ my ($source, $name, $seconds, %port) = @ARGV;
 my $query = pack("n6 (C/a)*", 1, 0x100, 1, 0, 0, 0, split(/\\./, $name)) . pack("x n2", 1, 1);
 my ($family, $pack, $unpack) = grep(/:/, keys %port)
   ? (AF_INET6, \\&pack_sockaddr_in6, \\&unpack_sockaddr_in6) : (AF_INET, \\&pack_sockaddr_in, \\&unpack_sockaddr_in);
+my $full = $source eq "full-size";
 my %udp = map { socket(my $udp, $family, SOCK_DGRAM, 0) or exit 1; ($_, $udp) } keys %port;
 for (1 .. 4 * $seconds) {
   for my $to (keys %port) {
     my $address = $pack->($port{$to}, inet_pton($family, $to));
-    next if send($udp{$to}, $query, 0, $address) or !$!{ENETUNREACH};
+    my $mtu = $full && connect($udp{$to}, $address) && unpack("i", getsockopt($udp{$to}, 0, 14)); # IP_MTU
+    my $size = !$mtu ? length $query : ($mtu < 9000 ? $mtu : 9000) - 28;
+    next if send($udp{$to}, pack("a$size", $query), 0, $address) or !$!{ENETUNREACH};
     print "$source $to unroutable\\n";
     delete $port{$to};
   }
@@ -63,6 +67,7 @@ print "$source $_ -\\n" for keys %port;
 """A Perl script that repeats a query until every server has responded. Every Debian and Ubuntu host has Perl.
 
 Each server has its own socket: Cilium reports a pod's response as the Service's, once the socket has used both.
+For the source "full-size", zeros fill the query up to the route's MTU. CoreDNS ignores them.
 """
 
 
@@ -149,6 +154,16 @@ case $slices in *'"port":{FORMER_PORT}'*) port={FORMER_PORT} ;; *) port={PORT} ;
         first, _, rest = output.partition(b"\n")
         endpoints = (endpoint for item in all_items(first) for endpoint in item.get("endpoints") or ())
         return _responses(rest, {endpoint["addresses"][0]: endpoint.get("nodeName", "") for endpoint in endpoints})
+
+
+@dataclass(frozen=True, slots=True)
+class FullSizeDns(ClusterDns):
+    """`ClusterDns`, with a further query to each pod that is as large as the route allows. Only for IPv4."""
+
+    @property
+    def command(self) -> str:
+        queries = f'perl -e "$query" {FULL_SIZE} "$name" {scaled(TIMEOUT_SECONDS)} $servers'
+        return f"name={shlex.quote(self.name)}\n{self._script.removesuffix('wait')}{queries}\nwait"
 
 
 @dataclass(frozen=True, slots=True)

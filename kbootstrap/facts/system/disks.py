@@ -24,6 +24,7 @@ class FileSystem:
     """Whether the path exists and is not empty."""
     no_exec: bool = False
     """Whether the file system is mounted noexec."""
+    inodes: int = 0
 
 
 UNKNOWN = FileSystem("", 0, 0, None, False, False)
@@ -65,6 +66,7 @@ class DiskSpace(Fact[FileSystem]):
                 read_only=f"ro {mount}" in lines,
                 occupied=f"occupied {fact.path}" in lines,
                 no_exec=f"noexec {mount}" in lines,
+                inodes=_number(inodes),
             )
             for fact, (size, free, inodes, free_inodes, mount) in zip(facts, rows, strict=True)
         }

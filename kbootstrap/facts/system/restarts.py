@@ -21,6 +21,7 @@ _FATAL = (
     "|has been permanently removed|^this host was an etcd member"
 )
 """How Go's runtime, klog, zap, nginx, systemd and our own etcd guard log the error that ends a process."""
+_COMPLAINT = r"error|fail|cannot|can.t|unable|invalid|denied|not found|no such|n.t exist|non-existent"
 _RESTART = re.compile(r"([\d.]+) .* (\S+): Scheduled restart job")
 
 
@@ -30,6 +31,8 @@ class Restarts:
 
     ages: tuple[float, ...]
     error: str = ""
+    complaint: str = ""
+    """Its last log line that sounds like an error. That may be harmless, so no advice rests on it."""
 
     @property
     def looping(self) -> bool:
@@ -59,12 +62,35 @@ for unit in {shlex.join(self.units)}; do
   case $restarts in *" $unit: "*) ;; *) continue ;; esac
   {journal} --output=cat --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
     cut -c1-400 | sed "s/^/error $unit /"
+  {journal} --output=cat --lines=50 _SYSTEMD_UNIT="$unit" | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1 |
+    cut -c1-400 | sed "s/^/complaint $unit /"
 done"""
 
     def value(self, output: bytes) -> Mapping[str, Restarts]:
         now, *lines = output.decode(errors="replace").splitlines() or [""]
-        errors = dict(line.split(" ", 2)[1:] for line in lines if line.startswith("error "))
+        errors, complaints = (
+            dict(line.split(" ", 2)[1:] for line in lines if line.startswith(kind)) for kind in ("error ", "complaint ")
+        )
         ages: dict[str, list[float]] = {}
         for match in filter(None, map(_RESTART.match, lines)):
             ages.setdefault(match[2], []).append(float(now) - float(match[1]))
-        return {unit: Restarts(tuple(unit_ages), errors.get(unit, "")) for unit, unit_ages in ages.items()}
+        return {
+            unit: Restarts(tuple(unit_ages), errors.get(unit, ""), complaints.get(unit, ""))
+            for unit, unit_ages in ages.items()
+        }
+
+
+@dataclass(frozen=True, slots=True)
+class LastError(CommandFact[str]):
+    """The last complaint in a running unit's log of the last minute, without klog's prefix; empty if there is none."""
+
+    unit: str
+
+    @property
+    def command(self) -> str:
+        journal = f"journalctl --quiet --no-pager --since=-1min --lines=200 --output=cat _SYSTEMD_UNIT={self.unit}"
+        return f"{journal} | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1"
+
+    def value(self, output: bytes) -> str:
+        line = re.sub(r"^[IWE]\d{4} [^\]]*\] ", "", output.decode(errors="replace").strip())
+        return line if len(line) <= 300 else f"{line[:100]} … {line[-200:]}"

@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from math import ceil
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -66,18 +67,28 @@ def requirements_of(cluster: Cluster, host: Host) -> list[SpaceRequirement]:
 def disk_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_disks` needs in addition to the installed packages."""
     placements = (directory.fact(cluster, host) for directory in disks.directories_of(host))
-    return [*(DiskSpace(need.path) for need in requirements_of(cluster, host)), _BINARIES, _SCRIPTS, *placements]
+    return [*space_facts(cluster, host), _BINARIES, _SCRIPTS, *placements]
+
+
+def space_facts(cluster: Cluster, host: Host) -> list[DiskSpace]:
+    """Return the facts that `check_space` needs."""
+    return [DiskSpace(need.path) for need in requirements_of(cluster, host)]
+
+
+def check_space(cluster: Cluster, host: Host, facts: Facts, *, in_use: bool = False) -> Iterator[Problem]:
+    """Report file systems that are full or read-only. With `in_use`, only for the directories that have files."""
+    mounts: dict[str, list[tuple[SpaceRequirement, FileSystem]]] = defaultdict(list)
+    for need in requirements_of(cluster, host):
+        space = facts[DiskSpace(need.path)]
+        if space.mount and (space.occupied or not in_use):
+            mounts[space.mount].append((need, space))
+    for mount, wanted in mounts.items():
+        yield from _check_mount(host, mount, wanted)
 
 
 def check_disks(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report file systems that are missing, full or read-only. Requirements on one file system are added up."""
-    mounts: dict[str, list[tuple[SpaceRequirement, FileSystem]]] = defaultdict(list)
-    for need in requirements_of(cluster, host):
-        space = facts[DiskSpace(need.path)]
-        if space.mount:
-            mounts[space.mount].append((need, space))
-    for mount, wanted in mounts.items():
-        yield from _check_mount(host, mount, wanted)
+    yield from check_space(cluster, host, facts)
     yield from _noexec_mounts(cluster, host, facts)
     for directory in disks.directories_of(host):
         now, disk = directory.placement(cluster, host, facts), directory.disk(cluster, host)
@@ -153,17 +164,27 @@ def _check_mount(host: Host, mount: str, wanted: Sequence[tuple[SpaceRequirement
             f"check `dmesg` on {host.name} for disk errors, then: mount -o remount,rw {mount}",
         )
     elif space.free_bytes < needed:
-        purposes = ", ".join(f"{path} {amount / MB:.0f} MB" for path, amount in amounts.items())
+        purposes = ", ".join(f"{path} {ceil(amount / MB)} MB" for path, amount in amounts.items())
         yield Problem.of(
             host.name,
             "disk-full",
-            f"{mount} has {space.free_bytes / MB:.0f} MB free; {needed / MB:.0f} MB are needed ({purposes})",
-            f"on the host: free up space (du -xh {mount} | sort -h | tail), or use a larger disk",
+            f"{mount} has {space.free_bytes // MB} MB free; {ceil(needed / MB)} MB are needed ({purposes})",
+            free_space_advice(mount),
         )
     elif space.free_inodes is not None and space.free_inodes < MIN_INODES:
         yield Problem.of(
             host.name,
             "disk-inodes",
             f"{mount} has {space.free_inodes} free inodes; {MIN_INODES} are needed",
-            f"on the host: find what holds many small files (du --inodes -x {mount} | sort -n | tail)",
+            free_inodes_advice(mount),
         )
+
+
+def free_space_advice(mount: str) -> str:
+    """Return the advice for a file system that is short of space."""
+    return f"on the host: free up space (du -xh {mount} | sort -h | tail), or use a larger disk"
+
+
+def free_inodes_advice(mount: str) -> str:
+    """Return the advice for a file system that is short of inodes."""
+    return f"on the host: find what holds many small files (du --inodes -x {mount} | sort -n | tail)"

@@ -128,9 +128,19 @@ def check_sysctls(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Proble
             )
 
 
+def check_forwarding_at_boot(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
+    """Report the files of `check_sysctls` that would turn off a node's forwarding at the next boot."""
+    winners = [other for other in facts[SysctlSettings()] if other.key == FORWARDING and _wins(other.file)]
+    return check_sysctls(cluster, host, Facts({SysctlSettings(): winners}))
+
+
+def _wins(file: PurePosixPath) -> bool:
+    return file == UFW_SYSCTL_CONF or (file != SYSCTL_CONF and file.name > SYSCTL_LINK.name)
+
+
 def _winner(file: PurePosixPath) -> str:
     if file == SYSCTL_CONF:
         return "kbootstrap's value wins at boot, but not after `sysctl --system` or `sysctl -p`"
-    if file == UFW_SYSCTL_CONF or file.name > SYSCTL_LINK.name:
+    if _wins(file):
         return "that file is applied after kbootstrap's, and wins at the next boot"
     return "kbootstrap's value wins"

@@ -70,12 +70,13 @@ IS_64_BIT = Succeeds('[ "$(getconf LONG_BIT)" != 32 ]')
 HAS_MEMORY_CGROUP = Succeeds("! grep -vqsw memory /sys/fs/cgroup/cgroup.controllers")
 """Also true with cgroup v1, which has no such file."""
 ARCHITECTURE_FACTS = (IS_64_BIT, HAS_MEMORY_CGROUP)
+SWAP_FACTS = (SwapAtBoot(), IS_MANAGED, IN_CONTAINER)
 
 
 def machine_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """Return the facts that `check_machine` needs in addition to the host's identity."""
     own = map(_is_available, cluster.settings_for(host).host.modules)
-    return [*map(_module_guard, modules(cluster, host)), *own, SwapAtBoot(), IS_MANAGED, IN_CONTAINER]
+    return [*map(_module_guard, modules(cluster, host)), *own, *SWAP_FACTS]
 
 
 def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
@@ -87,6 +88,12 @@ def check_machine(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Proble
     yield from _missing_modules(cluster, host, facts)
     yield from _cgroup(cluster, host, identity)
     yield from _resources(cluster, host, identity)
+    yield from check_swap(cluster, host, facts)
+
+
+def check_swap(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
+    """Report swap that the kubelet rejects, now or after the next boot."""
+    identity = facts[Identity()]
     swap = cluster.settings_for(host).host.swap
     if facts[IN_CONTAINER] and identity.swap_bytes and (swap == "disable" or (swap == "refuse" and host.is_node)):
         yield Problem.of(

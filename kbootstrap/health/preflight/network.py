@@ -44,13 +44,10 @@ def _neighbor_fact(vip: IPv4Address) -> Neighbour:
     return Neighbour(vip, unless=_KEEPALIVED_STAMP)
 
 
-def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
-    """Check that the host has its address, and an interface in the subnet of each VIP that it may hold."""
+def check_address(_cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
+    """Check that the host has its address."""
     identity = facts[Identity()]
-    if host.is_node:
-        yield from _shadowed_routes(cluster, host, identity, new=not facts[IS_MANAGED])
-    own = identity.interface_of(host.address)
-    if own is None:
+    if identity.interface_of(host.address) is None:
         yield Problem.of(
             host.name,
             "network-address",
@@ -58,6 +55,15 @@ def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Proble
             f"set `address` to the address that the other hosts use for it, and `ssh_address` to its SSH address if"
             f" that differs: {host.name}: {{address: …, ssh_address: …}}",
         )
+
+
+def check_network(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
+    """Check that the host has its address, and an interface in the subnet of each VIP that it may hold."""
+    identity = facts[Identity()]
+    if host.is_node:
+        yield from _shadowed_routes(cluster, host, identity, new=not facts[IS_MANAGED])
+    if (own := identity.interface_of(host.address)) is None:
+        yield from check_address(cluster, host, facts)
         return
     named = cluster.settings.keepalived.interface
     chosen = next((interface for interface in identity.interfaces if interface.name == named), None)

@@ -13,7 +13,7 @@ from kbootstrap.components.node.containerd import PATH
 from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.distros.catalogue import distro_of
-from kbootstrap.errors import Problem
+from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.ports import PODS, Listener, Listeners
 from kbootstrap.facts.system.command import Succeeds
@@ -78,9 +78,10 @@ RUNS_STATIC_PODS = Succeeds(f"grep -qs staticPodPath {kubelet.CONFIG}")
 def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
     """Report conflicting software and a missing time service."""
     if facts[IS_FOREIGN]:  # the other findings would advise stopping that cluster
-        hint = (
-            "to keep that cluster: `kbootstrap inventory discover HOST`, or `kbootstrap adopt` if that has begun;"
-            " to delete it, reset the host with its tool"
+        hint: str = Advice(
+            "to keep that cluster: `kbootstrap inventory discover HOST`, or {} if that has begun;"
+            " to delete it, reset the host with its tool",
+            "adopt",
         )
         yield Problem.of(host.name, "services-other-kubernetes", "belongs to a kubeadm or kubespray cluster", hint)
         return

@@ -8,10 +8,10 @@ from kbootstrap.agent.volumes.config import LOCAL_PATH
 from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER, schedule_of
 from kbootstrap.components.etcd import backup
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.facts.installed.changes import MAX_WAITING_SECONDS
 from kbootstrap.grouping import grouped
 from kbootstrap.health.status.backups import OVERDUE
 from kbootstrap.health.status.status import Status
+from kbootstrap.model.reference.thresholds import MAX_WAITING_SECONDS
 from kbootstrap.model.sections.settings import Settings
 
 

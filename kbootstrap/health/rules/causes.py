@@ -1,17 +1,33 @@
-"""Order a cluster's problems so that causes precede their symptoms, whose advice may be drastic."""
+"""Put causes before their consequences, whose advice may be drastic or beside the point."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from operator import attrgetter
 
 from kbootstrap.errors import Problem
+from kbootstrap.grouping import grouped
+from kbootstrap.health.rules.requests import WRITES_FAIL
 from kbootstrap.health.status.status import Status
 from kbootstrap.pki.certificate import is_premature
 
 _LAYERS = (
     {"host-unreachable"},
-    {"credentials-missing", "etcd-disk-full"},
+    {"network-address", "clock-skew", "disk-read-only", "disk-full", "disk-inodes", "disk-noexec", "disk-not-mounted"},
+    {"credentials-missing", "etcd-disk-full", "etcd-disk-slow", "unit-unstartable"},
     {"etcd-emptied", "etcd-split"},
+    {"webhook-failing"},
 )
 """The codes of faults on which daemons fail, deepest first."""
+
+_STOP_ALL_WRITES = frozenset(
+    {"etcd-no-quorum", "etcd-no-leader", "etcd-quota", "etcd-corrupt", "etcd-emptied", "etcd-split", "endpoint-down"}
+)
+_OF_LEADERS = frozenset({"leader-missing", "node-lease-stale", "pods-unscheduled", "controllers-idle"})
+_OUTCOMES = _OF_LEADERS | {"writes-failing", "pods-not-starting", "kubelet-unreachable"}
+_STOP_A_NODE = _LAYERS[1] | {
+    *("credentials-missing", "data-path-broken", "endpoint-unreachable", "files-drifted", "node-pressure"),
+    *("unit-crashing", "unit-hung", "unit-stopped", "unit-unhealthy"),
+}
 
 
 def is_expiry(status: Status, problem: Problem) -> bool:
@@ -28,3 +44,30 @@ def causes_first(status: Status, problems: Iterable[Problem]) -> list[Problem]:
         return -1 if is_expiry(status, problem) else next(layers, len(_LAYERS))
 
     return sorted(problems, key=depth)
+
+
+def with_explained_outcomes(status: Status, problems: Sequence[Problem]) -> list[Problem]:
+    """Move each failing outcome that a known cause explains to the end, with that cause in place of its advice."""
+    kept, explained = [], []
+    by_place = grouped(problems, attrgetter("where"))
+    workers = {*status.hosts} - {*status.control_planes}
+    general = [problem for problem in problems if problem.where not in workers]
+    for problem in problems:
+        candidates = (*by_place[problem.where], *general) if problem.code in _OUTCOMES else ()
+        if cause := next((cause for cause in candidates if _explains(status, cause, problem)), None):
+            explained.append(replace(problem, hint=f"first repair {cause.where} [{cause.code}]"))
+        else:
+            kept.append(problem)
+    return [*kept, *explained]
+
+
+def _explains(status: Status, cause: Problem, outcome: Problem) -> bool:
+    if cause.where == outcome.where:
+        return cause.code in _STOP_A_NODE or (cause.code == "leader-missing" and cause != outcome)
+    if cause.code in _STOP_ALL_WRITES:
+        return cause.code != "etcd-quota" or cause.where == "etcd"  # that of a host is only a forewarning
+    if cause.code in ("webhook-failing", "writes-failing"):
+        return outcome.code in _OF_LEADERS and cause.message.startswith(WRITES_FAIL)
+    candidates = [daemon for daemon in status.daemons if daemon.unit == f"{outcome.where}.service"]
+    are_down = bool(candidates) and not any(daemon.active == "active" for daemon in candidates)
+    return are_down and cause.code in ("unit-stopped", "unit-crashing") and cause.where in status.control_planes

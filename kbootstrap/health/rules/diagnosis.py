@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterable
 
 from kbootstrap.errors import Problem
 from kbootstrap.health.rules.backups import diagnose_backups, diagnose_volume_backups, lagging_recorders
-from kbootstrap.health.rules.causes import causes_first, is_expiry
+from kbootstrap.health.rules.causes import causes_first, is_expiry, with_explained_outcomes
 from kbootstrap.health.rules.certificates import due_certificates, failed_renewal_timers
 from kbootstrap.health.rules.control_plane import diagnose_issuers, diagnose_kms
-from kbootstrap.health.rules.dns import failed_queries, unready_dns
+from kbootstrap.health.rules.dns import failed_queries, lost_large_packets, unready_dns
 from kbootstrap.health.rules.endpoint import (
     empty_ipvs_tables,
     other_vip_holders,
@@ -18,11 +18,20 @@ from kbootstrap.health.rules.endpoint import (
 )
 from kbootstrap.health.rules.etcd import diagnose_etcd, failed_defrags
 from kbootstrap.health.rules.foreign import unready_daemon_sets, with_working_advice
-from kbootstrap.health.rules.hosts import broken_hosts, drifted_files, in_maintenance, unreachable_hosts
+from kbootstrap.health.rules.hosts import (
+    broken_hosts,
+    drifted_files,
+    in_maintenance,
+    unfit_hosts,
+    unmountable_at_boot,
+    unreachable_hosts,
+)
 from kbootstrap.health.rules.nodes import diagnose_fencing, leftover_cordons, unready_nodes, unusable_nodes
 from kbootstrap.health.rules.objects import failed_charts, second_kube_proxy, unavailable_api_services, unready_addons
 from kbootstrap.health.rules.operations import interrupted_drill, with_operations
-from kbootstrap.health.rules.units import hung_units, stopped_units, unhealthy_units
+from kbootstrap.health.rules.pods import closed_nodes, stuck_pods
+from kbootstrap.health.rules.requests import failed_reads, failed_writes, stale_leases
+from kbootstrap.health.rules.units import hung_units, stopped_units, unhealthy_units, unstartable_units
 from kbootstrap.health.rules.versions import mixed_versions, older_version
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
@@ -31,24 +40,27 @@ _Source = Callable[[Status, Settings], Iterable[Problem]]
 
 
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
-    """All problems, most important first. Empty for a healthy cluster."""
+    """All problems, causes before their consequences. Empty for a healthy cluster."""
     outdated = [problem for problem in status.inventory_problems if problem.fatal]
     problems = [
         *failures(status, settings),
         *diagnose_fencing(status, settings),
         *_collect(_MAINTENANCE, status, settings),
     ]
-    problems = causes_first(status, problems)
+    problems = with_explained_outcomes(status, causes_first(status, problems))
     return with_operations(status, [*outdated, *(older_version(status) if problems else ()), *problems])
 
 
 def failures(status: Status, settings: Settings) -> list[Problem]:
-    """Return the problems that break something now. Failed test requests are included only if no cause is known."""
+    """Return the problems that break something now, or would at a restart.
+
+    Failed DNS queries are included only if no cause is known: a dead host makes those of all others fail.
+    """
     causes = _collect((*_DEGRADING, other_vip_holders, broken_hosts, unready_dns), status, settings)
-    others = _collect((unavailable_api_services, unready_addons, failed_charts, unready_daemon_sets), status, settings)
     return [
-        *(causes or _collect((unreachable_endpoint6, failed_queries), status, settings)),
-        *others,
+        *(causes or _collect((unreachable_endpoint6, failed_queries, lost_large_packets), status, settings)),
+        *_collect((unfit_hosts, unstartable_units, *_OUTCOMES), status, settings),
+        *_collect((unavailable_api_services, unready_addons, failed_charts, unready_daemon_sets), status, settings),
         *in_maintenance(status),
     ]
 
@@ -97,8 +109,13 @@ _DEGRADING = (
 )
 """Sources of problems that impair the cluster's service or reduce its redundancy, causes before symptoms."""
 
+_OUTCOMES = (failed_writes, failed_reads, stale_leases, stuck_pods)
+"""Sources of what the cluster fails to do, whatever the cause."""
+
 _MAINTENANCE = (
     drifted_files,
+    unmountable_at_boot,
+    closed_nodes,
     unusable_nodes,
     unused_apiservers,
     leftover_cordons,

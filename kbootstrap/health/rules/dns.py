@@ -6,7 +6,7 @@ from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.grouping import named
-from kbootstrap.health.rules.advice import REVERT_OBJECTS, SHOW_DNS_ENDPOINTS
+from kbootstrap.health.advice import MAX_EVIDENCE, REVERT_OBJECTS, SHOW_DNS_ENDPOINTS
 from kbootstrap.health.status.new_service import stale_pods
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.addons import CILIUM
@@ -28,6 +28,7 @@ def unready_dns(status: Status, _: Settings) -> Iterator[Problem]:
         yield Problem.of("CoreDNS", "dns-not-ready", "it is scaled to 0", Advice("{} scales it up", "up"))
     elif replicas is not None and replicas.ready < replicas.wanted:
         what = f"{replicas.ready} of {replicas.wanted} pods are ready"
+        what += f"; {runtime.dns_error[:MAX_EVIDENCE]}" if runtime and runtime.dns_error else ""
         yield Problem.of(
             "CoreDNS",
             "dns-not-ready",
@@ -86,6 +87,19 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
         )
     else:
         yield from stale_pods(response for host in status.host_runtimes.values() for response in host.newest_service)
+
+
+def lost_large_packets(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report nodes whose small packets reach the DNS pods, and whose large ones do not."""
+    for host, runtime in status.host_runtimes.items():
+        reached = {response.address for response in runtime.dns if response.rcode is not None}
+        lost = (response for response in runtime.full_size if response.rcode is None and response.address in reached)
+        if nodes := sorted({response.node for response in lost if response.node}):
+            what = f"its large packets to the pods on {named(nodes)} are lost, though small ones pass: transfers hang"
+            advice = Advice(
+                "correct the MTU of the network between these hosts, or set a lower `flannel.mtu` and run {}", "up"
+            )
+            yield Problem.of(host, "network-mtu", what, advice)
 
 
 def _is_lost(response: DnsResponse) -> bool:

@@ -3,10 +3,9 @@
 from collections.abc import Iterator, Sequence
 
 from kbootstrap.agent.endpoint.health import RECOVERING
-from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.health.rules.advice import RESTORE_FILES
+from kbootstrap.health.advice import RESTORE_FILES
 from kbootstrap.health.status.status import Status, describe_response
 from kbootstrap.model.sections.settings import Settings
 
@@ -92,9 +91,7 @@ def empty_ipvs_tables(status: Status, _: Settings) -> Iterator[Problem]:
 
 def unused_apiservers(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report ready API servers that get no connections although no run is in progress."""
-    ready = {
-        part.host for part in status.daemons if part.unit == kube_apiserver.UNIT and part.health and part.health.ok
-    }
+    ready = status.ready_apiservers
     advice = {
         "out": Advice("{} puts it back into rotation", "up"),
         "unready": f"open TCP port {settings.endpoint.port} between these hosts",

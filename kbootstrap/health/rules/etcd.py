@@ -1,22 +1,23 @@
 """Diagnose etcd, and advise how to repair it."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.etcd import defrag
 from kbootstrap.components.etcd.unknown_hosts import SET_DATA_ASIDE, recover_command
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.facts.installed.etcd import AlarmKind
+from kbootstrap.facts.installed.etcd import SLOW_SYNC_SECONDS, AlarmKind, MemberStatus
+from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.grouping import grouped, named
+from kbootstrap.health.advice import RESTORE_FILES, unknown
+from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.policy.membership import quorum
+from kbootstrap.model.reference.thresholds import ETCD_QUOTA_SHARE, ETCD_RAFT_LAG
 from kbootstrap.model.sections.settings import Settings
 
-RAFT_LAG = 1_000
-"""How many entries a member may lag before it is reported. etcd itself sends a snapshot at 5,000."""
-
-DATABASE_SHARE = 0.8
-"""Fraction of the quota above which the database size is reported. At 1, etcd rejects writes."""
+MIN_SLOW_SYNCS = 3
+"""Fewer are a hiccup, as when a snapshot is written."""
 
 RESTORE = Advice("restore a backup ({})", "restore")
 _OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
@@ -30,8 +31,15 @@ def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:
     yield from _emptied(status) if status.emptied else _quorum(status)
     yield from _alarms(status, settings)
     yield from _members(status, settings)
+    for host, runtime in status.host_runtimes.items():
+        if len(slow := runtime.slow_syncs) >= MIN_SLOW_SYNCS:
+            what = f"etcd's disk ({status.disks[host].mount}) is too slow: {len(slow)} writes took over 1 s in the last"
+            advice = (
+                "on the host: stop what else loads that disk (iostat -x 1), or give etcd its own: `host.disks.etcd`"
+            )
+            yield Problem.of(host, "etcd-disk-slow", f"{what} {SLOW_SYNC_SECONDS} s, the latest {slow[-1]}", advice)
     for host, space in status.disks.items():
-        if space.mount and space.free_bytes < etcd.MIN_DISK_BYTES:
+        if is_full(space):
             free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
             yield Problem.of(
                 host,
@@ -60,7 +68,7 @@ def replacement_advice(status: Status, host: str) -> str:
             if name == host or status.is_crashing(name, etcd.UNIT) or status.is_removed_member(name)
         )
         return Advice("{}", f"node replace {' '.join(removed)} --force")
-    others = len(status.intact_members.keys() - {host})
+    others = len({*status.intact_members, *status.late_members} - {host})
     if others >= quorum(len(status.members)):
         return status.rejoin[host]
     if len(status.members) > 2:
@@ -92,11 +100,10 @@ def lost_hosts_advice(status: Status) -> str:
     if {*lost} & {*status.non_members}:  # a recovery has left them out, and etcd has a leader
         text = f"provide a freshly installed machine for {', '.join(lost)}, then run {{}}"
         return Advice(text, ("node", "replace", *lost))
-    reachable = [
-        member for host, member in status.members.items() if host not in (*status.unreachable, *status.non_members)
-    ]
+    reachable = [host for host in status.members if host not in (*status.unreachable, *status.non_members)]
     needed = quorum(len(status.members.keys() - status.non_members))
-    others_are_down = sum(member is not None for member in reachable) < needed <= len(reachable)
+    running = [host for host in reachable if status.members[host] or host in status.late_members]
+    others_are_down = len(running) < needed <= len(reachable)
     return _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.if_lost
 
 
@@ -136,13 +143,19 @@ def _emptied(status: Status) -> Iterator[Problem]:
 
 
 def _quorum(status: Status) -> Iterator[Problem]:
-    """Report a lost quorum. Members on unreadable hosts may be healthy, and one with a leader proves a quorum."""
+    """Report a lost quorum. Members that are late or on unreadable hosts may be healthy.
+
+    One with a leader proves a quorum, and so does an API that is ready.
+    """
+    if status.endpoint.responded or status.ready_apiservers:
+        return
     responding = [member for member in status.members.values() if member is not None]
     members = status.members.keys() - status.non_members
-    unknown = sum(host in status.unreachable for host in members)
+    running = len(responding) + len(status.late_members)
+    unread = sum(host in status.unreachable for host in members)
     needed = quorum(len(members))
     bring_back = "bring back the hosts that cannot be read; if they are lost permanently, " + _recover(status)
-    if len(responding) + unknown < needed:
+    if running + unread < needed:
         yield Problem.of(
             "etcd",
             "etcd-no-quorum",
@@ -152,9 +165,9 @@ def _quorum(status: Status) -> Iterator[Problem]:
             + _recover(status),
         )
     elif responding and not any(member.leader for member in responding):
-        advice = bring_back if len(responding) < needed else _OPEN_PEER_PORT
+        advice = bring_back if running < needed else _OPEN_PEER_PORT
         yield Problem.of("etcd", "etcd-no-leader", "no member has a leader: nothing can be written", advice)
-    elif not responding and unknown < len(members) and not status.endpoint.responded:
+    elif not responding and unread < len(members) and running < needed:
         # A member that was restarted does not respond until it has a quorum.
         yield Problem.of("etcd", "etcd-no-quorum", "no member responds: the quorum may be lost", bring_back)
 
@@ -165,7 +178,7 @@ def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
     if any(member.has_alarm(AlarmKind.NOSPACE) for member in members):
         size = max(member.db_bytes for member in members)
         what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
-        has_space = size < settings.etcd.quota_bytes * DATABASE_SHARE
+        has_space = not any(is_near_quota(member, settings) for member in members)
         yield Problem.of(
             "etcd", "etcd-quota", what, Advice("{} disarms the alarm", "up") if has_space else etcd.quota_hint(size)
         )
@@ -202,9 +215,35 @@ def _reconnect_advice(status: Status) -> str:
     )
 
 
+def _silent_member(status: Status, host: str) -> Iterator[Problem]:
+    """Report a member that runs and has not responded, unless it serves the apiserver beside it."""
+    if host not in status.late_members:
+        what = "its etcd member does not respond"
+        yield Problem.of(host, "etcd-member-down", what, status.restart_advice(host, etcd.UNIT))
+    elif status.layout.tool or host not in status.ready_apiservers:
+        what = "whether its etcd member works: it runs, but has not responded"
+        log = f"on the host: {log_of(status, etcd.UNIT)}"
+        yield unknown(host, what, RESTORE_FILES if status.has_damaged_files(host) else log)
+
+
+def is_full(disk: FileSystem) -> bool:
+    """Whether etcd's disk has too little space for a member."""
+    return bool(disk.mount) and disk.free_bytes < etcd.MIN_DISK_BYTES
+
+
+def is_near_quota(member: MemberStatus, settings: Settings) -> bool:
+    """Whether a member's database is large enough to be reported."""
+    return member.db_bytes > settings.etcd.quota_bytes * ETCD_QUOTA_SHARE
+
+
+def lagging_members(members: Mapping[str, MemberStatus]) -> dict[str, int]:
+    """Return the hosts whose members are far behind the others, with the number of entries."""
+    newest = max((member.raft_index for member in members.values()), default=0)
+    return {host: lag for host, member in members.items() if (lag := newest - member.raft_index) > ETCD_RAFT_LAG}
+
+
 def _members(status: Status, settings: Settings) -> Iterator[Problem]:
-    current = [member for host, member in status.members.items() if member and host not in status.non_members]
-    newest = max((member.raft_index for member in current), default=0)
+    lagging = lagging_members({host: m for host, m in status.members.items() if m and host not in status.non_members})
     has_former_cluster = len({member.cluster for member in status.members.values() if member}) > 1
     stopped = {service.host for service in status.stopped if service.unit == etcd.UNIT}
     for host, member in status.members.items():
@@ -212,9 +251,7 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
             continue
         if member is None:
             if host not in status.unreachable and host not in stopped:  # those are reported with their cause
-                yield Problem.of(
-                    host, "etcd-member-down", "its etcd member does not respond", status.restart_advice(host, etcd.UNIT)
-                )
+                yield from _silent_member(status, host)
             continue
         if has_former_cluster and host in status.non_members:
             what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
@@ -240,15 +277,14 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
             yield Problem.of(
                 host, "etcd-member-isolated", "its etcd member is cut off from the leader", _reconnect_advice(status)
             )
-        if newest - member.raft_index > RAFT_LAG:
-            behind = newest - member.raft_index
+        if behind := lagging.get(host):
             yield Problem.of(
                 host,
                 "etcd-member-lagging",
                 f"its etcd member is {behind} entries behind",
                 "check for a slow disk or network",
             )
-        if member.db_bytes > settings.etcd.quota_bytes * DATABASE_SHARE and not member.has_alarm(AlarmKind.NOSPACE):
+        if is_near_quota(member, settings) and not member.has_alarm(AlarmKind.NOSPACE):
             fragmented = member.db_used_bytes < member.db_bytes / 2
             yield Problem.of(
                 host,

@@ -10,7 +10,7 @@ from kbootstrap.components.etcd import backup
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.rules.advice import SHOW_DNS_ENDPOINTS
+from kbootstrap.health.advice import SHOW_DNS_ENDPOINTS
 from kbootstrap.health.status.foreign import ForeignChecks, is_loopback
 from kbootstrap.health.status.status import Status
 from kbootstrap.hosts.gather import SSH_HINT
@@ -82,6 +82,13 @@ def unit_advice(status: Status, host: str, unit: str, own: str) -> str:
         return _member_advice(status, host)
     name = unit.removesuffix(".service")
     return f"on the host: systemctl start {name}; journalctl -u {name} -n 50"
+
+
+def log_of(status: Status, unit: str) -> str:
+    """Return the commands that show a daemon's log on its host."""
+    journal = f"journalctl -u {unit} -n 50"
+    is_pod = status.layout.tool and unit in (*CONTROL_PLANE_UNITS, etcd.UNIT)
+    return f"crictl ps --all, then crictl logs ID; for a unit, {journal}" if is_pod else journal
 
 
 def unready_daemon_sets(status: Status, _: Settings) -> Iterator[Problem]:

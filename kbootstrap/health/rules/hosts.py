@@ -8,7 +8,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.system.python import NO_PYTHON, REINSTALL
 from kbootstrap.grouping import grouped, named
 from kbootstrap.health.rules.endpoint import vrrp_fault
-from kbootstrap.health.rules.etcd import lost_hosts_advice
+from kbootstrap.health.rules.etcd import is_full, lost_hosts_advice
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
@@ -32,6 +32,29 @@ def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
             names = ", ".join(unit.removesuffix(".service") for unit in runtime.disabled)
             yield Problem.of(
                 host, "unit-disabled", f"would not start at boot: {names}", Advice("{} enables them", "up")
+            )
+
+
+def unfit_hosts(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report what `preflight` would find on the running hosts. etcd's rule for its own disk is the stricter one."""
+    yield from status.clock_problems
+    yield from status.foreign.disks if status.foreign else ()
+    for host, runtime in status.host_runtimes.items():
+        full = status.disks[host].mount if host in status.disks and is_full(status.disks[host]) else None
+        for finding in runtime.findings:
+            if not (finding.code == "disk-full" and finding.message.startswith(f"{full} ")):
+                yield finding
+
+
+def unmountable_at_boot(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report entries in /etc/fstab that would stop the next boot."""
+    for host, runtime in status.host_runtimes.items():
+        for target, source in runtime.missing_mounts.items():
+            what = (
+                f"its next boot would end in emergency mode: /etc/fstab needs {source} for {target}, which is missing"
+            )
+            yield Problem.of(
+                host, "boot-mount-missing", what, "on the host: delete that entry, or add the option nofail"
             )
 
 

@@ -6,12 +6,17 @@ from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.components.etcd.unknown_hosts import removal_hint, role_change_hint
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED
+from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED, NodeState
+from kbootstrap.health.preflight.disks import free_inodes_advice, free_space_advice
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
 MAX_LOST_HOSTS = 10
 """With more, the network is the likelier cause, and no fence is advised."""
+
+
+EVICTION_SPACE, EVICTION_INODES = 0.15, 0.05
+"""The kubelet's default thresholds: the free shares of the images' file system below which it evicts pods."""
 
 
 def unready_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
@@ -54,8 +59,23 @@ def unusable_nodes(status: Status, _: Settings) -> Iterator[Problem]:
             advice = "install the cloud controller, or see its log: it must know the node by its name and `address`"
             yield Problem.of(node.name, "node-uninitialized", "no cloud controller has initialized the node", advice)
         elif node.pressures:
-            advice = f"relieve the pressure, and it clears within 5 minutes; see kubectl describe node {node.name}"
-            yield Problem.of(node.name, "node-pressure", f"the node reports {', '.join(node.pressures)}", advice)
+            yield _pressure(status, node)
+
+
+def _pressure(status: Status, node: NodeState) -> Problem:
+    """Report a node's pressure conditions, and for DiskPressure the file system that is short of something."""
+    what = f"the node reports {', '.join(node.pressures)}"
+    advice = f"relieve the pressure (kubectl describe node {node.name})"
+    for disk in status.file_systems.get(node.name, ()) if "DiskPressure" in node.pressures else ():
+        if disk.free_inodes is not None and disk.free_inodes < EVICTION_INODES * disk.inodes:
+            what += f": {disk.mount} has {disk.free_inodes} of {disk.inodes} inodes free"
+            advice = free_inodes_advice(disk.mount)
+            break
+        if disk.free_bytes < EVICTION_SPACE * disk.size_bytes:
+            what += f": {disk.mount} has {disk.free_bytes / disk.size_bytes:.0%} of its space free"
+            advice = free_space_advice(disk.mount)
+            break
+    return Problem.of(node.name, "node-pressure", what, f"{advice}; the condition clears within 5 minutes")
 
 
 def _removal_advice(status: Status, node: str) -> str:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
-from kbootstrap.health.rules.advice import REVERT_OBJECTS
+from kbootstrap.health.advice import REVERT_OBJECTS
 from kbootstrap.health.status.status import UNKNOWN, Status
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings

@@ -1,18 +1,20 @@
 """Diagnose the systemd units of hosts: stopped, crashing, unhealthy or hung."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
 from kbootstrap.components.monitoring import watchdog
+from kbootstrap.components.node import containerd
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.system.hangs import WINDOW_HOURS
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
-from kbootstrap.grouping import grouped
-from kbootstrap.health.rules.advice import RESTORE_FILES
+from kbootstrap.facts.system.startable import OWNERSHIP
+from kbootstrap.grouping import grouped, named
+from kbootstrap.health.advice import RESTORE_FILES, unknown
 from kbootstrap.health.rules.etcd import replacement_advice
 from kbootstrap.health.rules.foreign import unit_advice
 from kbootstrap.health.status.status import Status, describe_response
@@ -24,6 +26,8 @@ _DAMAGED_DATA = re.compile(
     re.IGNORECASE,
 )
 """Matches the errors with which etcd exits when its data directory is damaged."""
+_NEEDS_ETCD = "it needs etcd: repair that first"
+_CHOWN = f"on the host: `chown -R {etcd.USER}: {etcd.DATA}/member`"
 _OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
 
 
@@ -54,7 +58,7 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
                 f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"
             )
             is_removed = unit == etcd.UNIT and host in status.non_members
-            cause = "its member was removed from etcd" if is_removed else restarts.error
+            cause = "its member was removed from etcd" if is_removed else restarts.error or restarts.complaint
             what += f": {cause}" if cause else ""
             yield (
                 (host, unit),
@@ -67,14 +71,16 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
         return (
             "mount the disk on the host, and it starts by itself; if it is lost: `kbootstrap manual host-setup disks`"
         )
-    if status.has_damaged_files(host):
-        return RESTORE_FILES
+    missing = status.host_runtimes[host].missing.get(unit)
+    if missing or status.has_damaged_files(host):
+        return _CHOWN if missing and missing[0].startswith(OWNERSHIP) else RESTORE_FILES
+    if unit == containerd.UNIT and containerd.DAMAGED_DATABASE.search(error) and not _OTHER_CAUSE.search(error):
+        return containerd.DAMAGE_ADVICE
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
     if unit == etcd.UNIT and (is_damaged or host in status.non_members):
         return replacement_advice(status, host)
-    if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host):
-        return "it needs etcd: repair that first"
-    return Advice(f"{{}}, after correcting the inventory if a setting is the cause; see journalctl -u {unit}", "up")
+    advice = Advice(f"{{}}, after correcting the inventory if a setting is the cause; see journalctl -u {unit}", "up")
+    return _NEEDS_ETCD if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host) else advice
 
 
 def _etcd_is_down_for(status: Status, host: str) -> bool:
@@ -93,13 +99,39 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
     for host, unit, health in responses:
         if health is None or health.ok or (host, unit) in crashing:
             continue
+        if health.is_late and not status.is_hung(host, unit):
+            what = f"whether {unit.removesuffix('.service')} works: it runs, but has not responded"
+            yield unknown(host, what, unit_advice(status, host, unit, status.restart_advice(host, unit)))
+            continue
         needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
         own = status.restart_advice(host, unit)
         restart = unit_advice(status, host, unit, own)
-        advice = "it needs etcd: repair that first" if needs_etcd else restart
-        if unit == kube_apiserver.UNIT and host in status.host_runtimes and status.host_runtimes[host].kms:
-            advice = "it needs its KMS plugin: repair that first"
-        yield Problem.of(host, "unit-unhealthy", f"{unit} is not healthy: {describe_response(health)}", advice)
+        advice = _NEEDS_ETCD if needs_etcd else restart
+        if unit == kube_apiserver.UNIT and (of_host := status.host_runtimes.get(host)):
+            if of_host.kms:
+                advice = "it needs its KMS plugin: repair that first"
+            elif of_host.slow_syncs:
+                advice = "it needs etcd, whose disk is slow: repair that first"
+        what = f"{unit} is not healthy: {describe_response(health)}"
+        if error := status.host_runtimes[host].errors.get(unit) if host in status.host_runtimes else "":
+            what += f"; it logs: {error}"
+        yield Problem.of(host, "unit-unhealthy", what, advice)
+
+
+def unstartable_units(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report units that could not start again."""
+    for host, runtime in status.host_runtimes.items():
+        yield from missing_at_start(host, runtime.missing)
+
+
+def missing_at_start(host: str, missing: Mapping[str, Sequence[str]]) -> Iterator[Problem]:
+    """Report what a host's units lack, given by unit."""
+    for names, units in grouped(missing, lambda unit: named(missing[unit])).items():
+        what = f"{named(unit.removesuffix('.service') for unit in units)} could not start again without {names}"
+        advice: str = Advice("{} restores what kbootstrap installs; do not reboot the host before that", "up")
+        if units == [etcd.UNIT] and names.startswith(OWNERSHIP):
+            advice = _CHOWN
+        yield Problem.of(host, "unit-unstartable", what, advice)
 
 
 def hung_units(status: Status, _: Settings) -> Iterator[Problem]:

@@ -9,10 +9,10 @@ from typing import Any
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
-from kbootstrap.facts.kubernetes.api import request_script
-from kbootstrap.facts.kubernetes.api_list import ApiList, Items
-from kbootstrap.facts.kubernetes.nodes import STATUS_TIMEOUT, Replicas, replicas
+from kbootstrap.facts.kubernetes.api_query import STATUS_TIMEOUT, ApiList, Items, quick
+from kbootstrap.facts.kubernetes.nodes import Replicas, replicas
 from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers, api_service_name
+from kbootstrap.health.preflight.disks import check_space
 from kbootstrap.hosts.foreign_daemons import credential_facts, daemon_facts, restore_obstacles
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
@@ -30,7 +30,8 @@ class NetworkDaemonSets(ApiList[Mapping[str, Replicas]]):
     """The DaemonSets in the hosts' network, such as kube-proxy and the pod network, by `namespace/name`."""
 
     subject = "DaemonSets"
-    command = request_script(["/apis/apps/v1/daemonsets"], seconds=STATUS_TIMEOUT)
+    is_probe = True
+    requests = quick("/apis/apps/v1/daemonsets")
 
     def from_items(self, listed: Items) -> Mapping[str, Replicas]:
         return {
@@ -78,6 +79,8 @@ class ForeignChecks:
     peer_urls: frozenset[str]
     obstacles: Sequence[Problem]
     """What would make `restore` refuse."""
+    disks: Sequence[Problem] = ()
+    """The file systems that are full or read-only."""
 
 
 def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -134,6 +137,11 @@ def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignCheck
             for obstacle in restore_obstacles(cluster, cluster.host(name), facts)
         ],
         flaws=design_flaws(cluster),
+        disks=[
+            problem
+            for name, of_host in facts.items()
+            for problem in check_space(cluster, cluster.host(name), of_host, in_use=True)
+        ],
         peer_urls=frozenset(url for member in members for url in member.peer_urls),
     )
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from kbootstrap.components import failover
 from kbootstrap.components.cluster.core_addons import core_objects
+from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
@@ -22,18 +23,28 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
-from kbootstrap.facts.installed.etcd import diverged_hosts
+from kbootstrap.facts.installed.etcd import AlarmKind, SlowSyncs, diverged_hosts
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.kms import NOT_V2, KmsFailures
-from kbootstrap.facts.kubernetes.nodes import ApiView
+from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
 from kbootstrap.facts.kubernetes.objects import MissingObjects
-from kbootstrap.facts.network.dns import ClusterDns, DnsResponse, NewestServiceDns, api_service_name
+from kbootstrap.facts.kubernetes.pods import LastLogLine, PodState, PodStates, with_labels
+from kbootstrap.facts.network.dns import (
+    FULL_SIZE,
+    ClusterDns,
+    DnsResponse,
+    FullSizeDns,
+    NewestServiceDns,
+    api_service_name,
+)
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.hangs import Hangs
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.facts.system.python import AGENT_CAN_RUN
-from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
+from kbootstrap.facts.system.restarts import LastError, RecentRestarts, Restarts
+from kbootstrap.facts.system.startable import MissingAtStart, MissingMounts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
+from kbootstrap.health.preflight.running import check_running, running_facts
 from kbootstrap.health.status.certificates import unusable_credentials
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
@@ -43,7 +54,9 @@ from kbootstrap.steps.unit import STARTS_AT_BOOT
 
 _DRIFTED = DriftedFiles()
 _DEFRAG = UnitState(defrag.SERVICE)
+_DNS_PODS = PodStates((with_labels("kube-system", "k8s-app=kube-dns"),))
 _KMS = KmsFailures()
+_PROXY_TOOLS = {"nftables": ("nft",), "iptables": ("iptables",), "ipvs": ("iptables", "ipset")}
 _FAST = PathState(failover.MARKER.path)
 
 
@@ -77,6 +90,17 @@ class HostRuntime:
     kms: Mapping[str, str] = field(default_factory=dict)
     """Why its apiserver cannot use a KMS plugin, by the plugin's socket. A KMS v1 plugin only has to respond."""
     lacks_python: bool = False
+    findings: tuple[Problem, ...] = ()
+    """What `preflight` would find."""
+    missing: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """What its units would lack at their next start, by unit."""
+    full_size: tuple[DnsResponse, ...] = ()
+    """The responses to DNS queries in packets of the full size."""
+    missing_mounts: Mapping[str, str] = field(default_factory=dict)
+    errors: Mapping[str, str] = field(default_factory=dict)
+    """The last error in the log of each unit that runs and is not healthy."""
+    slow_syncs: tuple[str, ...] = ()
+    """The durations of its etcd member's recent writes that were far too slow."""
 
     @property
     def fault_messages(self) -> tuple[str, ...]:
@@ -93,6 +117,8 @@ class Runtime:
     diverged: tuple[str, ...] | None
     """The hosts that an etcd CORRUPT alarm applies to; None if no quorum of members has the same data."""
     fast_failover: bool = False
+    dns_error: str = ""
+    """The state and the last log line of a CoreDNS pod that is not ready."""
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -101,6 +127,9 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield HANGS
     yield AGENT_CAN_RUN
     yield _DRIFTED
+    yield start_fact(cluster, host)
+    yield MissingMounts()
+    yield from running_facts(cluster, host)
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
     if host.is_node:
@@ -117,13 +146,45 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield VRRP_STATES
         yield from _endpoint6(cluster)
     if host.is_etcd:
-        yield HASH
+        yield SlowSyncs()
         yield _DEFRAG
+
+
+def start_fact(cluster: Cluster, host: Host) -> MissingAtStart:
+    """The fact that tells what the host's units would lack at their next start."""
+    units = expected_units(cluster, host)
+    needs = [(kube_proxy.UNIT, "program", tool) for tool in _PROXY_TOOLS[cluster.settings.kube_proxy.mode]]
+    needs.append((etcd.UNIT, f"owner:{etcd.USER}", f"{etcd.DATA}/member"))
+    return MissingAtStart(units, tuple(need for need in needs if need[0] in units))
+
+
+def cause_facts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fact[Any]]:
+    """The facts that explain a host's failures: what unhealthy daemons have logged, and whose data is CORRUPT."""
+    for daemon in daemons(cluster, host):
+        if daemon.health and not facts[daemon.health].ok and facts[UnitState(daemon.unit)].active == "active":
+            yield LastError(daemon.unit)
+    if (api := facts.get(ApiState(), None)) and api.dns and api.dns.ready < api.dns.wanted:
+        yield _DNS_PODS
+    for pod in _unready_dns_pods(facts)[:1]:
+        yield LastLogLine(pod.namespace, pod.name)
+    if (member := facts.get(STATUS, None)) and member.has_alarm(AlarmKind.CORRUPT):
+        yield HASH
+
+
+def _unready_dns_pods(facts: Facts) -> list[PodState]:
+    return [pod for pod in facts.get(_DNS_PODS, None) or () if pod.unhealthy]
+
+
+def _dns_error(facts_by_host: Mapping[str, Facts]) -> str:
+    for facts in facts_by_host.values():
+        for pod in _unready_dns_pods(facts)[:1]:
+            return ": ".join(filter(None, (pod.description, facts.get(LastLogLine(pod.namespace, pod.name), ""))))
+    return ""
 
 
 def without_drift(cluster: Cluster) -> Facts:
     """Return facts that report no drifted file or missing Kubernetes object, for use when `up` plans no changes."""
-    return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), HASH: None})
+    return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): ()})
 
 
 def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Runtime:
@@ -136,16 +197,23 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
         running = {unit for unit, state in states.items() if state.active == "active"}
         health = {unit: facts[fact] for unit, fact in _node_health_checks(cluster, host).items() if unit in running}
         certificates = facts[CertificateFiles()]
+        responses = [response for fact in _dns(cluster) for response in facts.get(fact, ())]
         hosts[name] = HostRuntime(
             restarts=facts[RecentRestarts(expected_units(cluster, host))],
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
             faults=tuple(fault for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
-            dns=tuple(response for fact in _dns(cluster) for response in facts.get(fact, ())),
+            dns=tuple(response for response in responses if response.source != FULL_SIZE),
+            full_size=tuple(response for response in responses if response.source == FULL_SIZE),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
             versions=frozenset(version.linked for version in facts.get(VERSIONS, {}).values()),
             hangs=facts[HANGS],
+            findings=tuple(check_running(cluster, host, facts)),
+            missing=facts[start_fact(cluster, host)],
+            missing_mounts=facts[MissingMounts()],
+            errors={fact.unit: facts[fact] for fact in facts if isinstance(fact, LastError)},
+            slow_syncs=facts.get(SlowSyncs(), ()),
             lacks_python=not facts[AGENT_CAN_RUN],
             newest_service=facts.get(_newest_service(cluster), ()),
             drifted=facts[_DRIFTED],
@@ -157,9 +225,8 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
     objects = MissingObjects(core_objects(cluster))
     missing = dict.fromkeys(name for facts in facts_by_host.values() for name in facts.get(objects, ()))
     marked = {facts[_FAST].exists for facts in facts_by_host.values() if _FAST in facts}
-    return Runtime(
-        hosts, tuple(missing), _diverged(cluster.etcd_members, facts_by_host), fast_failover=marked == {True}
-    )
+    diverged = _diverged(cluster.etcd_members, facts_by_host)
+    return Runtime(hosts, tuple(missing), diverged, marked == {True}, _dns_error(facts_by_host))
 
 
 def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
@@ -173,7 +240,9 @@ def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
 def _dns(cluster: Cluster) -> list[ClusterDns]:
     name = api_service_name(cluster.settings.network.domain)
     services = (cluster.dns_addresses[0], cluster.dns_address6)
-    return [ClusterDns(name, service, kube_proxy.KUBECONFIG) for service in services if service]
+    ipv4 = FullSizeDns if cluster.settings.network.has_flannel else ClusterDns  # Cilium's routes have larger MTUs
+    kinds = zip((ipv4, ClusterDns), services, strict=True)
+    return [kind(name, service, kube_proxy.KUBECONFIG) for kind, service in kinds if service]
 
 
 def _newest_service(cluster: Cluster) -> NewestServiceDns:

@@ -1,6 +1,7 @@
 """`status`: the state of each cluster component. Works on a broken cluster, and reports why a value is unknown."""
 
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import cached_property, partial
@@ -8,10 +9,11 @@ from statistics import median
 from typing import Any
 
 from kbootstrap.components.cluster import renewal
-from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.daemons import daemons
 from kbootstrap.components.etcd.members import HAS_DATA, current_list
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
+from kbootstrap.components.node import kubelet
 from kbootstrap.components.node.kube_proxy import IPVS_LINK
 from kbootstrap.distros.facts import PendingUpdates
 from kbootstrap.engine.journal import parse_entries
@@ -27,7 +29,11 @@ from kbootstrap.facts.installed.renewal import LastRenewal, Renewal, TimerError
 from kbootstrap.facts.installed.runs import HOST_JOURNAL, OWNER_FILE, LastLines, LockOwnerFile
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun
 from kbootstrap.facts.kubernetes.claims import BoundClaim, ClaimsToBackUp
+from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Replicas
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.pending import StuckPods
+from kbootstrap.facts.kubernetes.reconciling import IncompleteDeployments
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
 from kbootstrap.facts.network.dns import DnsResponse
@@ -36,7 +42,9 @@ from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.facts.system.updates import Updates
-from kbootstrap.health.rules.advice import RESTORE_FILES
+from kbootstrap.health.advice import RESTORE_FILES
+from kbootstrap.health.preflight.clocks import Clock, check_clocks
+from kbootstrap.health.preflight.disks import space_facts
 from kbootstrap.health.status.backups import Overview, summarize
 from kbootstrap.health.status.balancing import (
     Forwarding,
@@ -50,9 +58,11 @@ from kbootstrap.health.status.balancing import (
 from kbootstrap.health.status.certificates import renew_before
 from kbootstrap.health.status.data_loss import KnownRevision, emptied_members
 from kbootstrap.health.status.foreign import ForeignChecks, foreign_checks, foreign_facts, further_facts
-from kbootstrap.health.status.runtime import HostRuntime, Runtime, runtime, runtime_facts
+from kbootstrap.health.status.late import is_running, late_facts
+from kbootstrap.health.status.outcomes import Outcomes, evidence_facts, outcome_facts, outcomes
+from kbootstrap.health.status.runtime import HostRuntime, Runtime, cause_facts, runtime, runtime_facts
 from kbootstrap.hosts.backup_program import BACKUPS, CHANGES
-from kbootstrap.hosts.gather import ReadFailure, gather_facts, gather_facts_over
+from kbootstrap.hosts.gather import ReadFailure, follow_up, gather_facts, gather_facts_over
 from kbootstrap.hosts.identity import ClusterIdentity
 from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.layouts.catalogue import OWN, layout_of
@@ -80,6 +90,8 @@ _JOURNAL = LastLines(HOST_JOURNAL, 100)
 _LOCK = LockOwnerFile(OWNER_FILE)
 _NODES = ApiState()
 _RELEASES = StatusReleases()
+_SHARED = (ApiState, WorkloadReplicas, StatusReleases, MissingObjects, LeaseAges, StuckPods, IncompleteDeployments)
+"""The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 _CLAIMS = ClaimsToBackUp()
 _RENEWAL = LastRenewal()
 _TIMER_ERROR = TimerError()
@@ -88,7 +100,7 @@ _REBOOT = RebootDue()
 _UPDATES = PendingUpdates()
 _ETCD_DISK = DiskSpace(etcd.DATA)
 
-_LEASES = {"kube-controller-manager.service": "kube-controller-manager", "kube-scheduler.service": "kube-scheduler"}
+LEASE_NAMES = {"kube-controller-manager.service": "kube-controller-manager", "kube-scheduler.service": "kube-scheduler"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,6 +220,15 @@ class Status:
     layout: Layout = field(default=OWN, repr=False)
     rejoin: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The advice for each etcd host if its member has lost its data, and the others have a quorum."""
+    outcomes: Outcomes | None = None
+    """None if the runtime checks were skipped."""
+    late_members: tuple[str, ...] = ()
+    """The etcd hosts whose members run, but have not responded in time. They may well be working."""
+    file_systems: Mapping[str, Sequence[FileSystem]] = field(default_factory=dict, repr=False)
+    """The file systems that each host's daemons write to."""
+    open_nodes: tuple[str, ...] = field(default=(), repr=False)
+    """The nodes that accept any pod, according to the inventory."""
+    clock_problems: tuple[Problem, ...] = ()
 
     @property
     def hosts_read(self) -> tuple[str, ...]:
@@ -233,6 +254,19 @@ class Status:
     def has_quorum(self) -> bool:
         """Whether an intact etcd member has a leader."""
         return any(member.leader for member in self.intact_members.values())
+
+    @property
+    def ready_apiservers(self) -> list[str]:
+        """The hosts whose apiservers report that they are ready, which they do only while etcd serves them."""
+        apiservers = (daemon for daemon in self.daemons if daemon.unit == kube_apiserver.UNIT)
+        return [daemon.host for daemon in apiservers if daemon.health and daemon.health.ok]
+
+    @property
+    def working_nodes(self) -> set[str]:
+        """The nodes that are Ready and in service, and whose kubelets run."""
+        ready = {node.name for node in self.api.nodes if node.ready == "True"} if self.api else set()
+        stopped = {service.host for service in self.stopped if service.unit == kubelet.UNIT}
+        return ready.intersection(self.hosts_read) - stopped - {*self.maintenance}
 
     @cached_property
     def _stopped_states(self) -> Mapping[tuple[str, str], str]:
@@ -269,6 +303,8 @@ class Status:
         """Return the advice for a running but unhealthy unit: restart it, or restore its host's files if damaged."""
         if self.has_damaged_files(host):
             return RESTORE_FILES
+        if host in self.host_runtimes and unit in self.host_runtimes[host].missing:
+            return "do not restart it yet: it could not start again"
         return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
 
 
@@ -278,15 +314,39 @@ def read_status(cluster: Cluster) -> Status:
     def facts_of(host: Host) -> Sequence[Fact[Any]]:
         return (*all_facts(cluster, host), *history_facts(host), *_reader(cluster).overview_facts(cluster, host))
 
-    gathered = gather_facts(cluster, facts_of, partial(further_facts, cluster))
+    began = time.time()
+    gathered = gather_facts(cluster, facts_of, partial(second_facts, cluster))
     status = build_full_status(cluster, gathered.seen, gathered.unread, datetime.now(UTC))
+    status = replace(status, clock_problems=_skewed_clocks(cluster, gathered.seen, began, time.time()))
     outdated = tuple(inventory_problems(cluster, gathered.seen))
     return replace(status, identity=gathered.identity, mismatches=gathered.mismatches, inventory_problems=outdated)
 
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    """The facts that `build_full_status` needs from a host."""
-    return (*status_facts(cluster, host), *_reader(cluster).runtime_facts(cluster, host), *operation_facts(host))
+    """The facts that `build_full_status` needs from a host at first."""
+    own = _reader(cluster).runtime_facts(cluster, host)
+    facts = (*status_facts(cluster, host), *own, *outcome_facts(cluster, host), *operation_facts(host))
+    return facts if host == cluster.first_control_plane else [fact for fact in facts if not isinstance(fact, _SHARED)]
+
+
+def _late_facts(
+    cluster: Cluster, wanted: Callable[[Cluster, Host], Sequence[Fact[Any]]], facts: Mapping[str, Facts]
+) -> Mapping[str, Sequence[Fact[Any]]]:
+    shared = [fact for fact in wanted(cluster, cluster.first_control_plane) if isinstance(fact, _SHARED)]
+    return late_facts(cluster, facts, shared)
+
+
+def second_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+    """The facts that it needs in view of those, by host: late answers again, and the evidence for failures."""
+    late, further = _late_facts(cluster, all_facts, facts), _reader(cluster).further_facts(cluster, facts)
+    return {name: (*late[name], *evidence_facts(of_host), *further.get(name, ())) for name, of_host in facts.items()}
+
+
+def _skewed_clocks(cluster: Cluster, facts: Mapping[str, Facts], began: float, ended: float) -> tuple[Problem, ...]:
+    """Compare the hosts' clocks, each of which was read at some time between `began` and `ended`."""
+    middle, error = (began + ended) / 2, (ended - began) / 2
+    clocks = {name: Clock(of_host[Identity()].clock - middle, error) for name, of_host in facts.items()}
+    return tuple(problem for problem in check_clocks(cluster, clocks) if problem.code == "clock-skew")
 
 
 def build_full_status(
@@ -294,6 +354,11 @@ def build_full_status(
 ) -> Status:
     """Build the cluster's status, including the runtime checks."""
     status = replace(build_status(cluster, facts, unreachable, now), unfinished=unfinished_operations(facts))
+    file_systems = {
+        name: [of_host[fact] for fact in space_facts(cluster, cluster.host(name)) if fact in of_host]
+        for name, of_host in facts.items()
+    }
+    status = replace(status, outcomes=outcomes(facts), file_systems=file_systems)
     return _reader(cluster).with_runtime(status, cluster, facts)
 
 
@@ -305,9 +370,14 @@ class _Reader:
     def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         return (*runtime_facts(cluster, host), *((HAS_DATA,) if host.is_etcd else ()))
 
+    def further_facts(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+        return {name: [*cause_facts(cluster, cluster.host(name), of_host)] for name, of_host in facts.items()}
+
     def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         """Return the facts that only the command `status` shows."""
-        return (_UPDATES, _CLAIMS) if host.is_control_plane and cluster.settings.backup.on else (_UPDATES,)
+        return (
+            (_UPDATES, _CLAIMS) if host == cluster.first_control_plane and cluster.settings.backup.on else (_UPDATES,)
+        )
 
     def is_endpoint_for_nodes(self, cluster: Cluster) -> bool:
         return cluster.settings.endpoint.mode == "local"
@@ -326,7 +396,10 @@ class _ForeignReader(_Reader):
     member_facts = RECORD_FACTS
 
     def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-        return (*foreign_facts(cluster, host),)
+        return (*foreign_facts(cluster, host), *space_facts(cluster, host))
+
+    def further_facts(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
+        return further_facts(cluster, facts)
 
     def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         return ()
@@ -352,9 +425,16 @@ def read_basic_status(
     connections: Mapping[str, Connection],
     failures: Mapping[str, KbootstrapError] | None = None,
     at_once: int = MAX_PARALLEL,
+    *,
+    asks_again: bool = True,
 ) -> Status:
-    """Read the status, without runtime checks, over open connections. `failures` explains the missing connections."""
+    """Read the status, without runtime checks, over open connections. `failures` explains the missing connections.
+
+    A caller that polls can do without `asks_again`, which waits for late answers.
+    """
     responses = gather_facts_over(cluster, connections, lambda host: status_facts(cluster, host), failures, at_once)
+    if asks_again:
+        responses = follow_up(cluster, connections, responses, partial(_late_facts, cluster, status_facts))
     return build_status(cluster, responses.seen, responses.unread, datetime.now(UTC))
 
 
@@ -402,7 +482,7 @@ def build_status(
     cluster: Cluster, facts: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
 ) -> Status:
     """Build the cluster's status from the facts of the hosts that responded."""
-    views = (facts[_NODES] for name, facts in facts.items() if cluster.host(name).is_control_plane)
+    views = (facts.get(_NODES, None) for name, facts in facts.items() if cluster.host(name).is_control_plane)
     api = next(filter(None, views), None)
     vip, layout = cluster.settings.endpoint.vip, layout_of(cluster)
     forwarding = ipvs_entries(cluster, facts)
@@ -437,6 +517,9 @@ def build_status(
         unused_apiservers=(*unused_apiservers(cluster, facts), *unused_by_directors(cluster, forwarding)),
         forwarding=forwarding,
         members={host.name: members.get(host.name) for host in cluster.etcd_members},
+        late_members=tuple(
+            name for name, member in members.items() if member is None and is_running(cluster, facts[name], etcd.UNIT)
+        ),
         stale_member_lists=divergent_hosts(
             {name: [member.id for member in facts[layout.etcd_members]] for name, facts in etcd_facts.items()}
         ),
@@ -461,6 +544,7 @@ def build_status(
             for name, facts in facts.items()
             if _TIMER_ERROR in facts and facts[layout.state(renewal.TIMER)].loaded
         },
+        open_nodes=tuple(node.name for node in cluster.nodes if not kubelet.taints(node)),
         control_planes=tuple(host.name for host in cluster.control_planes),
         first_ca=min(cas, key=lambda ca: ca.not_after, default=None),
         drills={name: mark for name, facts in facts.items() if (mark := facts[_DRILL]) is not None},
@@ -503,7 +587,7 @@ def _addon_pods(cluster: Cluster) -> WorkloadReplicas:
 
 def _addons(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, Replicas | None]:
     wanted = _addon_pods(cluster)
-    responses = (facts[host.name][wanted] for host in cluster.control_planes if host.name in facts)
+    responses = (facts[host.name].get(wanted, {}) for host in cluster.control_planes if host.name in facts)
     pods = next(filter(None, responses), {}) if wanted.workloads else {}
     replicas: dict[str, Replicas | None] = {}
     for name, addon, *_ in enabled_addons(cluster.settings.addons):
@@ -563,8 +647,10 @@ def describe_response(response: HealthResult) -> str:
 
 def _daemon_states(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Iterator[DaemonStatus]:
     leaders = {lease.name: lease.holder for lease in api.leases} if api else {}
+    if leases := outcomes(facts_by_host).leases:
+        leaders |= {name: "" for name, lease in leases.leaders.items() if lease.is_stale}
     for unit in CONTROL_PLANE_UNITS:
-        holder = leaders.get(_LEASES.get(unit, ""), "").rpartition("_")[0]
+        holder = leaders.get(LEASE_NAMES.get(unit, ""), "").rpartition("_")[0]
         for host in cluster.control_planes:
             if host.name not in facts_by_host:
                 yield DaemonStatus(host.name, unit, UNKNOWN, None)

@@ -22,7 +22,7 @@ from kbootstrap.model.values.units import unit_of
 class Section(BaseModel):
     """An immutable part of a file. Unknown keys are rejected; an empty section uses all defaults."""
 
-    model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False)
+    model_config = ConfigDict(extra="forbid", frozen=True, allow_inf_nan=False, defer_build=True)
 
     @model_validator(mode="before")
     @classmethod

@@ -17,6 +17,7 @@ from kbootstrap.guards.balancers import return_to_proxies
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.guards.drain import uncordon_drained
 from kbootstrap.guards.lvs import return_to_lvs
+from kbootstrap.hosts.lost import lacks_apiservers
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.nodes.drain import require_node
@@ -60,7 +61,8 @@ class Resume:
         untaint = [action("untaint", title, lambda _run: remove_taint(ctx), host=name)] if may_be_fenced(ctx) else []
         if not (entry or untaint):
             run.emit(Note("is not in maintenance, and not fenced", name))
-        if not entry and any(operation.kind == Kind.UP for operation in run.unfinished):
+        is_installing = any(operation.kind == Kind.UP for operation in run.unfinished)
+        if not entry and (is_installing or lacks_apiservers(cluster, run.connections)):
             require_node(ctx)  # one host cannot finish an installation
         if not layout_of(cluster).supports("up"):
             return Proposal(run, untaint)

@@ -15,7 +15,7 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE
-from kbootstrap.facts.kubernetes.api_list import ApiList
+from kbootstrap.facts.kubernetes.api_query import ApiList
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.preflight.checks import preflight_facts, require_preflight
 from kbootstrap.model.cluster import Host

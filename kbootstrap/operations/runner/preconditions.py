@@ -20,6 +20,7 @@ from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.facts.fact import Facts
 from kbootstrap.guards.drain_checks import DRAINED, Drains, drained_nodes, require_drains, warn_of_drain_blockers
+from kbootstrap.health.gates import require_startable, require_writes
 from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.policy.membership import quorum
@@ -39,6 +40,7 @@ class Impact(Flag):
     """An etcd member restarts with the inventory's settings."""
     REMOVES_MEMBER = auto()
     DRAINS_NODE = auto()
+    REBOOTS_HOST = auto()
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,11 @@ class Prospect:
         ]
 
     @cached_property
+    def rebooted(self) -> set[str]:
+        """The hosts that the plan reboots, or may."""
+        return {task.host for task in self.plan.tasks for change in task.changes if change.reboots}
+
+    @cached_property
     def removed(self) -> dict[str, bool]:
         """The hosts whose etcd members the plan removes, each with whether that member is healthy."""
         return {effect.host: effect.healthy for effect in self.plan.effects if isinstance(effect, RemovesMember)}
@@ -78,6 +85,7 @@ class Prospect:
             Impact.CONFIGURES_MEMBER: self.plan.hosts_with(Restarts(etcd.UNIT)),
             Impact.REMOVES_MEMBER: self.removed or any(wiped),
             Impact.DRAINS_NODE: self.drains.nodes,
+            Impact.REBOOTS_HOST: self.rebooted,
         }
         return Impact(sum(impact.value for impact, applies in impacts.items() if applies))
 
@@ -184,6 +192,20 @@ def drains_possible(prospect: Prospect) -> None:
     check(run.cluster, run.connections, prospect.drains, run.emit)
 
 
+def writes_admitted(prospect: Prospect) -> None:
+    """The API admits writes, without which no evicted pod is replaced. Finishing a run may be what repairs that."""
+    run = prospect.run
+    if run.mode != Mode.PLAN and not run.unfinished:
+        require_writes(run.cluster, run.connections)
+
+
+def daemons_startable(prospect: Prospect) -> None:
+    """The daemons of a host that reboots could start again."""
+    require_startable(
+        prospect.run.cluster, prospect.run.connections_to(map(prospect.run.cluster.host, prospect.rebooted))
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class Precondition:
     """A check for every plan that has one of the impacts, except those of the `exempt` operations."""
@@ -212,6 +234,8 @@ PRECONDITIONS = (
     Precondition(quorum_of_healthy, Impact.STOPS_MEMBER, exempt=_REPLACE_DATA | _GATED),
     Precondition(quorum_after_removal, Impact.REMOVES_MEMBER),
     Precondition(drains_possible, Impact.DRAINS_NODE),
+    Precondition(writes_admitted, Impact.DRAINS_NODE, exempt=frozenset(Kind) - ROLLOUTS),
+    Precondition(daemons_startable, Impact.REBOOTS_HOST),
 )
 
 

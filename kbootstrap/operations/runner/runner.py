@@ -266,5 +266,6 @@ def _after_changes(*, is_resumable: bool) -> Iterator[None]:
             if error.code == PreflightFailed.code:
                 error.code = CheckFailed.code
             if not advised_commands(error.hint):
-                error.hint = f"{error.hint or 'fix the cause'}; " + Advice("{} continues the operation", "resume")
+                cause = error.hint or "fix the cause, which `kbootstrap status` may name"
+                error.hint = f"{cause}; " + Advice("{} continues the operation", "resume")
         raise

@@ -18,7 +18,7 @@ ROUND_TRIP_SECONDS = 0.01
 class FactBatch(str):
     """Stands for the script that reads groups of facts; its text is the boundary between their outputs."""
 
-    def __new__(cls, groups, boundary, _scale=1.0):
+    def __new__(cls, groups, boundary, *_):
         batch = super().__new__(cls, boundary)
         batch.groups = groups
         return batch

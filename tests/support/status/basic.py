@@ -15,7 +15,12 @@ from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.maintenance import MaintenanceFile, MaintenanceRecord
 from kbootstrap.facts.installed.renewal import LastRenewal, TimerError
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
+from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest
+from kbootstrap.facts.kubernetes.leases import LeaseAge, LeaseAges, Leases
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Lease, NodeState
+from kbootstrap.facts.kubernetes.pending import StuckPods
+from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
+from kbootstrap.facts.kubernetes.reconciling import IncompleteDeployments
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
 from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.facts.system.disks import DiskSpace
@@ -23,7 +28,7 @@ from kbootstrap.facts.system.identity import Identity, Interface
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import UnitState, UnitStatus
 from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.status.status import Status, build_status, status_facts
+from kbootstrap.health.status.status import LEASE_NAMES, Status, build_status, status_facts
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.model.cluster import Host
 from kbootstrap.pki import paths
@@ -35,6 +40,7 @@ CLUSTER = cluster()
 NOW = datetime(2026, 11, 21, 4, 0, tzinfo=UTC)
 CA = create_ca("kubernetes-ca", "demo", NOW, 3650)
 RUNNING = UnitStatus(True, "active", "running", "enabled", False, "", "")
+STOPPED = replace(RUNNING, active="inactive", sub="dead")
 MEMBERS = {"cp1": 11, "cp2": 12, "cp3": 13}
 STARTED = (
     '{"run": "r1", "at": "2026-11-21T03:46:41+00:00", "who": "root@vm", "command": "up", "outcome": "started",'
@@ -112,6 +118,16 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return member(host.name)
         case EtcdMembers():
             return tuple(ListedMember(number, name, (), (), learner=False) for number, name in enumerate(MEMBERS))
+        case DryRunRequest():
+            return Admission()
+        case LeaseAges():
+            return leases()
+        case SecretsError():
+            return ""
+        case KubeletAccess():
+            return dict.fromkeys(fact.nodes, "")
+        case StuckPods() | IncompleteDeployments():
+            return ()
         case ApiState():
             return view()
         case ProxyUpstreams():
@@ -138,5 +154,19 @@ def everywhere(kind: type[Fact[Any]], value: object) -> dict[str, dict[Fact[Any]
     }
 
 
+def without_api(changed=None, stopped=()):
+    """Add to the changed facts that no apiserver is ready, and that etcd is stopped on some hosts."""
+    refused = everywhere(Health, HealthResult(0, 0.0, "Connection refused"))
+    for name in stopped:
+        refused[name] |= {fact_of(name, EtcdStatus): None, UnitState("etcd.service"): STOPPED}
+    return {name: facts | dict((changed or {}).get(name, {})) for name, facts in refused.items()}
+
+
 def fact_of(name: str, kind: type[Fact[Any]]) -> Fact[Any]:
     return next(fact for fact in status_facts(CLUSTER, CLUSTER.host(name)) if isinstance(fact, kind))
+
+
+def leases(**ages):
+    """Fresh leases, except for those with these ages."""
+    leaders = {name: LeaseAge(ages.get(name.replace("-", "_"), 2), 12) for name in LEASE_NAMES.values()}
+    return Leases(leaders, {name: LeaseAge(ages.get(name, 5), 40) for name in (host.name for host in CLUSTER.hosts)})

@@ -7,7 +7,7 @@ from kbootstrap.components.daemons import daemons
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
-from kbootstrap.facts.installed.etcd import EtcdHash, EtcdStatus
+from kbootstrap.facts.installed.etcd import EtcdStatus, SlowSyncs
 from kbootstrap.facts.installed.kms import KmsFailures
 from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.kubernetes.nodes import ApiState
@@ -18,7 +18,9 @@ from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.hangs import Hangs, HungUnits
 from kbootstrap.facts.system.restarts import RecentRestarts, Restarts
-from kbootstrap.facts.system.sysctls import SysctlValue
+from kbootstrap.facts.system.startable import MissingAtStart, MissingMounts
+from kbootstrap.facts.system.swap import SwapAtBoot
+from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.status.status import all_facts, build_full_status
@@ -34,7 +36,7 @@ CRASHED = replace(RUNNING, active="activating", sub="auto-restart")
 
 def good(host, fact):
     match fact:
-        case RecentRestarts() | DriftedFiles() | VersionsInUse() | KmsFailures():
+        case RecentRestarts() | DriftedFiles() | VersionsInUse() | KmsFailures() | MissingAtStart() | MissingMounts():
             return {}
         case HungUnits():
             return Hangs()
@@ -44,12 +46,10 @@ def good(host, fact):
             return "1"
         case Flannel():
             return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
-        case DetachedPods() | MissingObjects():
+        case DetachedPods() | MissingObjects() | SlowSyncs() | SwapAtBoot() | SysctlSettings():
             return ()
         case ClusterDns():
             return (DnsResponse("host", "10.96.0.10", None, 0), DnsResponse("host", "10.244.0.2", "cp1", 0))
-        case EtcdHash():
-            return None
         case VrrpStates():
             return VrrpStatus({"api": "BACKUP"}, ())
         case ApiState():

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.checks.catalogue import CHECKS, KUBECTL, RAFT_ENTRIES_BEHIND, CheckContext
+from kbootstrap.checks.catalogue import CHECKS, KUBECTL, CheckContext
 from kbootstrap.checks.check import Check
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.reference.thresholds import ETCD_RAFT_LAG
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.golden.tools import needs
 from tests.support.local_host import api_says, shell
@@ -87,13 +88,13 @@ def test_members_in_sync(binaries: Path) -> None:
 
 
 def test_a_small_lag_is_tolerated(binaries: Path) -> None:
-    assert run_sync_check(binaries, lagging(RAFT_ENTRIES_BEHIND)) == (True, "")
+    assert run_sync_check(binaries, lagging(ETCD_RAFT_LAG)) == (True, "")
 
 
 @pytest.mark.parametrize(
     ("status", "output"),
     [
-        (lagging(RAFT_ENTRIES_BEHIND + 1), "3 of 3 members, 0 learners, 1001 raft entries apart"),
+        (lagging(ETCD_RAFT_LAG + 1), "3 of 3 members, 0 learners, 1001 raft entries apart"),
         (WITH_A_LEARNER, "4 of 3 members, 1 learners, 0 raft entries apart"),
         (WITH_A_LEARNER.split("\n", 1)[1], "3 of 3 members, 1 learners, 0 raft entries apart"),
         (ONE_UNREACHABLE, "2 of 3 members, 0 learners, 4 raft entries apart"),

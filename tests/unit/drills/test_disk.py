@@ -43,7 +43,7 @@ def test_the_drill_recognizes_how_status_reports_the_full_disk_of_its_target(
     monkeypatch: pytest.MonkeyPatch, full: str, detected: bool
 ) -> None:
     reported = status({full: {fact_of(full, DiskSpace): replace(FREE_SPACE, mount="/var/lib/etcd", free_bytes=0)}})
-    monkeypatch.setattr(steady, "read_basic_status", lambda *_: reported)
+    monkeypatch.setattr(steady, "read_basic_status", lambda *_, **__: reported)
     ctx = Stage().ctx
     ctx.targets = ("cp2",)
     (condition,) = disk.FULL.conditions(ctx.cluster)

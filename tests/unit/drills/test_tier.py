@@ -284,7 +284,7 @@ def test_a_vip_that_is_about_to_move_is_not_steady(
     seen = status(cluster)
     seen.vip_holders, seen.unused_apiservers = tuple(holders), ()  # type: ignore[misc]
 
-    def read(*_: object, at_once: int) -> Status:
+    def read(*_: object, **__: object) -> Status:
         return seen
 
     monkeypatch.setattr("kbootstrap.drills.run.steady.read_basic_status", read)

@@ -8,6 +8,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.kubernetes.api import parse_responses, request_script
+from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.releases import StatusReleases
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from tests.support.probes.server import Reaction, Request, answer, serving
@@ -67,9 +68,10 @@ def test_status_lists_releases_only_after_a_quick_response(tmp_path, reaction, r
     with serving(tmp_path, lambda _: reaction, plain=True) as server:
         config = tmp_path / "admin.conf"
         config.write_text(KUBECONFIG.format(server=f"http://127.0.0.1:{server.target.port}", certificate="", key=""))
-        script = StatusReleases().command.replace("/etc/kubernetes/admin.conf", str(config))
+        facts = [StatusReleases(), LeaseAges()]
+        script = StatusReleases.script(facts).replace("/etc/kubernetes/admin.conf", str(config))
         done = subprocess.run(["sh"], input=script.encode(), check=False, capture_output=True)
-    assert StatusReleases().value(done.stdout) == releases
+    assert StatusReleases.parse(facts, done.stdout)[StatusReleases()] == releases
     assert any("secrets" in request.path for request in server.requests) == (releases is not None)
 
 

@@ -72,7 +72,9 @@ ro /var/lib/etcd
 
 def test_space_is_that_of_the_containing_file_system() -> None:
     seen = DiskSpace.parse((OPT, ETCD), DF)
-    assert seen[OPT] == FileSystem("/", 270553174016, 48509882368, 15890905, read_only=False, occupied=False)
+    assert seen[OPT] == FileSystem(
+        "/", 270553174016, 48509882368, 15890905, read_only=False, occupied=False, inodes=16777216
+    )
     assert seen[ETCD] == FileSystem("/var/lib/etcd", 5055303680, 5055131648, None, read_only=True, occupied=True)
 
 

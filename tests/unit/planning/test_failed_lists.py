@@ -12,6 +12,7 @@ from kbootstrap.facts.kubernetes.objects import Ingresses
 from kbootstrap.facts.kubernetes.releases import RELEASES, ApiVersions
 from kbootstrap.health.status.foreign import NetworkDaemonSets
 from kbootstrap.operations.runner.converge import warn_of_failed_lists
+from tests.support.status.basic import NOW
 
 LISTS = (LastAppliedRecords, ClusterNodes, SavedNodes, NodePorts, Ingresses, ApiVersions, NetworkDaemonSets)
 
@@ -25,8 +26,8 @@ def warnings(*hosts):
 @pytest.mark.parametrize("fact", [RELEASES, *(kind() for kind in LISTS)], ids=lambda fact: type(fact).__name__)
 def test_a_failed_list_is_not_an_empty_one(fact):
     for output in (b"", b'{"kind":"Status","code":429}\n', b'{"kind":"List","items":[{"meta'):
-        assert fact.value(output) is None
-    empty = fact.value(b'{"kind":"List","items":null}\n')
+        assert fact.value(output, NOW) is None
+    empty = fact.value(b'{"kind":"List","items":null}\n', NOW)
     assert empty is not None
     assert len(empty) == 0
 

@@ -120,7 +120,7 @@ def _two_clusters(etcd: TwoMembers) -> None:
 
 
 def _lagging(etcd: TwoMembers) -> None:
-    etcd.second["header"]["revision"] += 10_000
+    etcd.second["raftIndex"] += 10_000
 
 
 def _old_version(etcd: TwoMembers) -> None:

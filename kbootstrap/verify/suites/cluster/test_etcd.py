@@ -6,6 +6,7 @@ import pytest
 
 from kbootstrap.components.control_plane.etcd import peer_url
 from kbootstrap.facts.installed.etcd import MemberStatus
+from kbootstrap.health.rules.etcd import is_near_quota, lagging_members
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import divergent_hosts
@@ -13,13 +14,6 @@ from kbootstrap.verify.support.etcd import EtcdCluster, query_members
 from kbootstrap.verify.support.fanout import HostGroup
 
 Statuses = Mapping[str, MemberStatus]
-
-MAX_REVISION_LAG = 200
-"""The allowed revision difference. Members are queried in turn, so a few writes may happen in between; a lagging member
-is thousands behind."""
-
-MAX_QUOTA_USAGE = 0.8
-"""The maximum fraction of the quota in use; etcd rejects all writes at 1."""
 
 
 @pytest.fixture(scope="module")
@@ -75,9 +69,7 @@ def test_one_cluster(statuses: Statuses) -> None:
 
 def test_one_history(statuses: Statuses) -> None:
     """All members are at the same revision, within a few writes."""
-    revisions = [status.revision for status in statuses.values()]
-    lag = max(revisions) - min(revisions)
-    assert lag <= MAX_REVISION_LAG, "a member lags behind (revisions)"
+    assert lagging_members(statuses) == {}, "these members lag behind (entries)"
 
 
 def test_one_version(statuses: Statuses) -> None:
@@ -88,14 +80,11 @@ def test_one_version(statuses: Statuses) -> None:
 
 def test_alarms(statuses: Statuses) -> None:
     """No alarm is raised."""
-    alarms = {
-        name: status.alarms for name, status in statuses.items() if any("alarm" in text for text in status.alarms)
-    }
+    alarms = {name: status.alarms for name, status in statuses.items() if status.active_alarms}
     assert alarms == {}, "NOSPACE: etcd is read-only until `kbootstrap etcd defrag --compact`; CORRUPT: members differ"
 
 
 def test_space(statuses: Statuses, cluster: Cluster) -> None:
     """The databases are well below their quota."""
-    limit = round(cluster.settings.etcd.quota_bytes * MAX_QUOTA_USAGE)
-    largest = max(status.db_bytes for status in statuses.values())
-    assert largest <= limit, "database size (bytes); etcd rejects all writes at its quota"
+    large = {name: status.db_bytes for name, status in statuses.items() if is_near_quota(status, cluster.settings)}
+    assert large == {}, "database size (bytes); etcd rejects all writes at its quota"

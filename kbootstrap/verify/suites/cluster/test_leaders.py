@@ -4,6 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
+from kbootstrap.facts.kubernetes.leases import lease_age
+from kbootstrap.facts.kubernetes.nodes import LEADER_LEASES
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support import waiting
@@ -38,8 +40,6 @@ def test_leader(api: Kube, hosts: HostGroup, cluster: Cluster, daemon: str) -> N
     poll_until_empty(candidates, waiting.ELECTION_SECONDS * hosts.scale, PAUSE)
     if all_reachable():
         assert len(leading) == 1, f"leaders: {', '.join(leading) or 'none'}"
-    lease = api.get(f"/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/{daemon}")["spec"]
-    age = (datetime.now(UTC) - datetime.fromisoformat(lease["renewTime"])).total_seconds()
-    allowed = lease["leaseDurationSeconds"] + cluster.settings.host.max_clock_skew_seconds
+    age = lease_age(api.get(f"{LEADER_LEASES}/{daemon}"), datetime.now(UTC))
     where = ", ".join(leading) or "the control-plane hosts"
-    assert age <= allowed, f"the leader has not renewed its lease (seconds); on {where}: journalctl -u {daemon}"
+    assert not age.is_stale, f"the leader has not renewed its lease; on {where}: journalctl -u {daemon}"

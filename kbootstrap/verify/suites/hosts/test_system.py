@@ -7,11 +7,10 @@ from kbootstrap.distros.catalogue import PRINT_IDS, distro_with
 from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.reference.thresholds import CONNTRACK_SHARE
 from kbootstrap.verify.layout import Sysctl
 
 CONNTRACK = "/proc/sys/net/netfilter/nf_conntrack_"
-MAX_CONNTRACK_USAGE = 0.8
-"""The maximum usage of the conntrack table. When it is full, the kernel drops new connections."""
 
 
 @pytest.fixture(scope="session")
@@ -50,7 +49,7 @@ def test_tracked_connections(host: Remote) -> None:
         pytest.skip("the host does not track connections")
     count, maximum = map(int, values)
     hint = f"{count} of {maximum}: raise the limit with `host: {{sysctls: {{net.netfilter.nf_conntrack_max: …}}}}`"
-    assert count < MAX_CONNTRACK_USAGE * maximum, hint
+    assert count < CONNTRACK_SHARE * maximum, hint
 
 
 def test_swap(host: Remote, subject: Host, cluster: Cluster) -> None:

@@ -96,7 +96,8 @@ class Meeting:
                 if has_option(other, "--dry-run") and not is_sequel:
                     self._run_advised(self.sim.copy(), other, "--dry-run")
             outcome = self._run_advised(self.sim, first)
-            if first.startswith(self.cell.command):  # what the operator wanted, with more options
+            is_rollback = self.cell.command == "resume --rollback" and first.startswith("restore --undo")
+            if first.startswith(self.cell.command) or is_rollback:  # what the operator wanted, with more options
                 self.requested.append(self.cell.command)
 
     def _is_reset(self):

@@ -204,7 +204,7 @@ class Apiserver:
             items = self.list(resource, namespace, query.get("labelSelector", ""), query.get("fieldSelector", ""))
             version, kind, _ = RESOURCES[resource]
             return {"kind": f"{kind}List", "apiVersion": version, "metadata": {}, "items": items}
-        if method == "POST" and self.find(resource, namespace, name := body["metadata"]["name"]):
+        if method == "POST" and self.find(resource, namespace, name := body["metadata"].get("name", "generated")):
             raise ApiError(409, "AlreadyExists", resource, name)
         old = (self.find if method == "POST" or "fieldManager" in query else self.get)(resource, namespace, name)
         if method == "GET" or "dryRun" in query:

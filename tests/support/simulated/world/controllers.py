@@ -198,6 +198,8 @@ def _deploy(api, deployment, kubelets, can_schedule):
         node = placed[pod] = former or min(usable, key=[*placed.values()].count, default=None)
         ready += (works := bool(node) and (namespace == "kube-system" or not kubelets[node].breaks_pods))
         status = {"phase": "Running" if node else "Pending", **_conditions(works)}
+        if can_schedule:
+            status["conditions"].append({"type": "PodScheduled", "status": str(bool(node))})
         if node != former:
             status["containerStatuses"] = [{"state": {"running": {"startedAt": timestamp(api.host.now)}}}]
         api.patch("pods", namespace, pod, {"metadata": metadata, "spec": {"nodeName": node}, "status": status})

@@ -12,7 +12,7 @@ from kbootstrap.facts.system.sysctls import SYSCTL_FILE, proc_path
 from tests.support.simulated.shell.files import archive
 from tests.support.simulated.shell.interpreter import Shell
 from tests.support.simulated.shell.programs import joined
-from tests.support.simulated.world import network
+from tests.support.simulated.world import network, systemd
 from tests.support.simulated.world.apiserver import is_ready, providers
 from tests.support.simulated.world.trust import kubeconfig
 
@@ -83,13 +83,25 @@ def _kms(host, fact):
     return joined(f"{NOT_LISTENING} {socket}" for socket in sockets if not host.disk.find(socket))
 
 
+def _missing_programs(host, fact):
+    programs = ((unit, line.split()[0]) for unit in fact.units for line in systemd.setting(host, unit, "ExecStart"))
+    return joined(
+        f"{unit} {program}" for unit, program in programs if program.startswith("/opt/") and not host.disk.find(program)
+    )
+
+
 _MODELS = {
     "CertificateFiles": _certificates,
     "ClusterDns": _dns,
     "Datagrams": lambda _, fact: " ".join(map(str, ("heard", *fact.peers))),
     "DnsQueries": lambda _, fact: f"host {fact.service} 0\n",
     "Flannel": _flannel,
+    "FullSizeDns": _dns,
+    "KubeletAccess": lambda _, fact: joined(f"result 200 /api/v1/nodes/{node}/proxy/" for node in fact.nodes),
+    "LastLogLine": lambda *_: "",
+    "MissingMounts": lambda *_: "",
     "KmsFailures": _kms,
+    "MissingAtStart": _missing_programs,
     "Neighbour": lambda *_: "",
     "NewestServiceDns": lambda *_: "",
     "PeerPorts": lambda host, fact: joined(

@@ -23,7 +23,7 @@ def _drop_ins(host, unit):
     return {name: f"{place}/{name}" for place in places for name in host.disk.names(place)}.values()
 
 
-def _setting(host, unit, key):
+def setting(host, unit, key):
     values = []
     for path in filter(None, (_file(host, unit), *_drop_ins(host, unit))):
         for value in re.findall(rf"^{key}=(.*)", host.disk.text(path).replace("\\\n", ""), re.MULTILINE):
@@ -33,9 +33,9 @@ def _setting(host, unit, key):
 
 def run_commands(host, unit, key):
     """Run the commands of a setting such as ExecStart. Raises OSError if one fails."""
-    for line in _setting(host, unit, key):
+    for line in setting(host, unit, key):
         shell = Shell(host)
-        for file in _setting(host, unit, "EnvironmentFile"):
+        for file in setting(host, unit, "EnvironmentFile"):
             shell.variables.update(re.findall(r"^(\w+)=(.*)", host.disk.text(file.lstrip("-")), re.MULTILINE))
         shell.variables["UNIT"] = unit
         with suppress(Blocked):
@@ -49,10 +49,10 @@ def start(host, unit):
     if host.units.get(unit) == "":
         return
     if any(
-        bool(host.disk.find(path.lstrip("!"))) == (path[0] == "!") for path in _setting(host, unit, "AssertPathExists")
+        bool(host.disk.find(path.lstrip("!"))) == (path[0] == "!") for path in setting(host, unit, "AssertPathExists")
     ):
         raise OSError(f"Assertion failed on job for {unit}.")
-    for directory in _setting(host, unit, "RuntimeDirectory"):
+    for directory in setting(host, unit, "RuntimeDirectory"):
         host.disk.make_directories(f"/run/{directory}")
     host.units[unit], host.world.is_settled = "", False
     try:
@@ -60,7 +60,7 @@ def start(host, unit):
             run_commands(host, unit, key)
     except OSError as error:
         crash(host, unit, str(error))
-    if _setting(host, unit, "Type") == ["oneshot"] and not _setting(host, unit, "RemainAfterExit"):
+    if setting(host, unit, "Type") == ["oneshot"] and not setting(host, unit, "RemainAfterExit"):
         del host.units[unit]
 
 
@@ -72,8 +72,8 @@ def crash(host, unit, error):
 def stop(host, unit):
     if host.units.pop(unit, None) is not None:
         host.end(unit)
-        if not _setting(host, unit, "RuntimeDirectoryPreserve"):
-            for directory in _setting(host, unit, "RuntimeDirectory"):
+        if not setting(host, unit, "RuntimeDirectoryPreserve"):
+            for directory in setting(host, unit, "RuntimeDirectory"):
                 host.disk.remove(f"/run/{directory}")
 
 
@@ -95,12 +95,12 @@ def _property(host, unit, name):
         case "MainPID":
             return next((pid for pid, process in host.processes.items() if process.unit == unit), 0)
         case "ExecStart":
-            return "".join(f"{{ path={line.split()[0]} ; argv[]={line} ; }}" for line in _setting(host, unit, name))
+            return "".join(f"{{ path={line.split()[0]} ; argv[]={line} ; }}" for line in setting(host, unit, name))
         case "FragmentPath":
             return _file(host, unit)
         case "DropInPaths":
             return " ".join(_drop_ins(host, unit))
-    return 0 if name.endswith("Monotonic") else " ".join(_setting(host, unit, name))
+    return 0 if name.endswith("Monotonic") else " ".join(setting(host, unit, name))
 
 
 def _change(host, verb, found, unit):

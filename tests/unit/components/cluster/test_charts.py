@@ -26,6 +26,7 @@ from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Step
 from tests.support.local_host import shell
+from tests.support.status.basic import NOW
 
 KEY = ReleaseKey("shop", "web")
 CHART = Archive("shop", "1.2.3", b"archive", {"shop/Chart.yaml": b"", "shop/values.yaml": b"a: 1"})
@@ -163,6 +164,6 @@ def test_releases_are_read_from_the_cluster() -> None:
     labels = {"name": "web", "owner": "helm", "status": "deployed", CHART_LABEL: "web", CONTENT_LABEL: "abc.3"}
     metadata = {"name": "sh.helm.release.v1.web.v3", "namespace": "shop", "labels": labels}
     answer = {"kind": "PartialObjectMetadataList", "items": [{"metadata": metadata}]}
-    assert HelmReleases().value(json.dumps(answer).encode()) == (Revision(KEY, 3, "deployed", "web", "abc.3"),)
-    assert HelmReleases().value(b"") is None
+    assert HelmReleases().value(json.dumps(answer).encode(), NOW) == (Revision(KEY, 3, "deployed", "web", "abc.3"),)
+    assert HelmReleases().value(b"", NOW) is None
     assert Revision(KEY, 3, "deployed").secret == metadata["name"]

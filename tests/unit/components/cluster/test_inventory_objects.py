@@ -19,6 +19,7 @@ from kbootstrap.components.cluster.manifests import with_ownership
 from kbootstrap.facts.fact import Facts
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
+from tests.support.status.basic import NOW
 
 
 def made(kind: str, name: str, api: str = "v1", **more: object) -> Object:
@@ -142,9 +143,9 @@ def test_secrets_are_not_shown() -> None:
 def test_applied_objects_are_recorded_in_the_cluster() -> None:
     secret = LastApplied("shop", (SHOP, SECRET)).secret()
     answer = json.dumps({"kind": "SecretList", "apiVersion": "v1", "items": [secret]}).encode()
-    assert LastAppliedRecords().value(answer) == memory(SHOP, SECRET)
+    assert LastAppliedRecords().value(answer, NOW) == memory(SHOP, SECRET)
     damaged = json.dumps({"kind": "SecretList", "items": [{**secret, "data": {"objects": "x"}}]}).encode()
-    assert [one.objects for one in LastAppliedRecords().value(damaged).values()] == [()]
+    assert [one.objects for one in LastAppliedRecords().value(damaged, NOW).values()] == [()]
 
 
 def test_custom_kinds_are_queried_by_name() -> None:

@@ -22,6 +22,7 @@ from kbootstrap.steps.step import Change, Step
 from kbootstrap.steps.unit import Unit
 from tests.support.golden.contexts import TOPOLOGIES, ctx
 from tests.support.local_host import shell, standalone
+from tests.support.status.basic import NOW
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]
@@ -206,11 +207,11 @@ def test_labels_and_taints_are_read() -> None:
         b'{"metadata":{"name":"w1","labels":{"a":"b","r":""}},"spec":{"taints":[{"effect":"NoSchedule","key":"k"}]}},'
         b'{"metadata":{"name":"w2","annotations":{"x":"y"}},"spec":{}}]}\n'
     )
-    assert ClusterNodes().value(output) == {
+    assert ClusterNodes().value(output, NOW) == {
         "w1": NodeMetadata({"a": "b", "r": ""}, frozenset({Taint("k", "", "NoSchedule")})),
         "w2": NodeMetadata({}, frozenset(), {"x": "y"}),
     }
-    assert ClusterNodes().value(b'{"kind":"NodeList","items":null}\n') == {}
+    assert ClusterNodes().value(b'{"kind":"NodeList","items":null}\n', NOW) == {}
 
 
 def test_a_node_cordoned_by_kbootstrap_is_uncordoned(tmp_path: Path) -> None:

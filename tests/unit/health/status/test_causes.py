@@ -5,19 +5,16 @@ from dataclasses import replace
 import pytest
 
 from kbootstrap.facts.installed.certificates import CertificateFiles
-from kbootstrap.facts.installed.etcd import EtcdStatus
-from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.renewal import TimerError
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.health.rules.diagnosis import diagnose, etcd_problems
 from tests.support.preflight_facts import FREE_SPACE
-from tests.support.status.basic import CLUSTER, certificate, everywhere, problems, status
+from tests.support.status.basic import CLUSTER, MEMBERS, certificate, everywhere, problems, status, without_api
 
 
 def outage(kind, value, **how):
     """The status without etcd and the API, with one more fact changed on all hosts."""
-    parts = (everywhere(EtcdStatus, None), everywhere(Health, HealthResult(0, 2.0, "refused")), everywhere(kind, value))
-    return status({name: {k: v for part in parts for k, v in part[name].items()} for name in parts[0]}, **how)
+    return status(without_api(everywhere(kind, value), stopped=MEMBERS), **how)
 
 
 @pytest.mark.parametrize("find", [diagnose, etcd_problems])

@@ -9,6 +9,7 @@ from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.components.control_plane.etcd import peer_url
 from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
+from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.rules.weak_points import weak_points
@@ -20,7 +21,12 @@ from tests.support.status.foreign import CLUSTER, status
 
 LISTED = tuple(ListedMember(MEMBERS[one.name], one.name, (peer_url(one),), (), False) for one in CLUSTER.etcd_members)
 EMPTY = {EtcdStatus: member("cp1", leader=11, revision=200, raft_index=210), EtcdMembers: LISTED[:1]}
-DOWN = {EtcdStatus: None, EtcdMembers: (), DaemonProcess("etcd"): replace(RUNNING, active="inactive")}
+NO_API = {Health: HealthResult(500, 0.1)}
+DOWN = {
+    EtcdStatus: None,
+    EtcdMembers: (),
+    DaemonProcess("etcd"): replace(RUNNING, active="inactive"),
+}
 RESTORED = BUMP_REVISION + 900
 
 
@@ -64,17 +70,23 @@ def test_no_data_is_lost(evidence, revision):
     assert problems(evidence, cp2={EtcdStatus: member("cp2", revision=revision)}) == []
 
 
-@pytest.mark.parametrize("cp1", [EMPTY, DOWN, {EtcdStatus: None}])
+@pytest.mark.parametrize("cp1", [EMPTY, DOWN])
 def test_one_member_rejoins_while_the_others_have_a_quorum(cp1):
     [problem] = problems({}, cp1=cp1)
     assert (problem.where, problem.commands) == ("cp1", ())
     assert "kubeadm join phase etcd-join --control-plane --node-name=cp1" in problem.hint
 
 
+def test_a_member_that_is_only_late_is_not_told_to_rejoin():
+    [problem] = problems({}, cp1={EtcdStatus: None})
+    assert (problem.where, problem.code) == ("cp1", "state-unknown")
+    assert "kubeadm" not in problem.hint
+
+
 @pytest.mark.parametrize("cp1", [EMPTY, DOWN])
 def test_a_survivor_is_recovered_even_if_it_lags_behind_a_backup(cp1):
     survivor = {EtcdStatus: member("cp3", leader=0), EtcdMembers: ()}
-    found = problems(backups((660, "0")), cp1=cp1, cp2=DOWN, cp3=survivor)
+    found = problems(backups((660, "0")) | NO_API, cp1=cp1, cp2=DOWN, cp3=survivor)
     assert found[0].commands == (("recover",),)
     assert not any("kubeadm reset" in one.hint for one in found)
 
@@ -88,7 +100,7 @@ def test_members_that_were_restored_alone_are_separate_clusters():
 
 
 def test_without_a_running_member_it_is_unknown_whether_data_is_left():
-    assert problems(DOWN)[0].commands == (("recover",), ("restore",))
+    assert problems(DOWN | NO_API)[0].commands == (("recover",), ("restore",))
 
 
 def test_without_a_backup_stopped_members_may_have_the_only_copy():
@@ -96,8 +108,10 @@ def test_without_a_backup_stopped_members_may_have_the_only_copy():
 
 
 def test_lost_hosts():
-    found = problems({EtcdStatus: member("cp1", leader=0)}, unreachable=("cp2", "cp3"))
-    assert {one.commands for one in found} == {(("recover", "--without", "cp2", "--without", "cp3"),)}
+    found = problems({EtcdStatus: member("cp1", leader=0)} | NO_API, unreachable=("cp2", "cp3"))
+    assert {problem.commands for problem in found if problem.commands} == {
+        (("recover", "--without", "cp2", "--without", "cp3"),)
+    }
 
 
 def test_an_unfinished_restore_is_resumed():

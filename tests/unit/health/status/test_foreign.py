@@ -96,7 +96,11 @@ def test_too_few_members(count, expected):
     [
         ({DaemonProcess: NO_UNIT}, "kube-scheduler", "/etc/kubernetes/manifests"),
         ({UnitState: NO_UNIT}, "kubelet", "systemctl start kubelet"),
-        ({EtcdStatus: None}, "nothing can be written", "kbootstrap recover --without cp3"),
+        (
+            {EtcdStatus: None, DaemonProcess: NO_UNIT, Health: HealthResult(0, 0)},
+            "nothing can be written",
+            "kbootstrap recover --without cp3",
+        ),
         ({EtcdStatus: member("cp1", alarms=("alarm:NOSPACE",))}, "NOSPACE", "etcd defrag --compact"),
         ({Health: HealthResult(0, 0)}, "API endpoint", "load balancer"),
         ({CertificateFiles: certificate("admin.conf", days=-1)}, "has expired", "kubeadm certs renew all"),

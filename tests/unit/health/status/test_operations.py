@@ -16,7 +16,7 @@ from kbootstrap.health.status.status import build_full_status
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.records.admission import admit
 from kbootstrap.records.request import Kind, request_of
-from tests.support.status.basic import CLUSTER, NOW, RUNNING, member, problems
+from tests.support.status.basic import CLUSTER, NOW, RUNNING, member, problems, without_api
 from tests.support.status.operations import MIXED, recorded
 from tests.support.status.runtime import crashing, fact, seen
 
@@ -64,7 +64,7 @@ def test_the_whole_command_comes_first():
         ("recover --without cp3", "cp3", {}, "resume"),
         ("", "", ALL_BARE, "up"),
         ("", "cp2 cp3", ALL_BARE, "up"),
-        ("", "", BARE, "restore"),
+        ("", "", without_api(BARE), "restore"),
         ("", "", MIXED, "upgrade --to 1.37.1"),
         ("", "", {"cp2": NO_ETCD, "cp3": NO_ETCD}, "up"),
         ("", "cp3", {"cp2": NO_ETCD}, "up --limit !cp3"),

@@ -29,6 +29,7 @@ def simulate(monkeypatch, readings):
     monkeypatch.setattr(
         ready, "gather_facts_over", lambda *_: GatheredFacts(seen(readings[min(len(slept), len(readings) - 1)]), {})
     )
+    monkeypatch.setattr(ready, "follow_up", lambda _cluster, _connections, gathered, _then: gathered)
     return slept
 
 

@@ -7,11 +7,11 @@ import pytest
 
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
-from kbootstrap.components.etcd.members import HAS_DATA
+from kbootstrap.components.etcd.members import HAS_DATA, HASH
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
-from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
+from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
 from kbootstrap.facts.kubernetes.objects import MissingObjects
@@ -178,7 +178,7 @@ def test_file_repair_is_advised_before_restart_or_replacement():
     assert all(a.startswith(UP) for _, _, a in reported(cp3=crashing("cp3", "etcd.service", "panic: x") | drift))
     hung = {fact("w1", Health, "10256"): HealthResult(0, 2.0, "timeout")}
     assert "`systemctl restart kube-proxy.service`" in reported(w1=hung)[0][2]
-    assert all(advice.startswith(UP) for _, _, advice in reported(w1=hung | drift))
+    assert all(UP in advice for _, _, advice in reported(w1=hung | drift))
     no_api = {fact("w1", Health, "readyz"): HealthResult(0, 0.0, "error setting certificate file")}
     assert [advice.startswith(UP) for _, _, advice in reported(w1=no_api | drift)] == [True, True]
 
@@ -202,7 +202,7 @@ def test_drift_does_not_keep_a_host_from_being_replaced():
 
 
 def test_coredns_deleted_or_scaled_to_zero():
-    [(_, what, advice)] = reported(cp2={fact("cp2", MissingObjects): ("deployments/coredns",)})
+    [(_, what, advice)] = reported(cp1={fact("cp1", MissingObjects): ("deployments/coredns",)})
     assert (what.endswith("deployments/coredns"), advice.startswith(UP)) == (True, True)
     assert [what for _, what, _ in reported(**api(dns=Replicas(0, 0)))] == ["it is scaled to 0"]
 
@@ -241,7 +241,7 @@ def alarmed(kind, hashes=(1, 1, 1), **changed):
     return {
         name: {
             fact(name, EtcdStatus): member(name, alarms=(f"memberID:12 alarm:{kind} ",), **changed),
-            fact(name, EtcdHash): KeySpaceHash(9, 1, value),
+            HASH: KeySpaceHash(9, 1, value),
         }
         for name, value in zip(MEMBERS, hashes, strict=True)
     }

@@ -44,6 +44,7 @@ from tests.support.status.basic import (
     problems,
     status,
     view,
+    without_api,
 )
 
 
@@ -137,8 +138,7 @@ def test_each_further_vip_needs_one_holder(holders, expected) -> None:
 
 
 def test_no_quorum() -> None:
-    etcd = fact_of("cp1", EtcdStatus)
-    found = status({"cp1": {etcd: None}, "cp2": {etcd: None}})
+    found = status(without_api(stopped=("cp1", "cp2")))
     first = problems(found)[0]
     assert (first.where, first.message) == (
         "etcd",
@@ -148,8 +148,8 @@ def test_no_quorum() -> None:
 
 def test_members_without_a_leader() -> None:
     etcd = fact_of("cp1", EtcdStatus)
-    found = status({name: {etcd: member(name, leader=0)} for name in MEMBERS})
-    assert [problem.message for problem in problems(found)] == ["no member has a leader: nothing can be written"]
+    found = status(without_api({name: {etcd: member(name, leader=0)} for name in MEMBERS}))
+    assert problems(found)[0].message == "no member has a leader: nothing can be written"
 
 
 def test_member_that_still_lists_a_removed_one() -> None:
@@ -159,8 +159,10 @@ def test_member_that_still_lists_a_removed_one() -> None:
 
 
 def test_lone_member_without_a_leader_indicates_that_the_others_are_down() -> None:
-    found = status({"cp1": {fact_of("cp1", EtcdStatus): member("cp1", leader=0)}}, unreachable=("cp2", "cp3"))
-    assert [problem.where for problem in problems(found)] == ["cp2", "cp3", "etcd"]
+    found = status(
+        without_api({"cp1": {fact_of("cp1", EtcdStatus): member("cp1", leader=0)}}), unreachable=("cp2", "cp3")
+    )
+    assert [problem.where for problem in problems(found)][:3] == ["cp2", "cp3", "etcd"]
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ def planned_steps(topology: str, name: str, lost: str = "") -> list[str]:
     operation.needs(cluster)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(drain, "members", members)
+        patch.setattr(drain, "has_node", lambda _ctx: True)
         patch.setattr(drain, "read_members", lambda _cluster, connections: connections)
         patch.setattr(drain, "read_facts", lambda _host, facts: dict.fromkeys(facts, True))
         proposal = operation.propose(Run(cluster, hosts, operation.request, new_owner("node drain"), ignore))

@@ -18,7 +18,6 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import EtcdMembers
-from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.health.status.status import Status
 from kbootstrap.operations.restore import liveness
@@ -31,7 +30,7 @@ from tests.support.backup_files import manifest
 from tests.support.etcd_members import listed
 from tests.support.fakes import FakeConnection
 from tests.support.guards.stage import BOUNDARY, expect_facts
-from tests.support.status.basic import CLUSTER, NOW, fact_of, member, problems, status
+from tests.support.status.basic import CLUSTER, NOW, fact_of, member, problems, status, without_api
 
 LOST = ("cp2", "cp3")
 
@@ -92,8 +91,7 @@ def test_the_end_of_a_log() -> None:
 
 def alone(**changed: Any) -> Status:
     """The status after the loss of cp2 and cp3."""
-    down = {name: {fact_of(name, Health): HealthResult(500, 0.1)} for name in ("cp1", "w1")}
-    down["cp1"][STATUS] = member("cp1", leader=0)
+    down = without_api({"cp1": {STATUS: member("cp1", leader=0)}})
     return replace(status(down, unreachable=LOST), **changed)
 
 

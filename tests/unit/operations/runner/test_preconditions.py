@@ -59,8 +59,9 @@ FINDINGS = {
 
 
 @pytest.fixture(autouse=True)
-def _equal_hashes(monkeypatch):
+def _equal_hashes_and_startable_hosts(monkeypatch):
     monkeypatch.setattr(preconditions.alarms, "on_all", lambda hosts, _read: dict.fromkeys(hosts))
+    monkeypatch.setattr(preconditions, "require_startable", lambda *_: None)
 
 
 def check(cluster, facts, kind=Kind.UPGRADE, host="cp1", **change):

@@ -1,0 +1,116 @@
+"""Whether the API would admit new objects. A server-side dry run passes every webhook, and stores nothing."""
+
+import json
+import re
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from http import HTTPStatus
+from typing import NamedTuple
+
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.kubernetes.api import items, last_json, list_path, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api_query import ApiQuery, quick
+from kbootstrap.facts.kubernetes.webhooks import CONFIGURATIONS, GROUP
+
+TIMEOUT_SECONDS = 7
+"""When it is asked again, the request outlasts a webhook's longest timeout, 30 s, and so learns the webhook's name."""
+
+_METADATA = {"generateName": "kbootstrap-status-"}
+_POD = {
+    "automountServiceAccountToken": False,
+    "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
+    "containers": [
+        {
+            "name": "none",
+            "image": "registry.invalid/none:0",
+            "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+        }
+    ],
+}
+"""It meets the Pod Security Standard `restricted`, whose denial would precede the validating webhooks."""
+
+_WEBHOOK_FAILED = re.compile(r'failed calling webhook "([^"]+)"')
+_WEBHOOK_DENIED = re.compile(r'admission webhook "[^"]+" denied the request')
+_LATE = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.GATEWAY_TIMEOUT)
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """The response to a dry run. A policy's denial is no `error`: the cluster does what it was told to."""
+
+    error: str = ""
+    denial: str = ""
+
+    @property
+    def webhook(self) -> str:
+        """The name of the webhook that could not be called, if that is the error."""
+        return match[1] if (match := _WEBHOOK_FAILED.search(self.error)) else ""
+
+
+@dataclass(frozen=True, slots=True)
+class DryRunRequest(CommandFact[Admission | None]):
+    """The creation of an object as a dry run, by a control-plane host's own apiserver; None without a response."""
+
+    concurrent = True
+
+    path: str
+    manifest: str
+
+    @property
+    def command(self) -> str:
+        post = f"--request POST --header 'Content-Type: application/json' --data {shlex.quote(self.manifest)}"
+        return request_script([f"{self.path}?dryRun=All"], seconds=TIMEOUT_SECONDS, local=True, options=post)
+
+    def value(self, output: bytes) -> Admission | None:
+        response = last_json(output.decode(errors="replace"))
+        if not isinstance(response, dict):
+            return None
+        if response.get("kind") != "Status":
+            return Admission()
+        code, message = response.get("code", 0), response.get("message", "")
+        if _WEBHOOK_DENIED.search(message):  # with any code that the webhook chooses
+            return Admission(denial=message)
+        if code in _LATE:
+            return None
+        is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR or code == HTTPStatus.UNAUTHORIZED
+        return Admission(error=message) if is_error else Admission(denial=message)
+
+
+NEW_LEASE = DryRunRequest(
+    "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases",
+    json.dumps({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": _METADATA}),
+)
+"""The write on which the leaders depend."""
+NEW_POD = DryRunRequest(
+    "/api/v1/namespaces/default/pods",
+    json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": _METADATA, "spec": _POD}),
+)
+"""Most webhooks exempt kube-system."""
+
+
+class WebhookOrigin(NamedTuple):
+    """The configuration of a webhook, as KIND/NAME, and the Service or URL that serves it."""
+
+    configuration: str
+    backend: str
+
+
+@dataclass(frozen=True, slots=True)
+class WebhookOrigins(ApiQuery[Mapping[str, WebhookOrigin]]):
+    """The origin of each admission webhook that the API lists, by the webhook's name. Read on a control-plane host."""
+
+    is_probe = True
+    requests = quick(*(list_path(GROUP, kind) for kind in CONFIGURATIONS))
+
+    def value(self, output: bytes, now: datetime) -> Mapping[str, WebhookOrigin]:
+        origins = {}
+        for response in parse_responses(output):
+            kind = response["kind"].removesuffix("List").lower()
+            for configuration in items(response):
+                for webhook in configuration.get("webhooks") or ():
+                    service = webhook["clientConfig"].get("service")
+                    backend = "the Service {namespace}/{name}".format(**service) if service else "its URL"
+                    origins[webhook["name"]] = WebhookOrigin(f"{kind}/{configuration['metadata']['name']}", backend)
+        return origins

@@ -1,0 +1,114 @@
+"""Report pods that the cluster fails to create, schedule or start, with the evidence.
+
+An application's own trouble is no outcome of the cluster: a pod that lacks an image, a volume or room is not reported.
+"""
+
+import re
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from operator import attrgetter
+
+from kbootstrap.checks.catalogue import node_journal
+from kbootstrap.components.control_plane import kube_controller_manager, kube_scheduler
+from kbootstrap.components.node.containerd import CNI_CONFIG
+from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.kubernetes.nodes import NodeState
+from kbootstrap.facts.kubernetes.pending import StuckPod
+from kbootstrap.grouping import grouped, named
+from kbootstrap.health.advice import MAX_EVIDENCE
+from kbootstrap.health.rules.foreign import log_of
+from kbootstrap.health.status.outcomes import Outcomes
+from kbootstrap.health.status.status import Status
+from kbootstrap.model.sections.settings import Settings
+
+_OF_NODE = re.compile(
+    r"(FailedCreatePodSandBox|FailedCreatePodContainer|NetworkNotReady):|Failed: error making pod data directories"
+    r'|FailedMount: .*(for volume "kube-api-access-|no space left|read-only file system)'
+)
+"""The kubelet's warnings about a pod's sandbox, cgroup, directories and token."""
+_OF_POD = re.compile(
+    r"no runtime for|runtime_?class|sysctl|memory limit|OOM-killed|serviceaccounts? \S+ not found|network-?attachment",
+    re.IGNORECASE,
+)
+"""Causes of those warnings that lie in the pod's own specification."""
+_CORDON = "a cordon"
+_AUTOMATIC_TAINT = re.compile(r"node\.(cloudprovider\.)?kubernetes\.io/")
+_SANDBOX_ID = re.compile(r'rpc error: code = \w+ desc = | "[0-9a-f]{64}"')
+_SANDBOX_CAUSES = {
+    **dict.fromkeys(("sandbox image", "failed to pull image"), Advice("{} imports the sandbox image again", "up")),
+    "no IP addresses available": (
+        "unless the node has that many pods, release the addresses of deleted ones; on the host:"
+        """ `pods=$(crictl pods --quiet) && grep -LF "$pods" /var/lib/cni/networks/*/[0-9]* | xargs -r rm`"""
+    ),
+    "failed to setup network": (
+        f"on the host: containerd uses the first file in {CNI_CONFIG}, so move away those of another pod network;"
+        " otherwise: journalctl -u containerd -n 50"
+    ),
+}
+"""Advice by a part of the warning."""
+
+
+def stuck_pods(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Report what the controllers and the scheduler ignore, and nodes on which pods fail before their containers."""
+    if (outcomes := status.outcomes) is None:
+        return
+    if ignored := outcomes.ignored_deployments:
+        what = f"has not acted on changes of the Deployments {named(ignored)}"
+        advice = (
+            f"on the host of its leader: {log_of(status, kube_controller_manager.UNIT)}; if its requests are forbidden,"
+            " restart one apiserver, which recreates the default RBAC objects"
+        )
+        yield Problem.of("kube-controller-manager", "controllers-idle", what, advice)
+    working = status.working_nodes
+    for node, pods in grouped(outcomes.stuck or (), attrgetter("node")).items():
+        if not node and (unseen := [pod for pod in pods if not pod.is_noticed]):
+            advice = f"on the host of its leader: {log_of(status, kube_scheduler.UNIT)}"
+            yield Problem.of("kube-scheduler", "pods-unscheduled", f"has not looked at {_names(unseen)}", advice)
+        elif node in working and (failures := _node_failures(outcomes, pods)):
+            evidence = next(iter(failures.values()))
+            what = f"pods do not start ({_names([*failures])}): {_SANDBOX_ID.sub('', evidence)[:MAX_EVIDENCE]}"
+            known = (
+                advice for cause, advice in _SANDBOX_CAUSES.items() if cause in evidence and not status.layout.tool
+            )
+            yield Problem.of(
+                node, "pods-not-starting", what, next(known, f"on the host: {node_journal(settings)} -n 50")
+            )
+
+
+def closed_nodes(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report pods that wait while cordons or taints from outside the inventory keep ordinary pods off every node."""
+    stuck = status.outcomes.stuck if status.outcomes and status.lock is None else None
+    waiting = [pod for pod in stuck or () if not pod.node and pod.is_noticed]
+    nodes = [node for node in status.api.nodes if node.name in status.open_nodes] if status.api else []
+    if not (waiting and nodes and all(map(_barrier, nodes)) and {node.name for node in nodes} <= status.working_nodes):
+        return
+    name, barrier = nodes[0].name, _barrier(nodes[0])
+    undo = f"uncordon {name}" if barrier == _CORDON else f"taint nodes --all {shlex.quote(barrier + '-')}"
+    what = f"no node accepts pods without tolerations, such as {_names(waiting)}: {name} has {barrier}"
+    yield Problem.of("nodes", "nodes-closed", what, f"unless that is intended: `kubectl {undo}`")
+
+
+def _barrier(node: NodeState) -> str:
+    """Return a cordon or a taint that somebody has given the node. Kubernetes's own taints follow its conditions."""
+    if not (node.schedulable or node.cordoned_by):
+        return _CORDON
+    taints = (taint for taint in node.taints if taint.effect != "PreferNoSchedule")
+    return next((f"{taint.key}:{taint.effect}" for taint in taints if not _AUTOMATIC_TAINT.match(taint.key)), "")
+
+
+def _node_failures(outcomes: Outcomes, pods: Sequence[StuckPod]) -> Mapping[StuckPod, str]:
+    """Return the evidence for each pod that is stuck because of its node. A later pod that has started clears it."""
+    failures = {}
+    for pod in pods:
+        warning, newest = outcomes.warnings.get(pod.uid, ""), outcomes.newest_sandboxes.get(pod.node)
+        if newest and newest > pod.since:
+            continue
+        if _OF_NODE.match(warning) and not _OF_POD.search(warning):
+            failures[pod] = warning
+        elif not pod.is_noticed:
+            failures[pod] = "the kubelet has not acted on them"
+    return failures
+
+
+def _names(pods: Sequence[StuckPod]) -> str:
+    return named(f"{pod.namespace}/{pod.name}" for pod in pods)

@@ -1,0 +1,82 @@
+"""Which answers are only late. On a busy host a timeout proves nothing, so they are asked for again, with patience.
+
+A daemon that is known to be stopped or hung is not asked again, so that `status` stays quick in an outage.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import Any
+
+from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.daemons import daemons
+from kbootstrap.components.monitoring.watchdog import HANGS
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.health import Health
+from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.reach import NO_RESPONSE, KubeletAccess, SecretsError
+from kbootstrap.facts.network.dns import ClusterDns
+from kbootstrap.facts.system.hangs import Hangs
+from kbootstrap.health.status.outcomes import DRY_RUNS
+from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.cluster import Cluster, Host
+
+
+def late_facts(cluster: Cluster, facts: Mapping[str, Facts], shared: Sequence[Fact[Any]]) -> dict[str, list[Fact[Any]]]:
+    """Return the facts to read again, by host. Any control-plane host can read the `shared` ones for all."""
+    unanswered = [fact for fact in shared if not any(_is_answered(fact, of_host) for of_host in facts.values())]
+    late: dict[str, list[Fact[Any]]] = {}
+    for name, of_host in facts.items():
+        host = cluster.host(name)
+        late[name] = [*_daemon_facts(cluster, host, of_host)]
+        if host.is_control_plane and _may_serve(cluster, host, of_host):
+            late[name] += (*unanswered, *_api_facts(of_host, facts.keys()))
+        if len(facts) == len(cluster.hosts):  # queries to the pods of a dead host are lost
+            late[name] += _lost_queries(of_host)
+    return late
+
+
+def _is_answered(fact: Fact[Any], facts: Facts) -> bool:
+    """MissingObjects and WorkloadReplicas are empty after a failed request."""
+    if isinstance(fact, MissingObjects):
+        return fact in facts and facts.get(ApiState(), None) is not None
+    return facts.get(fact, None) not in (None, {})
+
+
+def _lost_queries(facts: Facts) -> Iterator[Fact[Any]]:
+    for fact in (fact for fact in facts if isinstance(fact, ClusterDns)):
+        if any(response.rcode is None and not response.unroutable for response in facts[fact]):
+            yield fact
+
+
+def is_running(cluster: Cluster, facts: Facts, unit: str) -> bool:
+    """Whether a host's daemon is active, and not known to hang."""
+    is_active = facts[layout_of(cluster).state(unit)].active == "active"
+    return is_active and unit not in facts.get(HANGS, Hangs()).current
+
+
+def _daemon_facts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fact[Any]]:
+    """Yield the health checks that timed out, and those of an etcd member that has no leader, as in an election."""
+    down = {daemon.health for daemon in daemons(cluster, host) if not is_running(cluster, facts, daemon.unit)}
+    yield from (fact for fact in facts if isinstance(fact, Health) and facts[fact].is_late and fact not in down)
+    layout = layout_of(cluster)
+    if host.is_etcd and is_running(cluster, facts, etcd.UNIT):
+        member = facts[layout.etcd_status]
+        if not (member and member.leader):
+            yield layout.etcd_status
+        if member is None:
+            yield layout.etcd_members
+
+
+def _may_serve(cluster: Cluster, host: Host, facts: Facts) -> bool:
+    """Whether the host's apiserver runs, and has not said that it is not ready."""
+    check = next(daemon.health for daemon in daemons(cluster, host) if daemon.unit == kube_apiserver.UNIT)
+    is_ready = check is not None and (facts[check].ok or facts[check].is_late)
+    return is_ready and is_running(cluster, facts, kube_apiserver.UNIT)
+
+
+def _api_facts(facts: Facts, hosts_read: Collection[str]) -> Iterator[Fact[Any]]:
+    requests: tuple[Fact[Any], ...] = (*DRY_RUNS, SecretsError())
+    yield from (fact for fact in requests if fact in facts and facts[fact] is None)
+    for fact in (fact for fact in facts if isinstance(fact, KubeletAccess)):
+        if any(error == NO_RESPONSE and node in hosts_read for node, error in facts[fact].items()):
+            yield fact

@@ -1,0 +1,13 @@
+"""The limits that `status`, `verify` and the alerts of the add-on `monitoring` share."""
+
+ETCD_QUOTA_SHARE = 0.8
+"""The share of its quota from which etcd's database is reported. At 1, etcd rejects writes."""
+
+CONNTRACK_SHARE = 0.75
+"""The share of the conntrack table from which its use is reported. At 1, the kernel drops new connections."""
+
+ETCD_RAFT_LAG = 1_000
+"""How many entries an etcd member may lag. They are read while clients write; at 5,000, it needs a snapshot."""
+
+MAX_WAITING_SECONDS = 900
+"""How long a recorder may wait for a snapshot: the hosts' turns, and minutes for the largest database."""

@@ -1,0 +1,92 @@
+"""Planned downtime, with the commands that docs/how-to/maintenance.md gives for it."""
+
+import re
+import shlex
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from kbootstrap.artifacts.deb.packages import fetch_packages
+from kbootstrap.artifacts.deb.repositories import file_name, package_index, sources_list_line
+from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.facts.system.boot import BOOT_ID
+from tests.support.e2e import damage
+from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
+
+MANUAL = (Path(__file__).parents[2] / "docs/how-to/maintenance.md").read_text()
+REPOSITORY = Path("/var/tmp/trixie")
+
+
+@pytest.fixture
+def testbed(repairs_journey: Testbed) -> Testbed:
+    return repairs_journey
+
+
+def blocks(heading):
+    """The shell blocks of a section."""
+    section = MANUAL.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+
+
+def run_here(testbed, block):
+    for line in block.splitlines():
+        testbed.run(*shlex.split(line, comments=True)[1:], *(["--yes"] if " drain " in line else [])).expect()
+
+
+def test_the_cluster_is_shut_down_and_started_again(testbed: Testbed) -> None:
+    before, after = blocks("Shut the cluster down and start it again")
+    workers = [name for name in testbed.nodes if name not in testbed.control_planes]
+    run_here(testbed, before)
+    try:
+        for hosts in (workers, testbed.control_planes):
+            for host in hosts:
+                testbed.ssh(host, "systemctl poweroff", check=False)
+            wait_until(lambda hosts=hosts: not any(map(testbed.lab.is_on, hosts)), seconds=150, what="they are off")
+    finally:
+        for hosts in (testbed.control_planes, workers):
+            for host in hosts:
+                testbed.lab.power_on(host)
+            testbed.lab.wait_ssh(hosts)
+    wait_until_healthy(testbed, seconds=180)
+    run_here(testbed, after)
+    damage.require_data(testbed)
+
+
+def give_sources_of_trixie(testbed, host, directory):
+    """Lab hosts reach no mirror, so the host gets a repository with the new versions of its packages."""
+    listed = testbed.ssh(host, "dpkg-query --show --showformat='${Package} ${Version}\\n'")
+    installed = dict(line.split() for line in listed.splitlines())
+    wanted = ["apt", "base-files", "libc6", "systemd", "python3", "nginx", "keepalived", "openssh-server", "nftables"]
+    status, arch = testbed.ssh(host, "cat /var/lib/dpkg/status") + "\n", testbed.ssh(host, "dpkg --print-architecture")
+    debs = fetch_packages(
+        wanted, release="trixie", arch=arch, installed=installed, cache=default_cache(), status=status
+    ).debs
+    (directory / "Packages").write_text(package_index(debs))
+    with tarfile.open(directory / "all.tar", "w", dereference=True) as archive:
+        for name, path in {"Packages": directory / "Packages", **{file_name(deb): deb.path for deb in debs}}.items():
+            archive.add(path, name)
+    with (directory / "all.tar").open("rb") as content:
+        unpack = f"mkdir {REPOSITORY} && tar -xC {REPOSITORY} && chmod -R a+rX {REPOSITORY}"
+        subprocess.run(["ssh", "-F", testbed.lab.ssh_config, host, unpack], stdin=content, check=True, timeout=300)
+    testbed.ssh(host, "cat >/etc/apt/sources.list", stdin=sources_list_line(REPOSITORY))
+
+
+def test_a_host_moves_to_the_next_release(testbed: Testbed, tmp_path: Path) -> None:
+    drain, upgrade, resume = blocks("Move hosts to the next OS release")
+    if testbed.ssh("cp2", ". /etc/os-release; echo $VERSION_ID") != "12":
+        pytest.skip("the lab's hosts do not run Debian 12")
+    booted = testbed.ssh("cp2", f"cat {BOOT_ID}")
+    run_here(testbed, drain)
+    give_sources_of_trixie(testbed, "cp2", tmp_path)
+    *install, reboot = upgrade.splitlines()
+    testbed.ssh("cp2", " && ".join(install), timeout=900)
+    testbed.ssh("cp2", f"rm -r {REPOSITORY} /etc/apt/sources.list; {reboot}", check=False)
+    wait_until(
+        lambda: testbed.ssh("cp2", f"cat {BOOT_ID}", check=False) not in ("", booted), seconds=200, what="a boot"
+    )
+    run_here(testbed, resume)
+    assert testbed.ssh("cp2", ". /etc/os-release; echo $VERSION_ID") == "13"
+    damage.require_data(testbed)

@@ -1,0 +1,64 @@
+"""A late answer is asked for again, and is then unknown: no quorum is lost by a timeout, and no data put at risk."""
+
+from itertools import product
+from types import SimpleNamespace
+
+import pytest
+
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.installed.etcd import EtcdStatus
+from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.kubernetes.leases import LeaseAges
+from kbootstrap.facts.system.restarts import LastError
+from kbootstrap.facts.system.units import UnitState
+from kbootstrap.health.status.status import second_facts
+from kbootstrap.hosts import gather
+from tests.support.status.basic import CLUSTER, MEMBERS, STOPPED, everywhere, fact_of, problems, status
+from tests.support.status.runtime import fact, seen
+
+MEMBER = fact_of("cp1", EtcdStatus)
+TIMED_OUT = HealthResult(0, 2.0, "Operation timed out after 2001 milliseconds with 0 bytes received")
+
+
+def asked_again(**changed):
+    return {
+        name: [fact for fact in facts if not isinstance(fact, LastError)]
+        for name, facts in second_facts(CLUSTER, seen(changed)).items()
+        if facts
+    }
+
+
+def test_only_late_answers_are_asked_for_again():
+    kubelet = fact("w1", Health, "10248")
+    assert asked_again() == {}
+    assert asked_again(w1={kubelet: TIMED_OUT}) == {"w1": [kubelet]}
+    assert asked_again(w1={kubelet: HealthResult(0, 0.0, "Couldn't connect to server")}) == {"w1": []}
+    assert MEMBER in asked_again(cp2={MEMBER: None})["cp2"]
+    assert asked_again(cp2={MEMBER: None, UnitState("etcd.service"): STOPPED}) == {}
+
+
+def test_other_apiservers_stand_in_for_the_first():
+    assert asked_again(cp1={LeaseAges(): None}) == {name: [LeaseAges()] for name in MEMBERS}
+
+
+def test_no_fact_is_read_a_third_time(monkeypatch):
+    reads = []
+    monkeypatch.setattr(gather, "read_facts", lambda *_, patient: reads.append(patient) or Facts({MEMBER: None}))
+    first = gather.GatheredFacts({"cp1": Facts()}, {})
+    gather.follow_up(CLUSTER, {"cp1": SimpleNamespace(name="cp1")}, first, lambda _facts: {"cp1": [MEMBER]})
+    assert reads == [True]
+
+
+def test_a_ready_api_overrules_late_members():
+    assert problems(status({name: {MEMBER: None} for name in MEMBERS})) == []
+
+
+@pytest.mark.parametrize(("late", "lost"), product(["cp1", "cp1 cp2", "cp1 cp2 cp3"], ["", "w1", "cp3"]))
+def test_timeouts_lose_no_quorum(late, lost):
+    changed = everywhere(Health, TIMED_OUT)
+    for name in late.split():
+        changed[name][MEMBER] = None
+    report = problems(status(changed, unreachable=(*lost.split(),)))
+    assert "state-unknown" in {problem.code for problem in report}
+    assert not [problem for problem in report if problem.code.startswith("etcd-") or problem.code.startswith("unit-")]
+    assert not [command for problem in report for command in problem.commands if command[0] in ("recover", "restore")]
