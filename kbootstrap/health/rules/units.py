@@ -89,6 +89,18 @@ def _etcd_is_down_for(status: Status, host: str) -> bool:
     return not any(member and member.leader and not member.active_alarms for member in members)
 
 
+def _apiserver_cause(status: Status, host: str) -> str:
+    """Return the advice for an unhealthy apiserver if something else is known to be the cause."""
+    runtime = status.host_runtimes.get(host)
+    if runtime and runtime.kms:
+        return "it needs its KMS plugin: repair that first"
+    if runtime and runtime.slow_syncs:
+        return "it needs etcd, whose disk is slow: repair that first"
+    if runtime and "etcdserver: permission denied" in runtime.errors.get(kube_apiserver.UNIT, ""):
+        return "somebody has enabled etcd's own authentication; on an etcd host: `etcdctl --user=root auth disable`"
+    return _NEEDS_ETCD if _etcd_is_down_for(status, host) else ""
+
+
 def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report running units whose health endpoint fails."""
     responses = [(part.host, part.unit, part.health) for part in status.daemons if part.active == "active"]
@@ -103,15 +115,8 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
             what = f"whether {unit.removesuffix('.service')} works: it runs, but has not responded"
             yield unknown(host, what, unit_advice(status, host, unit, status.restart_advice(host, unit)))
             continue
-        needs_etcd = unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host)
-        own = status.restart_advice(host, unit)
-        restart = unit_advice(status, host, unit, own)
-        advice = _NEEDS_ETCD if needs_etcd else restart
-        if unit == kube_apiserver.UNIT and (of_host := status.host_runtimes.get(host)):
-            if of_host.kms:
-                advice = "it needs its KMS plugin: repair that first"
-            elif of_host.slow_syncs:
-                advice = "it needs etcd, whose disk is slow: repair that first"
+        advice = _apiserver_cause(status, host) if unit == kube_apiserver.UNIT else ""
+        advice = advice or unit_advice(status, host, unit, status.restart_advice(host, unit))
         what = f"{unit} is not healthy: {describe_response(health)}"
         if error := status.host_runtimes[host].errors.get(unit) if host in status.host_runtimes else "":
             what += f"; it logs: {error}"
