@@ -82,9 +82,9 @@ class Plan:
         return digest.hexdigest()
 
     @property
-    def artifact_digests(self) -> frozenset[str]:
-        """The digests of all artifacts that the hosts will fetch."""
-        return frozenset(sha256 for task in self.tasks for change in task.changes for sha256 in change.artifact_digests)
+    def artifact_digests(self) -> list[str]:
+        """The digests of the artifacts that the hosts will fetch, in order, and once for each host."""
+        return [sha256 for task in self.tasks for change in task.changes for sha256 in change.artifact_digests]
 
     @property
     def effects(self) -> list[Effect]:

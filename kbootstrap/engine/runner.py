@@ -65,6 +65,8 @@ class Runner:
     guards: Guards = lambda _task: ()
     scale: float = 1.0
     stop: threading.Event = field(default_factory=threading.Event)
+    delivery_seconds: Callable[[], float] = lambda: 0
+    """Returns the time that a task gets for its downloads, beyond its timeout."""
     _failures: dict[TaskId, KbootstrapError] = field(default_factory=dict)
     _changing: frozenset[str] = field(init=False)
     """The phases that change any host."""
@@ -188,6 +190,7 @@ class Runner:
 
         try:
             timeout = TASK_TIMEOUT + sum(change.extra_seconds for change in task.changes)
+            timeout += self.delivery_seconds() if digests else 0
             titles = "".join(f"\n{number}. {change.title}" for number, change in enumerate(task.changes))
             with log_as(f"phase {task.phase}{titles}", stdout=True):
                 result = connection.run_script(script.text, timeout=timeout * self.scale, on_line=on_line)

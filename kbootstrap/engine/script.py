@@ -27,7 +27,7 @@ ionice -c 3 -p $$ 2>/dev/null || :
 With autogroup scheduling, niceness applies between sessions, so the group's is set too (see sched(7)).
 """
 
-_VERIFY_CHECKSUMS = """\
+VERIFY_CHECKSUMS = """\
 are_whole() {
   if command -v openssl >/dev/null; then program='openssl dgst -sha256 -r'; else program=sha256sum; fi
   [ "$(printf '%.0s%s\\0' "$@" | xargs -0 $program | cut -c1-64)" = "$(printf '%s%.0s\\n' "$@")" ]
@@ -41,8 +41,8 @@ fetch() {{
     if printf '%s\\n' "$@" | while read -r sha256 && read -r file; do
       [ "$file" != "$2" ] || file=-
       printf 'url = "%s/%s"\\noutput = "%s"\\n' "$base" "$sha256" "$file"
-    done | stdbuf -o1M {curl} --show-error --fail --fail-early --connect-timeout 5 --max-time {timeout} \\
-      --config - >"$2" && are_whole "$@"; then return 0; fi
+    done | stdbuf -o1M {curl} --show-error --fail --fail-early --connect-timeout 5 \\
+      --speed-limit 1 --speed-time {stall} --config - >"$2" && are_whole "$@"; then return 0; fi
     printf '%.0s%s\\0' "$@" | xargs -0 rm -f
   done
   echo "the artifact with sha256 $1 did not arrive whole from $base, or another one after it" >&2
@@ -61,11 +61,11 @@ while read -r header && ((${#header} > 1)); do :; done <&3
 _FETCH_WITH_BASH = """\
 fetch() {{
   while [ $# -gt 0 ]; do
-    for attempt in 1 2 3; do
-      if {get} "$1" >"$2" && are_whole "$1" "$2"; then shift 2; continue 2; fi
+    for server in {servers}; do
+      if {get} ${{server% *}} ${{server#* }} GET "$1" >"$2" && are_whole "$1" "$2"; then shift 2; continue 2; fi
     done
     rm -f "$2"
-    echo "the artifact with sha256 $1 did not arrive whole from {address}:{port}" >&2
+    echo "the artifact with sha256 $1 did not arrive whole from $server" >&2
     return 1
   done
 }}
@@ -82,7 +82,10 @@ fetch() {{
 """
 
 FETCH_TIMEOUT = 600
-"""Timeout in seconds per artifact: enough for 100 MB at 1.5 Mbit/s."""
+"""The least timeout in seconds for an artifact where a stall cannot be told from a slow link."""
+
+STALL_SECONDS = 60
+"""How long a transfer may make no progress."""
 
 
 def fetch_over_http(base: str, before: Sequence[str] = ()) -> str:
@@ -91,23 +94,29 @@ def fetch_over_http(base: str, before: Sequence[str] = ()) -> str:
     Each server URL in `before` is tried once before `base`.
     """
     bases = " ".join(map(quote, (*before, base, base, base)))
-    return _VERIFY_CHECKSUMS + _FETCH_HTTP.format(curl=CURL, bases=bases, timeout=FETCH_TIMEOUT)
+    return VERIFY_CHECKSUMS + _FETCH_HTTP.format(curl=CURL, bases=bases, stall=STALL_SECONDS)
 
 
 def artifact_server_request(address: str, port: int, method: str, seconds: int) -> str:
     """Return a command that sends one request to an artifact server without curl. The caller appends the digest."""
-    return f"timeout {seconds} bash -c {quote(_REQUEST)} bash {quote(address)} {port} {method}"
+    return f"{_bash_client(seconds)} {quote(address)} {port} {method}"
 
 
-def fetch_without_curl(address: str, port: int) -> str:
-    """Return a shell function `fetch DIGEST FILE...` for a host without curl. It makes up to three attempts."""
-    get = artifact_server_request(address, port, "GET", FETCH_TIMEOUT)
-    return _VERIFY_CHECKSUMS + _FETCH_WITH_BASH.format(get=get, address=address, port=port)
+def _bash_client(seconds: int) -> str:
+    return f"timeout {seconds} bash -c {quote(_REQUEST)} bash"
+
+
+def fetch_without_curl(
+    server: tuple[str, int], before: Sequence[tuple[str, int]] = (), seconds: int = FETCH_TIMEOUT
+) -> str:
+    """Return what `fetch_over_http` does for a host without curl. Each server is an address and a port."""
+    servers = " ".join(quote(f"{address} {port}") for address, port in (*before, server, server, server))
+    return VERIFY_CHECKSUMS + _FETCH_WITH_BASH.format(get=_bash_client(seconds), servers=servers)
 
 
 def fetch_from_dir(base: str) -> str:
     """Return a shell function `fetch DIGEST FILE...` that takes pushed artifacts from the directory `base`."""
-    return _VERIFY_CHECKSUMS + _FETCH_PUSHED.format(base=base)
+    return VERIFY_CHECKSUMS + _FETCH_PUSHED.format(base=base)
 
 
 @dataclass(frozen=True, slots=True)

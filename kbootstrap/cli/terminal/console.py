@@ -168,6 +168,10 @@ class _Display:
         return Group(*shown)
 
 
+STEADY_SECONDS = 5
+"""How long a transfer runs before its speed predicts its end."""
+
+
 @dataclass(frozen=True, slots=True)
 class _Task:
     """The progress of a long-running task, and the start time of its current activity."""
@@ -177,7 +181,10 @@ class _Task:
 
     def __str__(self) -> str:
         amount = _amount(self.event) if self.event.done else ""
-        return ", ".join(filter(None, (self.event.activity, amount, format_duration(time.monotonic() - self.began))))
+        seconds, done, total = time.monotonic() - self.began, self.event.done, self.event.total
+        is_steady = self.event.unit == "bytes" and seconds > STEADY_SECONDS
+        left = f"about {format_duration(seconds * (total - done) / done)} left" if is_steady and done and total else ""
+        return ", ".join(filter(None, (self.event.activity, amount, format_duration(seconds), left)))
 
 
 def _elapsed(seconds: float, expected: float | None) -> str:

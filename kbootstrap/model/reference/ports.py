@@ -13,6 +13,7 @@ from kbootstrap.model.sections.settings import Settings
 ETCD_CLIENT, ETCD_PEER, ETCD_METRICS = 2379, 2380, 2381
 PROXY_HEALTH, PROXY_FOR_DIRECTORS, EDGE_HEALTH = 6444, 6445, 6446
 KUBECONFIG_WEBHOOK = 6447
+RELAY = 6448
 KUBELET_HEALTH, KUBELET = 10248, 10250
 KUBE_PROXY_METRICS, KUBE_PROXY_HEALTH = 10249, 10256
 CONTROLLER_MANAGER, SCHEDULER = 10257, 10259
@@ -53,6 +54,7 @@ _ETCD_CLIENTS = Hosts("etcd and control-plane hosts", lambda _, host: host.is_et
 _CONTROL_PLANE = Hosts("control-plane hosts", lambda _, host: host.is_control_plane)
 _KUBELET_CLIENTS = replace(_CONTROL_PLANE, name="control-plane hosts; pods that read metrics", pods=True)
 _SCRAPERS = Hosts("pods", pods=True, outside="listed")
+_ALL = Hosts("all hosts", lambda _cluster, _host: True)
 _NODES = Hosts("nodes", lambda _, host: host.is_node)
 _VXLAN = _nodes_with("flannel's VXLAN", lambda s: s.network.has_flannel and s.flannel.backend == "vxlan")
 _WIREGUARD = _nodes_with("flannel's WireGuard", lambda s: s.network.has_flannel and s.flannel.backend == "wireguard")
@@ -137,6 +139,7 @@ def declared_ports(settings: Settings) -> tuple[Port, ...]:
         Port(REGISTRY_SYNC, "Syncthing", "copies of the registry's images", _REGISTRIES, _CONTROL_PLANE),
         Port(ETCD_CLIENT, "etcd", "etcd's clients", _ETCD, _ETCD_CLIENTS),
         Port(ETCD_PEER, "etcd", "etcd's peers", _ETCD, _ETCD),
+        Port(RELAY, "relay", "files for other hosts, during a run", _ETCD_CLIENTS, _ALL, listens=False, required=False),
         Port(KUBELET, "kubelet", "kubelet", _NODES, _KUBELET_CLIENTS),
         Port(
             KUBE_PROXY_HEALTH,

@@ -5,10 +5,12 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from itertools import takewhile
+from math import ceil
 
+from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.checks.check import Check
-from kbootstrap.engine.delivery import serve_artifacts
+from kbootstrap.engine.delivery import MIN_RELAYED_BYTES, serve_to_cluster
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import Checks, Runner, wait_for_check
@@ -37,6 +39,9 @@ def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
     plan, command = plan_ctx.plan, run.request.kind.command
     reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
     connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
+
+    if run.dry_run and (copies := _copies(plan_ctx)):
+        run.emit(Note(_describe_transfer(cluster, copies)))
 
     def apply(run: Run, confirmed: Plan) -> None:
         _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed))
@@ -92,8 +97,6 @@ def steps_stage(
 def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext) -> None:
     command = run.request.kind.command
     has_turns = takes_turns(cluster, command)
-    addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
-    settings = cluster.settings.artifacts
     hosts = tuple(host for host in cluster.hosts if host.name in plan_ctx.contexts)
 
     def checks(task: Task) -> Sequence[Check]:
@@ -108,10 +111,8 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
         held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
         return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
 
-    digests = plan_ctx.plan.artifact_digests
-    delivered = [artifact for artifact in plan_ctx.artifacts.all if artifact.sha256 in digests]
     with (
-        serve_artifacts(delivered, addresses, settings.delivery, settings.servers) as deliver,
+        serve_to_cluster(cluster, connections, _copies(plan_ctx), run.emit) as deliver,
         storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
         updating_baseline(connections, plan_ctx),
         registering_certificates(cluster, connections, plan_ctx, run.emit),
@@ -125,9 +126,25 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
             emit=run.emit,
             scale=cluster.settings.timeouts.scale,
             stop=run.stop,
+            delivery_seconds=deliver.extra_seconds,
         ).run()
     for loss in plan_ctx.plan.skipped_losses:
         run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
+
+
+def _copies(plan_ctx: PlanContext) -> list[Artifact]:
+    """Return the artifacts of a plan in its order, each once for every host that gets it."""
+    artifacts = {artifact.sha256: artifact for artifact in plan_ctx.artifacts.all}
+    return [artifacts[digest] for digest in plan_ctx.plan.artifact_digests if digest in artifacts]
+
+
+def _describe_transfer(cluster: Cluster, copies: Sequence[Artifact]) -> str:
+    volume = sum(artifact.size for artifact in copies)
+    text = f"the hosts get {ceil(volume / 1e6):,} MB of binaries, images and packages"
+    if cluster.settings.artifacts.delivery != "auto" or volume < MIN_RELAYED_BYTES:
+        return text
+    distinct = sum({artifact.sha256: artifact.size for artifact in copies}.values())
+    return f"{text}; a slow link carries at most {ceil(distinct / 1e6):,} MB of that, and less after compression"
 
 
 def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connection], plan: Plan) -> None:

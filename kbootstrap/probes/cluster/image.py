@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.components.node.images import ImportedImages
-from kbootstrap.engine.delivery import serve_artifacts
+from kbootstrap.engine.delivery import serve_to_cluster
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Sink
 from kbootstrap.facts.fact import Facts, read_facts
@@ -82,8 +82,7 @@ def serve_image(cluster: Cluster, connections: Mapping[str, Connection], emit: S
     if not artifacts:
         yield Image(reference)
         return
-    addresses = {host.name: host.ssh_address or str(host.address) for host in cluster.hosts if not host.ssh.jump}
-    with serve_artifacts(list(artifacts.values()), addresses, settings.delivery, settings.servers) as fetch:
+    with serve_to_cluster(cluster, connections, [*artifacts.values()], emit) as fetch:
         yield Image(reference, artifacts, fetch)
 
 
