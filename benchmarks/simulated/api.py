@@ -1,8 +1,12 @@
 """The simulated Kubernetes API: nodes that are copies of a real one, and the applied objects."""
 
+import base64
+import gzip
 import json
 import re
 import shlex
+import time
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote_plus
 
@@ -44,7 +48,19 @@ class Api:
             self._nodes[name]["spec"]["taints"] = [_taint(taint) for taint in shlex.split(taints)]
 
     def answer(self, question: str) -> bytes:
+        """Return the output of a script with API requests."""
+        if not question.startswith("date "):
+            return self._lists(question)
+        transfers = question.split(" --next ")
+        bodies = b"".join((self._lists(transfer) or b'{"kind":"List"}\n') + b"\x1e" for transfer in transfers)
+        return b"%d\n%b" % (time.time(), base64.b64encode(gzip.compress(bodies, 1)))
+
+    def _lists(self, question: str) -> bytes:
         """List all objects of the requested kinds, one line per list."""
+        if "dryRun" in question:
+            return b"{}\n"
+        if kubelets := re.findall(r"/nodes/[^/]+/proxy/", question):
+            return "".join(f"result 200 /api/v1{path}\n" for path in kubelets).encode()
         if "/endpointslices" in question:  # the script goes on to query the cluster DNS
             return b"{}\nhost 10.96.0.10 0\n"
         lists = [{"kind": f"{kind}List", "items": []} for query, kind in _EMPTY.items() if query in question]
@@ -56,7 +72,9 @@ class Api:
             lists.append({"kind": "NodeList", "apiVersion": "v1", "items": list(self._nodes.values())})
         if _LEASES in question:
             names = ("kube-controller-manager", "kube-scheduler")
-            lists.append({"kind": "LeaseList", "items": [from_api(f"{_LEASES}/{name}") for name in names]})
+            renewed = {"renewTime": datetime.now(UTC).isoformat()}
+            leases = [{"metadata": {"name": name}, "spec": renewed} for name in names]
+            lists.append({"kind": "LeaseList", "items": leases})
         if _DNS in question:
             lists.append(from_api(_DNS))
         return b"".join(json.dumps(one).encode() + b"\n" for one in lists)
