@@ -5,10 +5,12 @@ import gzip
 import json
 import re
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.api_query import ApiQuery
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudgets
 from kbootstrap.facts.kubernetes.pods import PodStates
 from kbootstrap.facts.kubernetes.webhooks import Webhooks
@@ -142,7 +144,11 @@ class FakeApi:
     def __call__(self, host: FakeConnection, facts: Sequence[Any]) -> Facts:
         if isinstance(facts[0], PodStates) and "/namespaces/" not in facts[0].queries[0]:
             self.state = json.loads(host.run(NEXT_STATE).stdout)
-        return Facts({fact: fact.value(self._output(fact)) for fact in facts})
+        return Facts({fact: self._value(fact) for fact in facts})
+
+    def _value(self, fact: Any) -> object:
+        output = self._output(fact)
+        return fact.value(output, datetime.now(UTC)) if isinstance(fact, ApiQuery) else fact.value(output)
 
     def _output(self, fact: object) -> bytes:
         pods, budgets, webhooks, services = self.state
