@@ -31,8 +31,9 @@ CHUNK_SECONDS = 5
 MIN_CHUNK, MAX_CHUNK = 2**17, 2**25
 """A chunk's size follows the link's speed, so that only a stall makes one time out."""
 ATTEMPTS = 3
-FREE_SHARE = 0.15
-"""What must stay free on the relay's disk after it has installed its own copies. Below that, pods are evicted."""
+FREE_SHARE, MAX_RESERVE = 0.15, 10**10
+"""What must stay free on the relay's disk after it has installed its own copies: the kubelet evicts pods below that
+share. On a large disk, a few copies are not what fills it."""
 THOROUGH_BELOW = 5 * 10**6
 """The rate in bytes per second below which gzip's default level is faster than the link."""
 
@@ -168,7 +169,7 @@ def start_relay(
     try:
         with ExitStack() as serving:
             lacking = sum(artifact.size for artifact in artifacts if artifact.sha256 not in relay.present)
-            if lacking and int(free) - 2 * lacking < FREE_SHARE * int(size):
+            if lacking and int(free) - 2 * lacking < min(FREE_SHARE * int(size), MAX_RESERVE):
                 raise Unsuitable("its disk is too full", host=connection.name)
             arguments = shlex.join((address, str(RELAY), str(round(STALL_SECONDS * connection.scale)), *clients))
             server = f"cd {DIRECTORY} && exec {_UNPRIVILEGED} perl -e {shlex.quote(_SERVER)} {arguments}"
