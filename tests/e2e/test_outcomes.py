@@ -205,7 +205,7 @@ def test_containerd_lost_its_database_in_a_power_cut(testbed: Testbed) -> None:
     database = "/var/lib/containerd/io.containerd.metadata.v1.bolt/meta.db"
     zero = f"size=$(stat -c %s {database}); truncate -s 8192 {database} && truncate -s $size {database}"
     Damage("w2", f"systemctl kill --signal=STOP containerd && {zero}", reboot=True).do(testbed)
-    follow(testbed, first_problem(testbed, "unit-crashing", "containerd"))
+    follow(testbed, first_problem(testbed, "unit-crashing", "panic: "))
     require_repaired(testbed)
 
 

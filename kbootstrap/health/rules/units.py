@@ -8,7 +8,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
 from kbootstrap.components.monitoring import watchdog
-from kbootstrap.components.node import containerd
+from kbootstrap.components.node import containerd, kubelet
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.system.hangs import WINDOW_HOURS
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
@@ -79,6 +79,8 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
     if unit == etcd.UNIT and (is_damaged or host in status.non_members):
         return replacement_advice(status, host)
+    if unit == kubelet.UNIT and status.is_down(host, containerd.UNIT):
+        return "it needs containerd: repair that first"
     advice = Advice(f"{{}}, after correcting the inventory if a setting is the cause; see journalctl -u {unit}", "up")
     return _NEEDS_ETCD if unit == kube_apiserver.UNIT and _etcd_is_down_for(status, host) else advice
 

@@ -295,6 +295,10 @@ class Status:
             return False
         return restarts.looping or "auto-restart" in state
 
+    def is_down(self, host: str, unit: str) -> bool:
+        """Whether a unit is not running, or keeps crashing."""
+        return (host, unit) in self._stopped_states or self.is_crashing(host, unit)
+
     def is_hung(self, host: str, unit: str) -> bool:
         """Whether a unit is known to hang now."""
         return host in self.host_runtimes and unit in self.host_runtimes[host].hangs.current

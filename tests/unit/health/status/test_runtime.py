@@ -163,6 +163,14 @@ def test_no_member_is_replaced_without_a_quorum_of_others():
     assert not any("node replace" in advice for _, _, advice in found)
 
 
+def test_the_kubelet_gets_no_advice_of_its_own_while_containerd_is_down():
+    kubelet = crashing("w1", "kubelet.service", "command failed")
+    restarts = fact("w1", RecentRestarts)
+    both = {**kubelet, restarts: {**kubelet[restarts], "containerd.service": Restarts(LOOP, "panic: page 72")}}
+    assert "`kbootstrap up`" in reported(w1=kubelet)[0][2]
+    assert "it needs containerd: repair that first" in [advice for _, _, advice in reported(w1=both)]
+
+
 def test_a_crash_loop_is_seen_while_the_unit_is_briefly_active():
     [(_, what, _)] = reported(cp2=crashing("cp2", "kube-controller-manager.service", "Error: two CAs", RUNNING))
     assert what == "kube-controller-manager keeps crashing (5 times in 5 min): Error: two CAs"
