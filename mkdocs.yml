@@ -29,6 +29,7 @@ nav:
       - how-to/addons.md
       - how-to/monitoring.md
       - how-to/operations.md
+      - how-to/scripting.md
       - how-to/verify.md
       - how-to/upgrades.md
       - how-to/maintenance.md
@@ -55,6 +56,7 @@ nav:
       - reference/health.md
       - reference/verify.md
       - reference/drills.md
+      - reference/tested.md
       - benchmarks.md
   - Explanation:
       - explanation/api-endpoint.md
