@@ -140,4 +140,4 @@ def test_the_firewall_list_has_every_server_that_is_used() -> None:
 
 @pytest.mark.parametrize(("name", "substitute"), SUBSTITUTES.items())
 def test_the_docs_name_each_default_that_the_tests_replace(name: str, substitute: str) -> None:
-    assert f"| {RELEASE.versions[name]} | {substitute}" in downloads_section("Versions")
+    assert f"| {substitute} | {RELEASE.versions[name]}, the default" in (DOCS / "reference/tested.md").read_text()
