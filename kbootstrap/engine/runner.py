@@ -16,12 +16,13 @@ from kbootstrap.engine.conditions import wait_for_condition
 from kbootstrap.engine.graph import Milestone, TaskId, task_graph
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.script import parse_message, parse_progress, task_script
-from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, KbootstrapError, Unreachable
+from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.steps.reboot import NO_REBOOT
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
+from kbootstrap.transport.parallel import raise_failures
 from kbootstrap.waiting import poll
 
 TASK_TIMEOUT = 900.0
@@ -124,13 +125,9 @@ class Runner:
         return any(count > self.plan.phase(phase).max_failures for phase, count in failures.items())
 
     def _raise_failures(self) -> None:
-        failures = list(self._failures.values())
-        if self.stop.is_set() and not failures:
+        if self.stop.is_set() and not self._failures:
             raise KeyboardInterrupt
-        if len(failures) == 1:
-            raise failures[0]
-        if failures:
-            raise HostsFailed(f"{len(failures)} hosts failed", failures)
+        raise_failures([*self._failures.values()])
 
     def _run_task(self, task: Task) -> None:
         if not task.changes and not self._needs_checks(task):

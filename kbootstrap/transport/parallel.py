@@ -28,8 +28,10 @@ def on_all_streamed(
 
 
 def raise_failures(failures: Sequence[KbootstrapError]) -> None:
-    """Raise a single failure as it is, and several as HostsFailed."""
-    if len(failures) == 1:
-        raise failures[0]
-    if failures:
-        raise HostsFailed(f"{len(failures)} hosts failed", failures)
+    """Raise a single failure as it is, and several as HostsFailed. Equal failures of a host count once."""
+    distinct = [*{(failure.host or id(failure), failure.message): failure for failure in failures}.values()]
+    if len(distinct) == 1:
+        raise distinct[0]
+    if distinct:
+        hosts = len({failure.host or id(failure) for failure in distinct})
+        raise HostsFailed(f"{hosts} hosts failed" if hosts > 1 else f"{len(distinct)} tasks failed", distinct)
