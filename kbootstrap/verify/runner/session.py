@@ -17,6 +17,12 @@ from kbootstrap.verify.support.api import ApiAccess
 
 SUITES = Path(__file__).parents[1] / "suites"
 
+_UNUSED_PLUGINS = (
+    "debugging doctest junitxml legacypath monkeypatch pastebin recwarn setuponly setupplan stepwise subtests tmpdir"
+    " unittest"
+)
+"""What a user's tests may need, but not our own. Each costs time in every host's session."""
+
 
 @dataclass(frozen=True, slots=True)
 class SessionSpec:
@@ -65,7 +71,8 @@ def run_session(spec: SessionSpec, remotes: Mapping[str, Remote], on_outcome: Ca
 
 def _arguments(spec: SessionSpec) -> list[str]:
     suites = (str(SUITES / suite) for suite in spec.suites)
-    return [*pytest_options(SUITES), "--import-mode=importlib", "--capture=no", *suites]
+    unused = (f"-pno:{plugin}" for plugin in _UNUSED_PLUGINS.split())
+    return [*pytest_options(SUITES), *unused, "--import-mode=importlib", "--capture=no", *suites]
 
 
 def pytest_options(root: Path) -> list[str]:
