@@ -11,7 +11,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import CLOCK_SKEW
 from kbootstrap.pki.keys import public_key_of, public_pem
-from kbootstrap.pki.pem import PEM, certificates, first_certificate, is_signed_by
+from kbootstrap.pki.pem import CACHED, PEM, certificates, first_certificate, is_signed_by
 from kbootstrap.pki.spec import CertificateSpec
 
 MAX_RENEWAL_FRACTION = 2 / 3
@@ -121,7 +121,7 @@ def served_chain(ca: CA, former: bytes) -> bytes:
     return ca.chain or b"".join(certificate.public_bytes(PEM) for certificate in chain if is_current)
 
 
-@lru_cache(maxsize=1024)  # a plan and its health check read each certificate several times
+@lru_cache(maxsize=CACHED)
 def _parse_fields(certificate: x509.Certificate) -> CertificateInfo:
     def subject(oid: x509.ObjectIdentifier) -> tuple[str, ...]:
         return tuple(str(attribute.value) for attribute in certificate.subject.get_attributes_for_oid(oid))

@@ -43,7 +43,8 @@ def config_of(cluster: Cluster, host: Host) -> Config:
     due_for_up = min(timedelta(days=settings.renew_before_days), (lifetime + CLOCK_SKEW) * MAX_RENEWAL_FRACTION)
     margin = min(LONGEST_INTERVAL, lifetime / 6)
     delay = margin / 4 * Random(host.name).random()  # noqa: S311 - so that a fault shows on a few hosts first
-    peers = sorted((node for node in cluster.nodes if node != host), key=lambda node: not node.is_control_plane)
+    nodes = cluster.nodes if host.is_control_plane else ()
+    peers = sorted((node for node in nodes if node != host), key=lambda node: not node.is_control_plane)
     clocks = (peers or [host])[:_MAX_CLOCKS] if host.is_control_plane else []
     return Config(
         host=host.name,

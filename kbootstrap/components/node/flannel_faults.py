@@ -91,18 +91,17 @@ def node_faults(view: NodeView) -> Iterator[RepairableProblem]:
             "the node lacks flannel's annotations: other nodes have no route to its pods", restarts=(flannel.UNIT,)
         )
     else:
-        yield from _route_faults(state, {cidr: name for cidr, name in view.routable.items() if name != node.name})
+        yield from _route_faults(state, view.routable, node.name)
 
 
-def _route_faults(state: FlannelState, peers: Mapping[str, str]) -> Iterator[RepairableProblem]:
-    """Yield the faults in the routes to `peers`, which maps pod CIDRs to their nodes."""
-    encrypted = {*filter(state.is_behind_wireguard, peers)}
-    if lost := {cidr: name for cidr, name in peers.items() if cidr not in state.routes and cidr not in encrypted}:
-        route = "IPv6 route" if all(":" in cidr for cidr in lost) else "route"
-        yield RepairableProblem(
-            f"no {route} to the pods of {named(dict.fromkeys(lost.values()))}", restarts=(flannel.UNIT,)
-        )
-    if bypassed := sorted({peers[cidr] for cidr in encrypted & state.routes}):  # `remove_former_backend` repairs it
+def _route_faults(state: FlannelState, owners: Mapping[str, str], own: str) -> Iterator[RepairableProblem]:
+    """Yield the faults in the routes of the node `own`. `owners` maps all pod CIDRs to their nodes."""
+    encrypted = {cidr for cidr in state.behind_wireguard(owners) if owners[cidr] != own}
+    if missing := {cidr for cidr in owners.keys() - state.routes - encrypted if owners[cidr] != own}:
+        route = "IPv6 route" if all(":" in cidr for cidr in missing) else "route"
+        lost = dict.fromkeys(name for cidr, name in owners.items() if cidr in missing)
+        yield RepairableProblem(f"no {route} to the pods of {named(lost)}", restarts=(flannel.UNIT,))
+    if bypassed := sorted({owners[cidr] for cidr in encrypted & state.routes}):  # `remove_former_backend` repairs it
         yield RepairableProblem(f"traffic to the pods of {named(bypassed)} bypasses WireGuard, and is not encrypted")
 
 

@@ -1,10 +1,10 @@
 """Which cluster a host belongs to, and under which name: its identity file, and the older files that tell."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, lru_cache
 from pathlib import PurePosixPath
 from typing import Annotated, Self
 
@@ -121,6 +121,8 @@ class Membership:
         return self.files.get(path, b"").decode(errors="replace")
 
 
-def _key_ids(content: bytes) -> Iterator[str]:
+@lru_cache  # all hosts have the same CAs
+def _key_ids(content: bytes) -> tuple[str, ...]:
     with suppress(ValueError):
-        yield from key_ids(content)
+        return tuple(key_ids(content))
+    return ()

@@ -1,8 +1,10 @@
 """The flannel network in a node's kernel: its subnet, routes to other nodes, and the attached pods."""
 
 import shlex
+from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import cache
 from ipaddress import IPv4Network, ip_network
 from pathlib import PurePosixPath
 
@@ -34,9 +36,14 @@ class FlannelState:
     wireguard: frozenset[str] = frozenset()
     """The CIDRs that are routed into WireGuard: one for all nodes, in each IP family."""
 
-    def is_behind_wireguard(self, cidr: str) -> bool:
-        """Whether WireGuard's route covers a node's pod CIDR."""
-        return any(ip_network(cidr)[0] in ip_network(whole) for whole in self.wireguard)
+    def behind_wireguard(self, cidrs: Collection[str]) -> set[str]:
+        """Return those of the nodes' pod CIDRs that WireGuard's routes cover."""
+        return {cidr for whole in self.wireguard for cidr in cidrs if _covers(whole, cidr)}
+
+
+@cache  # every node has the same routes
+def _covers(whole: str, cidr: str) -> bool:
+    return ip_network(cidr)[0] in ip_network(whole)
 
 
 @dataclass(frozen=True, slots=True)

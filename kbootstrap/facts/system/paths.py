@@ -1,14 +1,13 @@
 """Files, directories and symlinks: kind, owner, mode and content."""
 
-import io
 import shlex
-import tarfile
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Literal, Self
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.system import tar
 
 STATE_DIR = PurePosixPath("/var/lib/kbootstrap")
 """Where kbootstrap keeps its state on a host."""
@@ -46,7 +45,8 @@ class PathStat:
 
 ABSENT = PathStat("absent")
 
-_TAR = "tar --create --file=- --no-recursion --absolute-names --ignore-failed-read"
+_TAR = "tar --create --file=- --format=gnu --blocking-factor=1 --no-recursion --absolute-names --ignore-failed-read"
+_KINDS: Mapping[bytes, Kind] = {tar.FILE: "file", tar.SYMLINK: "link", tar.DIRECTORY: "directory"}
 _FOLLOWED_KIB = 1024
 """Links to larger files, such as those to binaries, are not followed."""
 
@@ -67,20 +67,18 @@ class PathState(Fact[PathStat]):
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, PathStat]:
         stats: dict[str, PathStat] = {}
-        if output:
-            with tarfile.open(fileobj=io.BytesIO(output), ignore_zeros=True) as archive:
-                for member in archive:
-                    path, stat = "/" + member.name.strip("/"), _stat(archive, member)
-                    link = stats.get(path)
-                    stats[path] = replace(link, content=stat.content, destination=stat) if link else stat
+        for member in tar.members(output):
+            path = _absolute(member.name)
+            stat = stats.get(_absolute(member.target), ABSENT) if member.kind == tar.HARD_LINK else _stat(member)
+            link = stats.get(path)
+            stats[path] = replace(link, content=stat.content, destination=stat) if link else stat
         return {fact: stats.get(str(fact.path), ABSENT) for fact in facts}
 
 
-def _stat(archive: tarfile.TarFile, member: tarfile.TarInfo) -> PathStat:
-    owner = (member.mode, member.uname, member.gname)
-    if member.issym():
-        return PathStat("link", *owner, target=member.linkname)
-    if member.isfile() or member.islnk():
-        content = archive.extractfile(member)
-        return PathStat("file", *owner, content=content.read() if content else b"")
-    return PathStat("directory" if member.isdir() else "other", *owner)
+def _absolute(name: str) -> str:
+    return "/" + name.strip("/")
+
+
+def _stat(member: tar.Member) -> PathStat:
+    kind = _KINDS.get(member.kind, "other")
+    return PathStat(kind, member.mode, member.owner, member.group, member.content, member.target)

@@ -490,7 +490,8 @@ def build_status(
     api = next(filter(None, views), None)
     vip, layout = cluster.settings.endpoint.vip, layout_of(cluster)
     forwarding = ipvs_entries(cluster, facts)
-    runs = merge_runs(entry for facts in facts.values() for entry in parse_entries(facts[_JOURNAL]))
+    lines = dict.fromkeys(line for facts in facts.values() for line in facts[_JOURNAL].splitlines())  # most are equal
+    runs = merge_runs(parse_entries("\n".join(lines)))
     locks = [note[1] for facts in facts.values() if (note := parse_owner_file(facts[_LOCK])) is not None]
     expiries = {name: by_expiry(facts[layout.certificates]) for name, facts in facts.items()}
     cas = [expiry for of_host in expiries.values() for expiry in of_host if expiry.path in CA_CERTIFICATES]

@@ -1,5 +1,6 @@
 """Failed and slow fact batches. Errors must not show the partial output, which may contain private keys."""
 
+import os
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -155,3 +156,25 @@ def test_long_output_is_complete() -> None:
     echo = Echo("beside it")
     facts = read_facts(LocalConnection("cp1"), [LongOutput(), echo])
     assert (facts[LongOutput()], facts[echo]) == (1_000_000, "beside it")
+
+
+def test_paths_of_every_kind_are_read(tmp_path) -> None:
+    long, zeros = tmp_path / ("n" * 120), tmp_path / "zeros é"
+    long.write_bytes(b"x" * 512)
+    long.chmod(0o640)
+    zeros.write_bytes(bytes(1500))
+    (tmp_path / "hard").hardlink_to(long)
+    (tmp_path / "soft").symlink_to(long)
+    (tmp_path / "empty").touch()
+    os.mkfifo(tmp_path / "pipe")
+    names = ("absent", long.name, "hard", "soft", "empty", "pipe", ".", zeros.name)
+    wanted = [PathState(PurePosixPath(tmp_path / name)) for name in names]
+    facts = read_facts(LocalConnection(), wanted)
+    assert [(facts[fact].kind, facts[fact].content) for fact in wanted] == [
+        ("absent", b""),
+        *[(kind, b"x" * 512) for kind in ("file", "file", "link")],
+        *[(kind, b"") for kind in ("file", "other", "directory")],
+        ("file", bytes(1500)),
+    ]
+    assert facts[wanted[3]].target == str(long)
+    assert facts[wanted[3]].followed.permissions == facts[wanted[2]].permissions == (0o640, long.owner(), long.group())

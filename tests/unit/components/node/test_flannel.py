@@ -65,4 +65,4 @@ def test_wireguards_route_is_checked(routes: str, faults: list[str], tmp_path: A
     fact = Flannel(tmp_path / "subnet.env", flannel.LINK, flannel.LINK6)
     tools = f"bridge() {{ :; }}\nip() {{ [ $2 != route ] || echo '{routes}'; }}\n"
     state = fact.value(shell(tools + fact.command).stdout)
-    assert [fault.message for fault in _route_faults(state, {"10.244.1.0/24": "w1"})] == faults
+    assert [fault.message for fault in _route_faults(state, {"10.244.1.0/24": "w1"}, "cp1")] == faults
