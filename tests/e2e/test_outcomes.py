@@ -220,9 +220,9 @@ def test_the_disk_of_etcd_is_slow(testbed: Testbed) -> None:
         assert "systemctl restart" not in testbed.run("status").text
     finally:
         testbed.ssh("cp2", "systemctl stop slow")
-        testbed.write({})
+    require_repaired(testbed)  # slow writes are reported for another minute
+    testbed.write({})
     testbed.run("up").expect()
-    require_repaired(testbed)
 
 
 @pytest.mark.variant("hosts")
