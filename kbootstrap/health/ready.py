@@ -78,7 +78,7 @@ def require_healthy_after(
             message = "the hosts are up to date, but a part of the inventory was not applied"
             raise Unhealthy(message, problems, hint=hint, code="partly-applied")
         return
-    known = {name: facts.merged(without_drift(cluster)) for name, facts in plan_ctx.seen.items()}
+    known = {name: without_drift(cluster, facts) for name, facts in plan_ctx.seen.items()}
     with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
         first = pool.submit(_read_status, cluster, connections, known)
         yield

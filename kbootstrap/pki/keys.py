@@ -44,18 +44,33 @@ def public_pem(key: PublicKeyTypes) -> bytes:
     return key.public_bytes(serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo)
 
 
-@lru_cache  # validating an RSA key takes up to a second, and a CA's key is needed for every certificate
+@lru_cache  # a CA's key is needed for every certificate
 def load_private(pem: bytes) -> SigningKey:
     """Load the private key in `pem`. Raises ValueError unless it is an unencrypted ECDSA or RSA key."""
     try:
-        key = serialization.load_pem_private_key(pem, password=None)
+        key = serialization.load_pem_private_key(pem, password=None, unsafe_skip_rsa_key_validation=True)
     except TypeError as error:
         raise ValueError("the private key is encrypted with a passphrase, which is not supported") from error
     except UnsupportedAlgorithm as error:
         raise ValueError("the private key is neither ECDSA nor RSA") from error
     if not isinstance(key, SigningKey):
         raise ValueError("the private key is neither ECDSA nor RSA")
+    if isinstance(key, rsa.RSAPrivateKey) and not _is_consistent(key.private_numbers()):
+        raise ValueError("the RSA key is damaged")
     return key
+
+
+def _is_consistent(key: rsa.RSAPrivateNumbers) -> bool:
+    """Check the equations of RFC 8017, 3.2, which any damage breaks. OpenSSL's primality tests take up to a second."""
+    factors = ((key.p, key.dmp1), (key.q, key.dmq1))
+    return (
+        min(key.p, key.q) > 1
+        and key.p * key.q == key.public_numbers.n
+        and key.q * key.iqmp % key.p == 1
+        and all(
+            key.d % (prime - 1) == part and part * key.public_numbers.e % (prime - 1) == 1 for prime, part in factors
+        )
+    )
 
 
 def public_key_of(private: bytes) -> bytes:

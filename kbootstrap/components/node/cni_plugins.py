@@ -50,7 +50,8 @@ class CniPlugin:
     def _may_stay(self) -> Succeeds:
         # cmp comes first, since it is much faster than sha256sum.
         return Succeeds(f"""\
-[ -L {CNI_PLUGINS.current} ] && [ "$(readlink {self.path})" != {CNI_PLUGINS.path(self.path.name)} ] || exit 1
+[ -L {CNI_PLUGINS.current} ] || exit 1
+[ ! -L {self.path} ] || [ "$(readlink {self.path})" != {CNI_PLUGINS.path(self.path.name)} ] || exit 1
 grep -qs {self.sha256} {checksum_path(self.source)} && cmp -s {self.source} {self.path} && exit
 ! sha256sum <{self.path} | grep -v {self.sha256} | grep -qsFf {_COPIED}""")
 

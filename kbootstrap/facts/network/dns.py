@@ -46,7 +46,7 @@ for (1 .. 4 * $seconds) {
     my $address = $pack->($port{$to}, inet_pton($family, $to));
     my $mtu = $full && connect($udp{$to}, $address) && unpack("i", getsockopt($udp{$to}, 0, 14)); # IP_MTU
     my $size = !$mtu ? length $query : ($mtu < 9000 ? $mtu : 9000) - 28;
-    next if send($udp{$to}, pack("a$size", $query), 0, $address) or !$!{ENETUNREACH};
+    next if send($udp{$to}, pack("a$size", $query), 0, $address) or $! != 101; # ENETUNREACH, without loading Errno
     print "$source $to unroutable\\n";
     delete $port{$to};
   }

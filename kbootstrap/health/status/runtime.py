@@ -40,7 +40,7 @@ from kbootstrap.facts.network.dns import (
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.hangs import Hangs
 from kbootstrap.facts.system.paths import PathState
-from kbootstrap.facts.system.python import AGENT_CAN_RUN
+from kbootstrap.facts.system.python import AGENT_CAN_RUN, HAS_PYTHON
 from kbootstrap.facts.system.restarts import LastError, RecentRestarts, Restarts
 from kbootstrap.facts.system.startable import MissingAtStart, MissingMounts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
@@ -182,9 +182,10 @@ def _dns_error(facts_by_host: Mapping[str, Facts]) -> str:
     return ""
 
 
-def without_drift(cluster: Cluster) -> Facts:
-    """Return facts that report no drifted file or missing Kubernetes object, for use when `up` plans no changes."""
-    return Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): ()})
+def without_drift(cluster: Cluster, planned: Facts) -> Facts:
+    """Add what follows if the `planned` facts need no change: no drifted file, no missing object, a working Python."""
+    python = {AGENT_CAN_RUN: True} if planned.get(HAS_PYTHON, False) else {}
+    return planned.merged(Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), **python}))
 
 
 def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Runtime:

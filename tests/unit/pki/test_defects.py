@@ -1,3 +1,4 @@
+import base64
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Address
@@ -8,6 +9,7 @@ from hypothesis import strategies as st
 
 from kbootstrap.pki.certificate import reissue_reasons
 from kbootstrap.pki.issue import create_ca, issue_certificate
+from kbootstrap.pki.keys import load_private, new_rsa_key, private_pem
 from kbootstrap.pki.spec import CertificateSpec
 
 NOW = datetime(2026, 8, 1, tzinfo=UTC)
@@ -108,3 +110,11 @@ def test_a_new_certificate_has_no_defects(
     now = NOW + timedelta(days=min(later, authority_days - 1))
     certificate, key = issue_certificate(ca, spec, now, days)
     assert reissue_reasons(spec, certificate, key, ca, now, timedelta(days=renew_before)) == ()
+
+
+@pytest.mark.parametrize("offset", [100, 400, 600, 750, 900, 1000, -1], ids=["n", "d", "p", "q", "dP", "dQ", "qInv"])
+def test_an_rsa_key_with_a_flipped_bit_is_damaged(offset: int) -> None:
+    der = bytearray(base64.b64decode(b"".join(private_pem(new_rsa_key()).splitlines()[1:-1])))
+    der[offset] ^= 1
+    with pytest.raises(ValueError, match="damaged"):
+        load_private(b"-----BEGIN PRIVATE KEY-----\n" + base64.encodebytes(der) + b"-----END PRIVATE KEY-----\n")
