@@ -9,34 +9,25 @@ from benchmarks.cpu import machine_cpu_seconds
 
 
 def nothing() -> None:
-    """Do nothing: the default for `prepare` and `verify`."""
+    """Do nothing: the default for `prepare`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Candidate:
-    """One implementation of the task. `run` is timed; `prepare` before each round and `verify` after it are not.
-
-    All three raise on failure.
-    """
+    """One implementation of the task. `run` is timed; `prepare`, before each round, is not. Both may raise."""
 
     name: str
     run: Callable[[], object]
     prepare: Callable[[], object] = nothing
-    verify: Callable[[], object] = nothing
 
 
 @dataclass(frozen=True, slots=True)
 class Comparison:
-    """A task and its implementations. The first candidate is the subject, which ratios compare with the others.
-
-    `repeats` is the number of runs per round, for tasks too short to time once; `megabytes` is the data per run.
-    """
+    """A task and its implementations. The first candidate is the subject, which ratios compare with the others."""
 
     name: str
     title: str
     candidates: tuple[Candidate, ...]
-    repeats: int = 1
-    megabytes: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,11 +76,9 @@ def measure(contest: Comparison, rounds: int, log: Callable[[str], None]) -> Out
             candidate.prepare()
             used = machine_cpu_seconds()
             began = time.perf_counter()
-            for _ in range(contest.repeats):
-                candidate.run()
-            took = (time.perf_counter() - began) / contest.repeats
-            cpu_seconds[candidate.name].append((machine_cpu_seconds() - used) / contest.repeats)
-            candidate.verify()
+            candidate.run()
+            took = time.perf_counter() - began
+            cpu_seconds[candidate.name].append(machine_cpu_seconds() - used)
             seconds[candidate.name].append(took)
             log(f"{contest.name}, round {number} of {rounds}: {candidate.name} {took:.3f} s")
     return Outcome(contest, seconds, cpu_seconds)

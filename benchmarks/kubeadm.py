@@ -1,19 +1,18 @@
 """Create a cluster on the same hosts with kubeadm, built from the same Go module.
 
-kubeadm installs nothing, so the hosts have everything before the clock starts: packages, binaries, a running
-containerd with all images, and the CA keys. There is no VIP; the endpoint is the first apiserver. kube-proxy
-and flannel are the services that `up` installs, as their images cannot be built from Go modules alone.
+kubeadm installs nothing, so `install` first gives the hosts packages, binaries, a running containerd with all images,
+and the CA keys. There is no VIP; the endpoint is the first apiserver. kube-proxy and flannel are the services that `up`
+installs, as their images cannot be built from Go modules alone.
 """
 
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
-from benchmarks.floor import script_of, supply, until_ready
-from benchmarks.reading import plan_ctx
+from benchmarks.prepared import BEFORE_KUBERNETES, install, script_of, until_ready
 from benchmarks.testbed import Testbed
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
@@ -24,19 +23,13 @@ from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.binaries import KUBECTL, KUBELET
 from kbootstrap.components.node.images import IMPORT
-from kbootstrap.engine.playbook import Playbook
 from kbootstrap.events import ignore
-from kbootstrap.hosts.connect import connect_hosts
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Endpoint
 from kbootstrap.planning.artifacts import release_of
+from kbootstrap.transport.parallel import on_all
 
-PHASES = [
-    {"phase": "packages", "components": ["packages"]},
-    {"phase": "tools", "hosts": "control-plane", "components": ["control-plane-binaries"]},
-    {"phase": "before", "components": ["pki", "host", "node-binaries", "containerd", "images"]},
-    {"phase": "network", "components": ["rbac", "kube-proxy", "flannel"]},
-]
+NETWORK = {"phase": "network", "components": ["rbac", "kube-proxy", "flannel"]}
 STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 TOKEN = "abcdef.0123456789abcdef"
 API = "kubeadm.k8s.io/v1beta4"
@@ -73,26 +66,24 @@ class Kubeadm:
     testbed: Testbed
     _network: Mapping[str, str] = field(default_factory=dict)
 
-    def prepare(self) -> None:
-        """Recreate the hosts with all of kubeadm's prerequisites."""
+    def renew(self) -> None:
+        """Recreate the hosts, and build what `install` sends."""
         self.testbed.renew()
+        _ = self._program, self._images
+
+    def install(self) -> None:
+        """Install all of kubeadm's prerequisites."""
         cluster, ssh = self._cluster, self.testbed.ssh
-        with connect_hosts(cluster) as connections:
-            found = plan_ctx(cluster, connections, Playbook.model_validate({"name": "kubeadm", "phases": PHASES}))
-            supply(cluster, connections, found)
+        plan = install(cluster, BEFORE_KUBERNETES, [NETWORK])
 
-        def scripts(phase: str) -> dict[str, str]:
-            return {task.host: script_of(task.changes) for task in found.plan.tasks_of(phase)}
+        def send(name: str, host: Host) -> None:
+            for image in self._images if host.is_control_plane else ():
+                ssh.send(name, image, f"{IMPORT} -")
+            ssh.send(name, self._program, "cat >/usr/local/bin/kubeadm")
+            ssh.run(name, INSTALL + _configured(cluster, host))
 
-        ssh.run_all(scripts("tools"))
-        ssh.run_all(scripts("before"))
-        for image in self._images():
-            for host in cluster.control_planes:
-                ssh.send(host.name, image, f"{IMPORT} -")
-        for host in cluster.hosts:
-            ssh.send(host.name, self._program, "cat >/usr/local/bin/kubeadm")
-        ssh.run_all({host.name: INSTALL + _configured(cluster, host) for host in cluster.hosts})
-        self._network = scripts("network")
+        on_all({host.name: host for host in cluster.hosts}, send)
+        self._network = {task.host: script_of(task.changes) for task in plan.tasks_of("network")}
 
     def run(self) -> None:
         """Create the cluster. Workers join in parallel, and control-plane hosts one at a time, as etcd requires."""
@@ -125,14 +116,16 @@ class Kubeadm:
         job = ArtifactJob("kubeadm", project, str(self._cluster.kubernetes), ("kubeadm",), "amd64")
         return BuildSource(SourceSettings()).provide(job, work, ignore).files["kubeadm"]
 
-    def _images(self) -> Iterator[Path]:
+    @cached_property
+    def _images(self) -> list[Path]:
         """Build the images from the same binaries that `up` delivers."""
-        wanted = release_of(self._cluster).refs(*STATIC_PODS)
+        wanted, files = release_of(self._cluster).refs(*STATIC_PODS), []
         for ref, binary in get_artifacts(wanted, SourceSettings(), default_cache()).items():
             name, file = ref.name, self.testbed.directory / f"{ref.name}.tar"
             image = Image(repository=f"registry.k8s.io/{name}", tag="v{version}", path=f"bin/{name}")
             write_image(file, binary.path, image.reference(binary.ref.version), image, name=name, arch="amd64")
-            yield file
+            files.append(file)
+        return files
 
 
 def _configured(cluster: Cluster, host: Host) -> str:

@@ -1,14 +1,11 @@
 """Benchmark an `up` with nothing to change, on a running cluster of five hosts."""
 
 import json
-import os
 import sys
-from unittest.mock import patch
+from collections.abc import Mapping
 
 from benchmarks.contest import Candidate, Comparison
-from benchmarks.costs import seconds_of
 from benchmarks.peers import Peers, versions
-from benchmarks.reading import Exchanges, scripts
 from benchmarks.testbed import Testbed, run
 from kbootstrap.errors import CommandFailed
 
@@ -19,17 +16,16 @@ LIBRARIES = (
 """Imports only the libraries that `up` needs."""
 
 
-def contest(testbed: Testbed, peers: Peers, exchanges: Exchanges) -> Comparison:
+def contest(testbed: Testbed, peers: Peers, reading: Mapping[str, str]) -> Comparison:
     """Compare the `up` process with OpenSSH sending the same scripts, and with pyinfra and Ansible."""
-    reading, version = scripts(exchanges), versions()
+    version = versions()
     return Comparison(
         "noop",
         f"no-op run, {len(testbed.hosts)} hosts",
         (
             Candidate("kbootstrap up", lambda: up_without_changes(testbed)),
-            Candidate("parallel ssh, same facts", lambda: testbed.ssh.run_all(reading)),
+            Candidate("parallel ssh, the facts of its plan", lambda: testbed.ssh.run_all(reading)),
             Candidate("importing the libraries", lambda: run([sys.executable, "-c", LIBRARIES], cwd=testbed.directory)),
-            Candidate("`up` without startup", lambda: _up_here(testbed)),
             Candidate(f"pyinfra {version['pyinfra']}", lambda: peers.pyinfra(changes=False)),
             Candidate(f"ansible-core {version['ansible-core']}", lambda: peers.ansible(changes=False)),
         ),
@@ -42,9 +38,3 @@ def up_without_changes(testbed: Testbed) -> None:
     changes = json.loads(output.splitlines()[-1])["changes"]
     if changes:
         raise CommandFailed(f"`kbootstrap up` made {changes} changes where none were expected", output=output)
-
-
-def _up_here(testbed: Testbed) -> None:
-    """Run `up` in this process, with modules imported and templates compiled, which excludes all startup time."""
-    with patch.dict(os.environ, testbed.environment):
-        seconds_of(("up", "--json"), testbed.inventory)

@@ -1,27 +1,22 @@
 """Plain OpenSSH, as a shell script would use it: the baseline."""
 
 import subprocess
-import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from kbootstrap.errors import CommandFailed
 
 TIMEOUT = 600.0
 """Timeout in seconds for a command on a host: more than any needs on a busy machine."""
-_MASTER_SECONDS = 30.0
-_POLL_SECONDS = 0.02
 
 
 @dataclass(frozen=True, slots=True)
 class OpenSsh:
-    """An `ssh -F config` client. With `control`, it reuses the connection behind that socket."""
+    """An `ssh -F config` client."""
 
     config: Path
-    control: Path | None = None
 
     def run(self, host: str, script: str) -> bytes:
         """Send a script to the stdin of a shell on the host, and return its output."""
@@ -43,28 +38,8 @@ class OpenSsh:
             )
         return _output(host, done)
 
-    @contextmanager
-    def kept(self, host: str, socket: Path) -> Iterator["OpenSsh"]:
-        """Yield a client that reuses one connection, as with ControlPersist."""
-        shared = replace(self, control=socket)
-        with subprocess.Popen([*self._command(host), "-M", "-N", "-S", str(socket)]) as master:
-            try:
-                shared._wait(host)
-                yield shared
-            finally:
-                master.terminate()
-
     def _command(self, host: str) -> list[str]:
-        control = ["-S", str(self.control)] if self.control else []
-        return ["ssh", "-F", str(self.config), "-o", "BatchMode=yes", *control, host]
-
-    def _wait(self, host: str) -> None:
-        check = [*self._command(host)[:-1], "-O", "check", host]
-        deadline = time.monotonic() + _MASTER_SECONDS
-        while subprocess.run(check, capture_output=True, check=False).returncode != 0:
-            if time.monotonic() > deadline:
-                raise CommandFailed(f"no connection after {_MASTER_SECONDS:g} s", host=host, command="ssh -M")
-            time.sleep(_POLL_SECONDS)
+        return ["ssh", "-F", str(self.config), "-o", "BatchMode=yes", host]
 
 
 def _output(host: str, done: "subprocess.CompletedProcess[bytes]") -> bytes:

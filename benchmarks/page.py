@@ -9,7 +9,6 @@ from types import MappingProxyType
 from benchmarks.contest import Outcome
 from benchmarks.costs import Costs
 from benchmarks.report import columns, digits, times
-from kbootstrap.grouping import grouped
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
@@ -25,13 +24,7 @@ def with_tables(
         page = _replace_table(page, name, _many(found))
     for name, rows in tables.items():
         page = _replace_table(page, name, rows)
-    for marker, found_outcomes in grouped(outcomes, _marker).items():
-        page = _replace_table(page, marker, _ratios(found_outcomes))
-    return page
-
-
-def _marker(outcome: Outcome) -> str:
-    return "scale" if outcome.contest.name == "scale" else "ratios"
+    return _replace_table(page, "ratios", _ratios(outcomes)) if outcomes else page
 
 
 def _replace_table(page: str, marker: str, table: Iterable[Sequence[str]]) -> str:

@@ -1,4 +1,4 @@
-"""Compare this version with the latest release: start-up, installation, a no-op `up`, and the idle health checks."""
+"""Compare this version with the latest release: the installation, idle health checks, and everyday commands."""
 
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -11,14 +11,13 @@ from benchmarks.contest import Spread
 from benchmarks.cpu import cpu_command, machine_cpu_seconds
 from benchmarks.noop import up_without_changes
 from benchmarks.report import columns, digits
-from benchmarks.testbed import PROGRAM, Testbed, run, temporary_testbed
+from benchmarks.testbed import PROGRAM, Testbed, temporary_testbed
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.endpoint import fitness, health, keepalived
 from tests.support.e2e.releases import LATEST, current_artifacts, install_release
 
 ROUNDS, REPEATS = 2, 5
 SETTLE_SECONDS, IDLE_SECONDS = 15, 30
-TAB = {"_KBOOTSTRAP_COMPLETE": "complete_bash", "COMP_WORDS": "kbootstrap u", "COMP_CWORD": "1"}
 IDLE_UNITS = {
     "watcher and keepalived": (health.UNIT, fitness.UNIT, keepalived.UNIT),
     "apiserver": (kube_apiserver.UNIT,),
@@ -45,9 +44,6 @@ def measure(rounds: int, log: Callable[[str], None]) -> list[Round]:
 
 def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     testbed.renew()
-    start = partial(run, cwd=testbed.directory)
-    yield "`--help` (s)", _seconds(lambda: start([str(testbed.program), "--help"], environment=testbed.environment))
-    yield "a Tab (s)", _seconds(lambda: start([str(testbed.program)], environment=testbed.environment | TAB))
     testbed.configure({"artifacts": current_artifacts(), "power": {}})  # the release lacks `power.status`
     testbed.fill_cache()
     cpu = machine_cpu_seconds()
@@ -59,6 +55,8 @@ def _figures(testbed: Testbed) -> Iterator[tuple[str, float]]:
     for name, used in _cpu_seconds(testbed).items():
         yield f"idle {name} (% of a CPU)", 100 * (used - before[name]) / (time.monotonic() - began)
     yield "no-op `up` (s)", _seconds(lambda: up_without_changes(testbed))
+    for command in ("plan", "status"):
+        yield f"`{command}` (s)", _seconds(partial(testbed.kbootstrap, command))
 
 
 def _seconds(action: Callable[[], object]) -> float:

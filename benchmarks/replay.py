@@ -14,20 +14,19 @@ from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
 
-from benchmarks.continuous import DAY_SECONDS
-from benchmarks.writer import RATE
 from kbootstrap.agent.backup.config import ROUND_SECONDS, Config
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.backups.serving.replay import read_keys
 from kbootstrap.errors import CheckFailed
 from tests.support.backup_files import BACKUP, CLUSTER, MADE, BackupFactory
 from tests.support.e2e.small_cluster import KUBERNETES, segment_lines, segment_path, small_cluster, write_segment
+from tests.support.e2e.writer import RATE
 
 ROUNDS = 3
 SECRETS = 2000
 HISTORY_SECONDS = 600
 """The most that an API server leaves in etcd before it compacts."""
-HOSTS = 3
+DAY_SECONDS = 86_400
 WRITES, SEGMENTS = int(RATE * ROUND_SECONDS), DAY_SECONDS // ROUND_SECONDS
 PLAIN, WORST, AGAIN, NEW_KEYS = "a plain snapshot", "the worst moment", "… again", "… if each write adds a key"
 
@@ -49,12 +48,10 @@ class Day:
     changes: int
     snapshot_bytes: int
     segment_bytes: float
-    copies: float
-    """How often the target holds each change."""
     openings: dict[str, list[tuple[float, float]]]
 
 
-def measure(rounds: int, log: Callable[[str], None], copies: float = 1.0) -> Day:
+def measure(rounds: int, log: Callable[[str], None]) -> Day:
     """Write a day's backups to a directory, and open them with `backup kubectl`."""
     with TemporaryDirectory() as name:
         factory, secrets = _snapshot(Path(name))
@@ -63,7 +60,7 @@ def measure(rounds: int, log: Callable[[str], None], copies: float = 1.0) -> Day
         due = max(limits["replay_bytes"], limits["replay_ratio"] * len(factory.database))
         length = due // len(segment_lines(0, 0, [*islice(rewrites, WRITES)])) + 2  # it follows the round that is over
         log(f"replay: {length * WRITES:,} changes after a snapshot of {len(factory.database) / 1e6:.0f} MB")
-        day = Day(length * WRITES, len(factory.database), _write_day(factory, length, rewrites), copies, {})
+        day = Day(length * WRITES, len(factory.database), _write_day(factory, length, rewrites), {})
         worst = ("--to", (MADE + timedelta(seconds=length * ROUND_SECONDS - 1)).isoformat())
 
         def record(case: str, *selection: str) -> None:
@@ -138,8 +135,4 @@ def rows(day: Day) -> Iterator[Sequence[str]]:
             f"{max(one[1] for one in found):.0f} MiB",
         )
     changes, snapshots = SEGMENTS * day.segment_bytes, day.snapshot_bytes * SEGMENTS * WRITES / day.changes
-    for title, size in (
-        ("a day's storage, if each host uploads every change (30a5bd41)", HOSTS * changes),
-        (f"… with {day.copies:.2f} copies of each change, and the extra snapshots", day.copies * changes + snapshots),
-    ):
-        yield title, f"{size / 1e9:.1f} GB", f"{size / (HOSTS * changes):.2f}", ""
+    yield "a day's storage, with the extra snapshots", f"{(changes + snapshots) / 1e9:.1f} GB", "", ""

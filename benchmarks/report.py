@@ -58,13 +58,10 @@ def _table(outcome: Outcome) -> Table:
     table.add_column(no_wrap=True)
     for heading in ("seconds", "min .. max", "ratio", "min .. max"):
         table.add_column(heading, justify="right", no_wrap=True)
-    if outcome.contest.megabytes:
-        table.add_column("MB/s", justify="right")
     for name in outcome.seconds:
         took = outcome.spread(name)
         ratio = ("", "") if name == outcome.subject else columns(outcome.ratio(name), times)
-        rate = (f"{outcome.contest.megabytes / took.median:.0f}",) if outcome.contest.megabytes else ()
-        table.add_row(escape(name), *columns(took, digits), *ratio, *rate)
+        table.add_row(escape(name), *columns(took, digits), *ratio)
     return table
 
 
@@ -83,8 +80,6 @@ def _value(outcome: Outcome) -> dict[str, object]:
         "name": outcome.contest.name,
         "title": outcome.contest.title,
         "subject": outcome.subject,
-        "repeats": outcome.contest.repeats,
-        "megabytes": outcome.contest.megabytes,
         "contenders": [
             {
                 "name": name,

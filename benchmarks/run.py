@@ -13,12 +13,12 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import continuous, failover, fanout, many, micro, noop, release, replay, scale, sshd, timing_cost, up
+from benchmarks import failover, many, noop, release, replay, slow_link, up
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
 from benchmarks.peers import Peers
-from benchmarks.reading import as_up, plan_ctx, record
+from benchmarks.reading import scripts_of_up
 from benchmarks.report import as_json, show, surroundings
 from benchmarks.testbed import temporary_testbed
 from kbootstrap import errors
@@ -35,23 +35,16 @@ class Name(StrEnum):
     """The available benchmarks."""
 
     NOOP = "noop"
-    MICRO = "micro"
-    FANOUT = "fanout"
     UP = "up"
     RELEASE = "release"
-    SCALE = "scale"
     MANY = "many"
-    SSHD = "sshd"
-    CONTINUOUS = "continuous"
     REPLAY = "replay"
     FAILOVER = "failover"
-    TIMING_COST = "timing-cost"
+    SLOW_LINK = "slow-link"
 
 
-ROUNDS = {Name.NOOP: 5, Name.MICRO: 7, Name.FANOUT: 5, Name.UP: 3, Name.SCALE: 3}
+ROUNDS = {Name.NOOP: 3, Name.UP: 2}
 """The default number of rounds: enough for a median and a range, and more for shorter benchmarks."""
-
-BY_SIZE = {Name.MANY: many.measure, Name.SSHD: sshd.measure}
 
 Measure = Callable[[Name, Comparison], Outcome]
 Log = Callable[[str], None]
@@ -64,9 +57,8 @@ def main(
     page: Annotated[bool, typer.Option("--page", help="Also write the tables into docs/benchmarks.md.")] = False,
 ) -> None:
     """Compare kbootstrap with other tools doing the same work. Needs root; the test hosts are removed afterwards."""
-    sharing = [name for name in ROUNDS if name is not Name.SCALE]
-    if page and 0 < len({*sharing} & {*(only or ())}) < len(sharing):
-        raise typer.BadParameter(f"{', '.join(sharing)} share one table, so --page needs them all")
+    if page and len(ROUNDS.keys() & {*(only or ())}) == 1:
+        raise typer.BadParameter(f"{' and '.join(ROUNDS)} share one table, so --page needs both")
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     progress = Console(stderr=True)
 
@@ -81,7 +73,7 @@ def main(
     system = surroundings()
     names = set(only or Name)
     outcomes = _outcomes(names, measured, log)
-    costs = {name: by_size(log) for name, by_size in BY_SIZE.items() if name in names}
+    costs = {Name.MANY.value: many.measure(log)} if Name.MANY in names else {}
     values, tables = _tables(names, rounds, log)
     console = Console()
     show(system, outcomes, console)
@@ -104,20 +96,14 @@ def _tables(
     if Name.RELEASE in names:
         both = release.measure(rounds or release.ROUNDS, log)
         values[Name.RELEASE], tables[Name.RELEASE] = both, [*release.rows(both)]
-    copies = None
-    if Name.CONTINUOUS in names:
-        backups = continuous.measure(rounds or continuous.ROUNDS, log)
-        values |= backups
-        tables[Name.CONTINUOUS], copies = [*continuous.rows(backups)], backups[continuous.ON][0].copies
     if Name.REPLAY in names:
-        day = replay.measure(rounds or replay.ROUNDS, log, copies or 1.0)
+        day = replay.measure(rounds or replay.ROUNDS, log)
         values[Name.REPLAY], tables[Name.REPLAY] = [day], [*replay.rows(day)]
     if Name.FAILOVER in names:
         drills = failover.measure(rounds or failover.ROUNDS, log)
         values[Name.FAILOVER], tables[Name.FAILOVER] = drills, [*failover.rows(drills)]
-    if Name.TIMING_COST in names:
-        idle = timing_cost.measure(log)
-        values[Name.TIMING_COST], tables[Name.TIMING_COST] = idle, [*timing_cost.rows(idle)]
+    if Name.SLOW_LINK in names:
+        tables[Name.SLOW_LINK] = [*slow_link.rows(log)]
     return values, tables
 
 
@@ -131,38 +117,19 @@ def _table(title: str, header: Sequence[str], *rows: Sequence[str]) -> Table:
 def _outcomes(names: set[Name], measured: Measure, log: Log) -> list[Outcome]:
     """Run the comparisons, with one lab at a time."""
     outcomes = []
-    if names & {Name.NOOP, Name.MICRO}:
+    if Name.NOOP in names:
         log("five hosts with a running cluster: a few minutes")
-        outcomes += _on_a_cluster(names, measured)
-    if Name.FANOUT in names:
-        log(f"{fanout.HOSTS} bare hosts")
-        with temporary_testbed("bench-fan", "198.18.61.0/24", workers=fanout.HOSTS - 3) as testbed:
-            outcomes.append(measured(Name.FANOUT, fanout.contest(testbed)))
+        with temporary_testbed("bench-five", "198.18.60.0/24") as testbed:
+            testbed.kbootstrap("up")
+            peers = Peers(testbed)
+            with connect_hosts(testbed.cluster) as connections:
+                peers.prepare(connections)
+                scripts = scripts_of_up(testbed.cluster, connections)
+            outcomes.append(measured(Name.NOOP, noop.contest(testbed, peers, scripts)))
     if Name.UP in names:
         log("five bare hosts, recreated for every run")
         with temporary_testbed("bench-up", "198.18.62.0/24") as testbed:
-            outcomes.append(measured(Name.UP, up.contest(testbed)))
-    if Name.SCALE in names:
-        log("two clusters of two hosts, one of them filled with kwok: ten minutes")
-        with scale.contests(log) as contests:
-            outcomes += [measured(Name.SCALE, contest) for contest in contests]
-    return outcomes
-
-
-def _on_a_cluster(names: set[Name], measured: Measure) -> list[Outcome]:
-    outcomes = []
-    with temporary_testbed("bench-five", "198.18.60.0/24") as testbed:
-        testbed.kbootstrap("up")
-        cluster, peers = testbed.cluster, Peers(testbed)
-        with connect_hosts(cluster) as connections:
-            if Name.NOOP in names:
-                peers.prepare(connections)
-            whole, exchanges = record(cluster, connections, as_up), record(cluster, connections, plan_ctx)
-        if Name.NOOP in names:
-            outcomes.append(measured(Name.NOOP, noop.contest(testbed, peers, whole)))
-        if Name.MICRO in names:
-            with micro.contests(testbed, exchanges) as contests:
-                outcomes += [measured(Name.MICRO, contest) for contest in contests]
+            outcomes += [measured(Name.UP, contest) for contest in up.contests(testbed)]
     return outcomes
 
 

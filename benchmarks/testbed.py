@@ -102,8 +102,8 @@ def temporary_testbed(name: str, subnet: str, *, control_planes: int = 3, worker
 
 def _lab(name: str, subnet: IPv4Network, control_planes: int, workers: int) -> LabSpec:
     """The control plane, with workers at all following addresses: the default range holds only sixty."""
-    # Packages that the other installers, and earlier releases, expect on a server.
-    options = Options(packages=("ca-certificates", "curl", "dbus"))
+    # Packages that cloud images have, and that the other installers expect on a server.
+    options = Options(packages=("ca-certificates", "curl", "dbus", "python3"))
     spec = standard(name=name, subnet=subnet, options=options, control_planes=control_planes, workers=0)
     free = (address for address in list(subnet)[FIRST_WORKER:] if address != spec.vip)
     more = {f"w{number + 1}": HostSpec(address=next(free), roles=(Role.WORKER,)) for number in range(workers)}

@@ -6,7 +6,6 @@ from dataclasses import replace
 
 import pytest
 
-from benchmarks.writer import RATE, Writer
 from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.model.drill import Evidence
 from kbootstrap.drills.model.lost_writes import RATE_SECONDS
@@ -17,6 +16,7 @@ from kbootstrap.model.load import load_inventory
 from tests.support.e2e.continuous import Continuous
 from tests.support.e2e.drilling import FAILED, MARK, drilled
 from tests.support.e2e.waiting import wait_until
+from tests.support.e2e.writer import RATE, Writer
 
 PHASES = (14, 2, 8, 11, 5)
 """Seconds between an upload of cp1, which uploads every 15 s, and the power cut."""

@@ -37,9 +37,7 @@ def test_a_pod_barely_notices_a_hung_apiserver(testbed: Testbed) -> None:
 
 
 def test_a_dead_worker_leaves_its_service_and_dns_keeps_working(testbed: Testbed) -> None:
-    [result] = failover.measure_cluster(
-        "fast", load_inventory(testbed.inventory), 1, testbed.note, ["worker-power-off"]
-    )
+    [result] = failover.measure_cluster(load_inventory(testbed.inventory), 1, testbed.note, ["worker-power-off"])
     dns, service, api = (result.seconds[title] for title in TITLES.values())
     assert dns is not None and dns <= 2, result
     assert api is not None and api <= 5, result

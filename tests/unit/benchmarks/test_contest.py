@@ -11,29 +11,28 @@ def contest_of(said: list[str]) -> Comparison:
             name,
             lambda: said.append(name),
             prepare=lambda: said.append(f"prepare {name}"),
-            verify=lambda: said.append(f"verify {name}"),
         )
 
-    return Comparison("test", "a test", (candidate("a"), candidate("b")), repeats=2)
+    return Comparison("test", "a test", (candidate("a"), candidate("b")))
 
 
 def test_candidates_take_turns() -> None:
     said: list[str] = []
     outcome = measure(contest_of(said), 2, lambda line: None)
-    one_round = ["prepare a", "a", "a", "verify a", "prepare b", "b", "b", "verify b"]
+    one_round = ["prepare a", "a", "prepare b", "b"]
     assert said == one_round * 2
     assert {name: len(values) for name, values in outcome.seconds.items()} == {"a": 2, "b": 2}
 
 
-def test_only_the_run_is_timed_and_repeats_are_divided_out(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_the_run_is_timed(monkeypatch: pytest.MonkeyPatch) -> None:
     clock = [0.0]
 
     def wait(seconds: float) -> None:
         clock[0] += seconds
 
     monkeypatch.setattr("time.perf_counter", lambda: clock[0])
-    slow = Candidate("slow", lambda: wait(3), prepare=lambda: wait(100), verify=lambda: wait(100))
-    outcome = measure(Comparison("test", "a test", (slow,), repeats=4), 2, lambda line: None)
+    slow = Candidate("slow", lambda: wait(3), prepare=lambda: wait(100))
+    outcome = measure(Comparison("test", "a test", (slow,)), 2, lambda line: None)
     assert outcome.seconds == {"slow": [3, 3]}
 
 

@@ -5,7 +5,6 @@ import pytest
 from benchmarks.contest import Candidate, Comparison, Outcome, nothing
 from benchmarks.costs import Costs
 from benchmarks.page import PAGE, with_tables
-from benchmarks.run import BY_SIZE
 
 OUTCOME = Outcome(
     Comparison(
@@ -14,7 +13,7 @@ OUTCOME = Outcome(
     {"ours": [3.0, 4.0, 5.0], "floor": [2.0, 2.0, 2.0], "other": [8.0, 8.0, 8.0]},
     {"ours": [6.0, 7.0, 9.0], "floor": [3.0, 3.0, 3.0], "other": [9.0, 9.0, 9.0]},
 )
-COSTS = {name: [Costs(1000, {"plan": 1.5}, 441)] for name in BY_SIZE}
+COSTS = {"many": [Costs(1000, {"plan": 1.5}, 441)]}
 
 
 def test_figures_are_written_between_the_marks() -> None:
