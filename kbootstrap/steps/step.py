@@ -123,7 +123,7 @@ def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group
     encoded = base64.encodebytes(content).decode()
     temporary = quote(path.with_name(f".{path.name}.kbootstrap"))
     return (
-        f"umask 077; mkdir -p {quote(path.parent)}\n"
+        f"umask 077; [ -d {quote(path.parent)} ] || mkdir -p {quote(path.parent)}\n"
         f"base64 -d >{temporary} <<'END_OF_FILE'\n{encoded}END_OF_FILE\n"
         f"chown {quote(f'{owner}:{group}')} {temporary}\n"
         f"chmod {mode:04o} {temporary}\n"

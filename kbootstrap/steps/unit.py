@@ -99,7 +99,7 @@ esac"""
         block = "" if self.wait or action == "reload" else "--no-block "
         # Restart even if it was stopped: systemd may have started it with the old files in the meantime.
         return f"""\
-mkdir -p {quote(STAMPS)}
+[ -d {quote(STAMPS)} ] || mkdir -p {quote(STAMPS)}
 stamp=$({inputs_digest(self.inputs)})
 {self._load_and_enable(now)}
 systemctl reset-failed {name} 2>/dev/null || true

@@ -53,7 +53,7 @@ def test_a_ready_api_overrules_late_members():
     assert problems(status({name: {MEMBER: None} for name in MEMBERS})) == []
 
 
-@pytest.mark.parametrize(("late", "lost"), product(["cp1", "cp1 cp2", "cp1 cp2 cp3"], ["", "w1", "cp3"]))
+@pytest.mark.parametrize(("late", "lost"), [*product(["cp1", "cp1 cp2", "cp1 cp2 cp3"], ["", "w1", "cp3"])])
 def test_timeouts_lose_no_quorum(late, lost):
     changed = everywhere(Health, TIMED_OUT)
     for name in late.split():
