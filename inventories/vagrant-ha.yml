@@ -7,7 +7,7 @@ apiVersion: kbootstrap/v1
 cluster:
   name: vagrant
   kubernetes: 1.36.8
-  # For a cluster that kbootstrap 0.5 or earlier created, add `former_vips: [192.168.56.100]` (`kbootstrap manual lab vagrant`).
+  # For a cluster that kbootstrap 0.5 or earlier created, add `former_vips: [192.168.56.100]`.
   endpoint: {vip: 192.168.56.50}
 
 # `vagrant up` writes how to log in to each machine, whatever the provider.

@@ -12,7 +12,6 @@ from kbootstrap import __version__
 from kbootstrap.cli.arguments.registration import INTERRUPTED, USAGE, Debug, NoColor, Quiet, apply_common_options
 from kbootstrap.cli.commands.help import version
 from kbootstrap.cli.commands.root import Root
-from kbootstrap.cli.commands.suggestions import add_suggestions
 from kbootstrap.cli.terminal import crash
 from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
 from kbootstrap.cli.terminal.output import QUIET, Output
@@ -52,7 +51,6 @@ def build_app() -> typer.Typer:
     ) -> None:
         apply_common_options(quiet=quiet, debug=debug, no_color=no_color)
 
-    add_suggestions(app)
     return app
 
 

@@ -75,7 +75,7 @@ class Bundle:
         missing |= {item for item in documents if not (directory / item.path).is_file()}
         if not missing:
             return
-        waiting = Progress(f"loading {self.path.name}", 0, None, "steps")
+        waiting = Progress(f"loading {self.path.name}", 0, None, "steps", activity="waiting")
         with (
             translate_os_errors(self.path.name, cache.root),
             cache.work_directory("bundle", _LOCK_SECONDS, lambda: emit(waiting)) as work,

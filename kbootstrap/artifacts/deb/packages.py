@@ -92,7 +92,8 @@ def private_apts(
     packages; and the loaded bundles, which come first if `offline`.
     """
     subject = f"packages-{release}-{arch}"
-    with cache.work_directory(subject, _LOCK_DEADLINE, lambda: emit(Progress(subject, 0, None, "steps"))) as work:
+    waiting = Progress(subject, 0, None, "steps", activity="waiting")
+    with cache.work_directory(subject, _LOCK_DEADLINE, lambda: emit(waiting)) as work:
         home = cache.root / "apt" / f"{release}-{arch}"
         own = Apt(home, release, arch, work / "status", environment)
         candidates = [replace(own, third_party=True), own]

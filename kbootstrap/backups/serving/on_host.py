@@ -48,7 +48,7 @@ def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT
             raise CommandFailed(
                 f"{parent} has {free >> 20} MiB free, and checking the backup needs {needed_bytes >> 20} MiB",
                 host=connection.name,
-                hint="free some space there; `backup rehearse` can use another host, with --on",
+                hint="free some space there; `backup rehearse` can use another host, with --host",
             )
         yield scratch
 

@@ -175,7 +175,7 @@ def open_scratch(
         elif hosts := [host for host in cluster.hosts if host.name == on]:
             connection = stack.enter_context(connect_hosts(cluster, hosts))[on]
         else:
-            raise InvalidInput(f"--on: there is no host named {on} in the inventory")
+            raise InvalidInput(f"--host: there is no host named {on} in the inventory")
         needed = 3 * backup.archive.manifest.db_bytes + SPARE_BYTES
         return stack.enter_context(scratch_on(cluster, connection, wanted, needed, emit))
 
@@ -191,7 +191,7 @@ def _fallback_host(stack: ExitStack, cluster: Cluster, reason: str, emit: Sink) 
             f"{reason}, and no control-plane host can be reached to read the backup on",
             output="\n".join(f"{name}: {error.message}" for name, error in failures.items()),
             hint="run this on a Linux machine, after `kbootstrap artifacts fetch -i INVENTORY`;"
-            " `backup rehearse` can use any host, with --on",
+            " `backup rehearse` can use any host, with --host",
         )
     name, connection = list(connections.items())[-1]
     emit(Note(f"{reason}; rehearsing on {name} instead"))

@@ -54,7 +54,8 @@ AllPairs = Annotated[
 ]
 Wide = Annotated[bool, typer.Option("--wide", help="Show all columns, even if they do not fit.")]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Skip the confirmation prompt.")]
-IgnoredYes = Annotated[bool, typer.Option("--yes", "-y", help="Has no effect: this command never prompts.")]
+IgnoredYes = Annotated[bool, typer.Option("--yes", "-y", hidden=True)]
+"""For commands that never prompt, so that a script can pass it to all."""
 NoPrompt = Annotated[bool, typer.Option("--yes", "-y", help="Never prompt. This does not confirm data loss.")]
 AllowDataLoss = Annotated[
     bool, typer.Option("--allow-data-loss", help="Also apply the changes that `plan` lists as losing data.")
@@ -103,12 +104,12 @@ def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = Tr
     """
     from kbootstrap.artifacts.catalogue import load_catalogue
     from kbootstrap.model.load import load_document
-    from kbootstrap.model.yaml.document import parse_document, read_document
+    from kbootstrap.model.validation.other_formats import reject_other_format
+    from kbootstrap.model.yaml.document import parse_document, read_text
 
-    if inventory == STDIO:
-        document = parse_document(read_stdin(), Path(display_name(inventory)))
-    else:
-        document = read_document(inventory)
+    text, path = read_stdin() if inventory == STDIO else read_text(inventory), Path(display_name(inventory))
+    reject_other_format(text, path)
+    document = parse_document(text, path)
     known = tuple(load_catalogue().releases)
     return load_document(document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict)
 

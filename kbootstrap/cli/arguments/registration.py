@@ -1,6 +1,7 @@
 """Command registration: adds the common options and lists the exit codes in the help."""
 
 import os
+import re
 from collections.abc import Callable, Mapping
 from copy import copy
 from functools import wraps
@@ -51,13 +52,32 @@ def without_aliases(parameter: Any) -> Any:  # noqa: ANN401
     return shown
 
 
+_OPTION_OF = (
+    (r"v?\d+\.\d+(\.\d+)?", ("--to", "--kubernetes")),
+    (r".*\.json", ("--plan",)),
+    (r".*\.(ya?ml|ini)|.*/.*", ("--inventory",)),
+    (r"[\w!*,-]+", ("--limit",)),
+)
+"""The options that an unexpected argument may have been meant for, by what it looks like."""
+
+
 class _Command(TyperCommand):
     """A command that accepts the aliases of its options, but omits them from its help and from completion."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:  # noqa: ANN401 - Typer may vendor click's types
+        """Name the option that an unexpected argument needs."""
+        ctx.allow_extra_args = True
+        if (extra := super().parse_args(ctx, args)) and not ctx.resilient_parsing:
+            own = {name: min(parameter.opts, key=len) for parameter in self.params for name in parameter.opts}
+            likely = (name for pattern, names in _OPTION_OF if re.fullmatch(pattern, extra[0]) for name in names)
+            advice = next((f"; did you mean `{own[name]} {extra[0]}`?" for name in likely if name in own), "")
+            ctx.fail(f"Got unexpected extra argument(s) ({' '.join(extra)}){advice}")
+        return extra
 
     def _shown(self) -> TyperCommand:
         return TyperCommand(self.name, params=[*map(without_aliases, self.params)])
 
-    def format_options(self, ctx: Any, formatter: Any) -> None:  # noqa: ANN401 - Typer may vendor click's types
+    def format_options(self, ctx: Any, formatter: Any) -> None:  # noqa: ANN401
         self._shown().format_options(ctx, formatter)
 
     def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:  # noqa: ANN401
@@ -70,17 +90,6 @@ def add_command(
     """Add a command to a group. `exits` lists its exit codes in addition to the common ones."""
     codes = ", ".join(f"{code} {EXIT_CODES[code]}" for code in sorted({*COMMON_EXITS, *exits}))
     app.command(name, cls=_Command, epilog=f"Exit codes: {codes}.")(_with_common_options(command))
-
-
-def add_hint(app: typer.Typer, name: str, hint: str) -> None:
-    """Add a hidden command, named after another tool's verb, that only prints a hint."""
-
-    def print_hint(context: typer.Context) -> None:
-        typer.echo(f"unknown command `{context.command_path}`: {hint}", err=True)
-        raise typer.Exit(USAGE)
-
-    settings = {"allow_extra_args": True, "ignore_unknown_options": True}
-    app.command(name, hidden=True, add_help_option=False, context_settings=settings)(print_hint)
 
 
 def apply_common_options(*, quiet: bool, debug: bool, no_color: bool) -> None:

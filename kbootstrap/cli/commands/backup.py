@@ -7,7 +7,7 @@ import typer
 from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
@@ -40,8 +40,6 @@ def register(app: typer.Typer) -> None:
     add_command(group, diff, exits=(CHANGES_PENDING, 4, 5, 8, 9))
     add_command(group, runbook)
     add_command(group, export_keys, exits=(4, 5, 9))
-    add_hint(group, "restore", "`kbootstrap restore` restores a backup")
-    add_hint(group, "create", "`kbootstrap backup run` creates a backup")
     app.add_typer(group)
 
 

@@ -28,7 +28,6 @@ SECTIONS: Mapping[str, Mapping[str, Entry]] = {
     "Inspect": {
         "status": Entry("status", "Show cluster health and suggested next steps."),
         "verify": Entry("verify", "Verify that hosts and cluster match the inventory."),
-        "drill": Entry("drill", "Run failover drills and measure outages."),
         "history": Entry("history", "List past runs that changed the cluster."),
         "open": Entry("pages", "Open an add-on's web page over SSH."),
         "support-bundle": Entry("support_bundle", "Collect diagnostics for a bug report."),
@@ -40,6 +39,7 @@ SECTIONS: Mapping[str, Mapping[str, Entry]] = {
         "node": Entry("node", "Drain, fence, resume, replace or remove hosts."),
         "etcd": Entry("etcd", "Show, compact and defragment etcd."),
         "registry": Entry("registry", "Maintain the built-in image registry."),
+        "drill": Entry("drill", "Cause failures on purpose, and measure the outages."),
         "playbook": Entry("playbook", "Plan and run custom playbooks."),
         "reset": Entry("reset", "Remove the cluster and all its data from the hosts."),
     },

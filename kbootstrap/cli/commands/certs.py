@@ -8,7 +8,7 @@ import typer
 from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.schedule import (
     EveryOption,
     Off,
@@ -38,7 +38,6 @@ def register(app: typer.Typer) -> None:
     add_command(group, check, exits=(4, 7))
     add_command(group, renew, exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(group, schedule, exits=(4, 5))
-    add_hint(group, "check-expiration", "`kbootstrap certs check` lists the certificates of all hosts")
     app.add_typer(group)
 
 

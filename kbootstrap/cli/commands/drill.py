@@ -129,15 +129,19 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     """Run all drills that this cluster supports.
 
     The `verify` tests run before and after them. The hangs, `quorum-loss-recover` and `total-loss-restore` are never
-    included: use `drill run`.
+    included, nor `quorum-loss-restore` on a kubeadm cluster: use `drill run`.
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills
+    from kbootstrap.drills.faults.members import QUORUM_LOSS
+    from kbootstrap.layouts.catalogue import layout_of
 
     cluster = options.load(opts.inventory, foreign=True)
     excluded = {drill.name for drill in find_drills(without or [])}
     chosen = []
     for drill in (drill for drill in DRILLS if drill.in_suite):
         reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
+        if not reason and drill is QUORUM_LOSS and layout_of(cluster).tool:  # older schedules must not gain it
+            reason = f"it takes the API down; on this cluster, only `kbootstrap drill run {drill.name}` runs it"
         if reason is None:
             chosen.append(drill)
         else:

@@ -3,6 +3,7 @@
 import json
 import os
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from textwrap import shorten
 from typing import TYPE_CHECKING, Annotated
@@ -17,7 +18,7 @@ from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.commands.inventory_recover import SshOptions, read_existing, recover
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import Event, Note
 from kbootstrap.model.reference.topologies import TOPOLOGIES, InitOptions, Topology, inventory_text
 
@@ -30,7 +31,8 @@ _EXAMPLE = InitOptions()
 
 Kubernetes = Annotated[str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest.")]
 Addresses = Annotated[
-    list[str] | None, typer.Option(metavar="ADDRESS", help="Address of a host with this role (repeatable).")
+    list[str] | None,
+    typer.Option(metavar="ADDRESS", help="Addresses of hosts with this role (repeatable, or with commas)."),
 ]
 
 
@@ -90,14 +92,18 @@ def init(
             load_balancer=load_balancer,
             user=user,
             identity_file=identity_file,
-            control_planes=control_plane or (),
-            workers=worker or (),
-            etcd=etcd or (),
-            load_balancers=director or (),
+            control_planes=_split(control_plane),
+            workers=_split(worker),
+            etcd=_split(etcd),
+            load_balancers=_split(director),
             backup_recipients=backup_recipient or (),
         ),
     )
-    cluster = _parse(text, inventory)
+    try:
+        cluster = _parse(text, inventory)
+    except InvalidInput as error:
+        problems = [_of_options(problem, has_vip=vip != _EXAMPLE.vip) for problem in error.problems]
+        raise InvalidInput("these options do not give a valid inventory; no file was written", problems) from None
     write_inventory(inventory, text, force=force)
     to_stdout = inventory == options.STDIO
     if not to_stdout:
@@ -106,6 +112,18 @@ def init(
     if not backup_recipient:
         aside.print("backups are off: run age-keygen -o backup.key, and put its public key into the section `backup`")
     aside.print("next: add your hosts' addresses, then run kbootstrap validate")
+
+
+def _split(values: list[str] | None) -> list[str]:
+    return [address for value in values or () for address in value.replace(",", " ").split()]
+
+
+def _of_options(problem: Problem, *, has_vip: bool) -> Problem:
+    """Restate a problem of an inventory that exists only as the options of `init`."""
+    if tuple(problem.location) == ("cluster", "endpoint", "vip") and not has_vip:
+        hint = "pass --vip ADDRESS, an unused one in the hosts' subnet; or do without: --topology local"
+        return Problem("this topology needs a virtual IP for the API", hint=hint, code=problem.code)
+    return replace(problem, file=None, line=None, column=None, excerpt=None)
 
 
 def validate(

@@ -10,7 +10,7 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
-from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command, add_hint
+from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.errors import Advice, InvalidInput
@@ -37,8 +37,6 @@ def register(app: typer.Typer) -> None:
     add_command(node, expand_options(resume), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, expand_options(replace), exits=(CHANGES_PENDING, *CHANGE_EXITS))
     add_command(node, remove, exits=(CHANGES_PENDING, *CHANGE_EXITS))
-    add_hint(node, "add", "add the host to the inventory, then run `kbootstrap up`")
-    add_hint(node, "delete", "`kbootstrap node remove` removes a host from the cluster")
     app.add_typer(node)
 
 

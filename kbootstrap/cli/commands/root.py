@@ -7,6 +7,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from kbootstrap.cli.commands.catalogue import COMMANDS, SECTIONS
+from kbootstrap.cli.commands.suggestions import reject_foreign_command
 
 
 class Root(TyperGroup):
@@ -26,6 +27,8 @@ class Root(TyperGroup):
                 self.commands[name] = command
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:  # noqa: ANN401 - Typer may vendor click's types
+        if not ctx.resilient_parsing:
+            reject_foreign_command(args)
         self.load(args[0])
         return super().resolve_command(ctx, args)
 

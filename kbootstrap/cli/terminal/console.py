@@ -188,10 +188,10 @@ class _Task:
 
 
 def _elapsed(seconds: float, expected: float | None) -> str:
-    if expected is None:
+    """Once a run has outlasted the usual time, that time predicts nothing."""
+    if expected is None or seconds > expected:
         return format_duration(seconds)
-    relation = "of about" if seconds <= expected else "so far, usually"
-    return f"{format_duration(seconds)} {relation} {format_duration(expected)}"
+    return f"{format_duration(seconds)} of about {format_duration(expected)}"
 
 
 def _finished_line(event: PhaseFinished) -> str:

@@ -18,10 +18,13 @@ _SHOWN = 8
 
 
 def check_roles(cluster: Cluster) -> Iterator[Problem]:
-    """Check that there is a control plane and that every host has a role."""
+    """Check that there are a control plane and a worker, and that every host has a role."""
     if not cluster.control_planes:
         hint = "three hosts with roles: [control-plane] survive the loss of any one"
         yield Problem.at(("hosts",), "no host has the role control-plane", hint)
+    elif not any(host.is_worker or not host.roles for host in cluster.hosts):
+        hint = "add a host with roles: [worker], or give the control-plane hosts that role too"
+        yield Problem.at(("hosts",), "no host has the role worker, so no application's pod can run", hint, warning=True)
     for host in cluster.hosts:
         if not host.roles:
             hint = "set `roles` on the host or one of its groups: control-plane, worker, etcd or load-balancer"

@@ -107,13 +107,16 @@ def parse_document(text: str, path: Path, *, any_tag: bool = False) -> Document:
 
 
 def with_syntax_hint(problem: Problem, lines: Sequence[str]) -> Problem:
-    """Add the source line to a problem, and a hint about artifacts of copying text from a web page."""
-    first = max(0, (problem.line or 1) - 2)
-    nearby = lines[first : problem.line]
-    hint = next(filter(None, map(unicode_space_hint, range(first + 1, first + 1 + len(nearby)), nearby)), None)
-    if hint is None and any(line.startswith("```") for line in nearby):
-        hint = "remove the lines with ```"
-    return with_excerpt(replace(problem, hint=hint or problem.hint), lines)
+    """Add the source line to a problem. If text from a web page is the likely cause, point at that instead."""
+    numbered = [*enumerate(lines[: problem.line or 1], 1)]
+    nearby = [(number, line) for number, line in numbered if line.strip(" ")[:1] not in ("", "#")][-2:]
+    for number, line in nearby:
+        if blank := _UNICODE_SPACES.search(line):
+            message = f"YAML syntax: unexpected character U+{ord(blank[0]):04X}"
+            hint = unicode_space_hint(number, line)
+            return with_excerpt(replace(problem, message=message, line=number, column=blank.end(), hint=hint), lines)
+    is_fenced = any(line.startswith("```") for _, line in nearby)
+    return with_excerpt(replace(problem, hint="remove the lines with ```" if is_fenced else problem.hint), lines)
 
 
 def unicode_space_hint(number: int, line: str) -> str | None:

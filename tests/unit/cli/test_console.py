@@ -12,7 +12,7 @@ import pytest
 
 from kbootstrap.cli.terminal import console
 from kbootstrap.cli.terminal import console as durations
-from kbootstrap.cli.terminal.console import show_progress
+from kbootstrap.cli.terminal.console import _elapsed, show_progress
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import PhaseFinished, PhaseStarted, Progress
 from tests.support.terminal import Terminal
@@ -74,6 +74,10 @@ def test_progress_is_live_on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None
         time.sleep(1.3)
     assert "verify demo, 1 s of about 20 s" in out.getvalue()
     assert "120" in out.getvalue()
+
+
+def test_an_estimate_that_has_passed_is_not_shown() -> None:
+    assert (_elapsed(20, 45), _elapsed(780, 45)) == ("20 s of about 45 s", "13 min")
 
 
 def test_estimates_come_from_recent_runs(state: Path) -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pyrage  # type: ignore[import-untyped]
 import pytest
+import yaml
 
 from kbootstrap.cli.commands import drill as drill_verify
 from kbootstrap.cli.main import run
@@ -70,6 +71,16 @@ def test_a_suite_never_includes_the_total_loss(world: World, inventory: str) -> 
     assert "quorum-loss-restore" in world.ran
     assert TOTAL_LOSS.needs(load_inventory(path)) is None
     assert TOTAL_LOSS.name not in world.ran
+
+
+def test_a_suite_leaves_the_api_of_a_kubeadm_cluster_up(world: World, inventory: str, capsys) -> None:
+    path, recipient = Path(inventory), pyrage.x25519.Identity.generate().to_public()
+    value = yaml.safe_load(path.read_text())
+    value["cluster"] |= {"managed_by": "kubeadm", "endpoint": {"address": "198.18.0.100"}}
+    path.write_text(yaml.safe_dump({**value, "network": {"cni": "none"}, "backup": {"recipients": [str(recipient)]}}))
+    assert run(["drill", "suite", "-i", inventory, "--no-verify"]) == 0
+    assert world.ran and "quorum-loss-restore" not in world.ran
+    assert "`kbootstrap drill run quorum-loss-restore`" in capsys.readouterr().err
 
 
 def test_no_drill_runs_if_verification_fails(world: World, inventory: str, capsys: pytest.CaptureFixture[str]) -> None:

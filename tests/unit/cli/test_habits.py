@@ -79,15 +79,13 @@ def test_help_shows_defaults(capsys: pytest.CaptureFixture[str]) -> None:
         assert f"[default: {default}]" in output
 
 
-@pytest.mark.parametrize("word", [*HINTS, "node add", "backup restore", "certs check-expiration"])
+@pytest.mark.parametrize("word", HINTS)
 def test_verbs_of_other_tools_print_a_hint(word: str, capsys: pytest.CaptureFixture[str]) -> None:
     for more in ([], ["-f", "x.yml", "--yes"], ["--help"]):
         assert run([*word.split(), *more]) == 64
         output = capsys.readouterr()
         assert not output.out
-        assert re.fullmatch(
-            rf"unknown command `kbootstrap {word}`: .*`kbootstrap (up|reset|init|restore|certs check)`.*\n", output.err
-        )
+        assert re.fullmatch(rf"unknown command `kbootstrap {word}`: .*`kbootstrap [a-z ]+`.*\n", output.err)
 
 
 def test_the_version(capsys: pytest.CaptureFixture[str]) -> None:

@@ -63,6 +63,13 @@ def test_copy_and_paste_artifacts_are_reported(tmp_path: Path, text: str, hint: 
     assert hint in (refused(path).hint or "")
 
 
+def test_a_no_break_space_is_reported_at_its_own_line(tmp_path: Path) -> None:
+    path = tmp_path / "inventory.yml"
+    path.write_text("a:\u00a0\n\n  # comment\n  b: 1\n")
+    problem = refused(path)
+    assert (problem.line, problem.column, problem.message) == (1, 3, "YAML syntax: unexpected character U+00A0")
+
+
 def test_a_missing_file(tmp_path: Path) -> None:
     problem = refused(tmp_path / "none.yml")
     assert "no such file" in problem.message

@@ -333,7 +333,7 @@ def test_any_version_without_a_catalogue(loader: InventoryLoader) -> None:
         (BASE + "etcd: {auto_compaction: 24h}\n", "the last 5 minutes"),
         (BASE + "groups: {empty: {}}\n", "no hosts"),
         (BASE + "  e1: {address: 198.18.0.81, roles: [etcd], labels: {a: b}}\n", "no effect"),
-        (HEAD + members(9), "9 etcd members are more than recommended"),
+        (HEAD + members(9) + "  w1: {address: 198.18.0.99, roles: [worker]}\n", "9 etcd members are more than"),
         (BASE + "containerd: {registries: {'https://r.example/v1/': {insecure: true}}}\n", "write r.example"),
         (BASE + "containerd: {registries: {index.docker.io: {insecure: true}}}\n", "write docker.io"),
         (BASE + "containerd: {registries: {a: {mirrors: [b:5000]}, b: {insecure: true}}}\n", "write 'b:5000'"),
