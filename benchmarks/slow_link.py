@@ -10,7 +10,10 @@ from threading import Thread
 
 import yaml
 
+from benchmarks.reading import plan_ctx
 from benchmarks.testbed import Testbed, temporary_testbed
+from kbootstrap.hosts.connect import connect_hosts
+from kbootstrap.model.cluster import Cluster
 
 MBIT, ROUND_TRIP = 20, 0.05
 WORKERS = (0, 7)
@@ -70,17 +73,17 @@ class Link:
 
 def rows(log: Callable[[str], None]) -> Iterator[Sequence[str]]:
     """Create a cluster of each size. Yield the header, and a row for each."""
-    yield "hosts", "sent by `up`", "its time", "no-op `up`", "`status`"
+    yield "hosts", "their files", "sent by `up`", "its time", "no-op `up`", "`status`"
     for workers in WORKERS:
         with temporary_testbed("bench-link", "198.18.61.0/24", workers=workers) as testbed:
             log(f"slow-link: {len(testbed.hosts)} hosts")
-            testbed.fill_cache()
+            files = _size_of_copies(testbed.cluster)
             link = Link()
             with link.to({name: str(host.address) for name, host in testbed.spec.hosts.items()}) as ports:
                 _connect_through(testbed, ports)
                 seconds, sent = _timed(testbed, "up"), link.sent
                 others = (_timed(testbed, command) for command in ("up", "status"))
-                yield str(len(ports)), f"{sent / 1e6:.0f} MB", seconds, *others
+                yield str(len(ports)), files, f"{sent / 1e6:.0f} MB", seconds, *others
 
 
 def _timed(testbed: Testbed, command: str) -> str:
@@ -95,3 +98,11 @@ def _connect_through(testbed: Testbed, ports: Mapping[str, int]) -> None:
         inventory["hosts"][name] |= {"ssh_address": "127.0.0.1", "ssh": {"port": port}}
     inventory["ssh"] |= {"host_keys": "accept-new", "known_hosts": str(testbed.directory / "known_hosts")}
     testbed.configure(inventory)
+
+
+def _size_of_copies(cluster: Cluster) -> str:
+    """Return the size of the files that all hosts get. Planning also fills the cache."""
+    with connect_hosts(cluster) as connections:
+        planned = plan_ctx(cluster, connections)
+    sizes = {artifact.sha256: artifact.size for artifact in planned.artifacts.all}
+    return f"{sum(sizes[digest] for digest in planned.plan.artifact_digests) / 1e6:,.0f} MB"
