@@ -140,7 +140,7 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     chosen = []
     for drill in (drill for drill in DRILLS if drill.in_suite):
         reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
-        if not reason and drill is QUORUM_LOSS and layout_of(cluster).tool:  # older schedules must not gain it
+        if not reason and drill.name == QUORUM_LOSS.name and layout_of(cluster).tool:  # old schedules lack it
             reason = f"it takes the API down; on this cluster, only `kbootstrap drill run {drill.name}` runs it"
         if reason is None:
             chosen.append(drill)

@@ -184,7 +184,7 @@ def _dns_error(facts_by_host: Mapping[str, Facts]) -> str:
 
 def without_drift(cluster: Cluster, planned: Facts) -> Facts:
     """Add what follows if the `planned` facts need no change: no drifted file, no missing object, a working Python."""
-    python = {AGENT_CAN_RUN: True} if planned.get(HAS_PYTHON, False) else {}
+    python: dict[Fact[Any], object] = {AGENT_CAN_RUN: True} if planned.get(HAS_PYTHON, False) else {}
     return planned.merged(Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), **python}))
 
 
