@@ -83,7 +83,7 @@ test-journey-local: test-packages binaries ## Run the long unit, contract and si
 	@$(LOCAL) -m long
 	@PYTEST_ADDOPTS='-m long' $(MAKE) simulated
 
-test-journeys test-release test-long: test-journey-local
+test-journeys test-long: test-journey-local
 
 check: $(VENV)/.installed ## Run lint, type and layer checks, and build the manual in build/site
 	@$(BIN)/ruff check .
@@ -120,11 +120,8 @@ coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests
 pythons: ## Run the unit tests with each supported Python; python3.11 and the others must be in PATH
 	@for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version; done
 
-release-check: ## Run all that a release needs (as root, many hours)
-	@$(MAKE) test
-	@$(MAKE) pythons
-	@$(MAKE) coverage
-	@$(MAKE) test-release
+release-check: test-packages $(VENV)/.installed ## Run all that a release needs, or its PART=a,b (as root, many hours)
+	@$(BIN)/python -m tests.release_check
 
 bench: lab-packages $(VENV)/.installed ## Benchmark against other ways to do the same work; writes docs/benchmarks.md
 	@$(BIN)/python benchmarks/run.py --page

@@ -12,20 +12,17 @@ import subprocess
 import sys
 import textwrap
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 
-from tests.suites import BEFORE_A_RELEASE, SUITES, TESTS, Needs, needs_of, path_of
+from tests.suites import SUITES, TESTS, Needs, needs_of, path_of
 from tests.support.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
 
 Command = list[str | Path]
 
 BIN = Path(sys.executable).parent
-GROUPS = {
-    "long": dict.fromkeys(SUITES, ()),
-    "journeys": {name: () for name, suite in SUITES.items() if suite.is_journey},
-    "release": BEFORE_A_RELEASE,
-}
+GROUPS = {"long": [*SUITES], "journeys": [name for name, suite in SUITES.items() if suite.is_journey]}
 
 
 def fetch_commands(needs: Needs) -> Iterator[Command]:
@@ -56,6 +53,20 @@ def run_suite(name: str, parts: Sequence[str]) -> bool:
     return all(subprocess.call(command, cwd=TESTS.parent, env=environment) == 0 for command in commands)
 
 
+def run_each(targets: Mapping[str, Callable[[], bool]]) -> int:
+    """Run these targets of `make`, also after a failure. Print their results and times, and return the exit code."""
+    summary, failed = [], False
+    for target, passes in targets.items():
+        print(f"== make {target}", flush=True)
+        began = time.monotonic()
+        passed = passes()
+        minutes = math.ceil((time.monotonic() - began) / 60)
+        summary.append(f"{target:<32}{'passed' if passed else 'FAILED':<7}{minutes:>4} min")
+        failed |= not passed
+    print("", *summary, sep="\n")
+    return int(failed)
+
+
 def list_suites() -> Iterator[str]:
     """Yield a line for each suite, with its estimated duration, and its parts below it."""
     for name, suite in SUITES.items():
@@ -77,7 +88,7 @@ def unlisted_modules() -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("name", nargs="?", metavar="NAME", help="a suite; `long`, `journeys` or `release`")
+    parser.add_argument("name", nargs="?", metavar="NAME", help="a suite, `long` or `journeys`")
     name, parts = parser.parse_args().name, os.environ.get("PART", "").replace(",", " ").split()
     if unlisted := unlisted_modules():
         parser.exit(2, f"add these modules to a suite in tests/suites.py: {', '.join(unlisted)}\n")
@@ -90,16 +101,7 @@ def main() -> int:
         parser.exit(2, f"{name} has no part {', '.join(unknown)}: `make suites` lists them\n")
     if os.geteuid() != 0:
         parser.exit(1, "the lab's hosts need root: run this with sudo\n")
-    summary, failed = [], False
-    for suite, its_parts in GROUPS.get(name, {name: parts}).items():
-        print(f"== make test-{suite}", flush=True)
-        began = time.monotonic()
-        passed = run_suite(suite, its_parts)
-        minutes = math.ceil((time.monotonic() - began) / 60)
-        summary.append(f"test-{suite:<20}{'passed' if passed else 'FAILED':<7}{minutes:>4} min")
-        failed |= not passed
-    print("", *summary, sep="\n")
-    return int(failed)
+    return run_each({f"test-{suite}": partial(run_suite, suite, parts) for suite in GROUPS.get(name, [name])})
 
 
 if __name__ == "__main__":

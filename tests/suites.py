@@ -128,13 +128,6 @@ SUITES = {
     ),
 }
 
-BEFORE_A_RELEASE = {
-    **{name: () for name, suite in SUITES.items() if suite.is_journey},
-    "releases": ("takeover_latest", "takeover", "takeover_bundles", "conformance"),
-    "platforms": ("mixed_lab", "vagrant/cluster", "arm64"),
-}
-"""The suites that a release needs, with their parts unless it needs the usual ones."""
-
 
 @dataclass(frozen=True, slots=True)
 class Needs:
