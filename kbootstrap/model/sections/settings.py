@@ -129,9 +129,10 @@ class Endpoint(Section):
     def _validate_mode(self) -> Self:
         allowed = {"vip": ("vip",), "external": ("address", "vip"), "local": ()}[self.mode]
         given = [key for key in ("vip", "address") if getattr(self, key) is not None]
-        for key in given:
-            if key not in allowed or len(given) > 1:
-                raise InvalidValue(f"{key!r} is not allowed with mode {self.mode}", "set 'vip' or 'address', not both")
+        if len(given) > 1:
+            raise InvalidValue("'vip' and 'address' exclude each other", "set 'vip' or 'address', not both")
+        if given and given[0] not in allowed:
+            raise InvalidValue(f"{given[0]!r} is not allowed with mode {self.mode}", "remove it, or remove `mode`")
         if allowed and not given:
             hint = f"{allowed[0]}: the address that clients use"
             raise InvalidValue(f"mode {self.mode} needs {allowed[0]!r}", hint)

@@ -53,7 +53,7 @@ def test_load_balancer_vip_is_the_api_endpoint(loader: InventoryLoader) -> None:
         (TIER.replace("mode: external, vip: 198.18.0.100", "mode: external"), "mode external needs 'address'"),
         (
             TIER.replace("vip: 198.18.0.100", "vip: 198.18.0.100, address: x.example"),
-            "is not allowed with mode external",
+            "exclude each other",
         ),
     ],
 )
