@@ -51,7 +51,7 @@ WRONG = [
     pytest.param(BASE + "network: {pods: x/16}\n", (9, 17), "not an IPv4 CIDR", "", id="no-range"),
     pytest.param(BASE + "network: {domain: Cluster_Local}\n", (9, 19), "not a domain name", "", id="domain"),
     pytest.param(BASE.replace("{vip: 198.18.0.100}", "{mode: vip}"), (2, 43), "needs 'vip'", "", id="mode-vip"),
-    pytest.param(BASE.replace("{vip:", "{address: a, vip:"), (2, 43), "is not allowed with", "both", id="two-ways"),
+    pytest.param(BASE.replace("{vip:", "{address: a, vip:"), (2, 43), "exclude each other", "both", id="two-ways"),
     # hosts
     pytest.param(BASE.replace("w1:", "W_1:"), (7, 3), "not a DNS label", "'w-1'", id="host-name"),
     pytest.param(BASE.replace("w1:", "w1..com:"), (7, 3), "not a DNS label", "'w1'", id="host-domain"),
