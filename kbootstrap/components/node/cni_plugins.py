@@ -6,6 +6,7 @@ change the delivered binary. A working plugin that something else has put in pla
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -25,6 +26,7 @@ _COPIED = STATE_DIR / "cni-plugins"
 _RESPONSE_SECONDS = 20
 
 
+@cache
 def _works(path: PurePosixPath) -> Succeeds:
     return Succeeds(f"[ -s {path} ] && CNI_COMMAND=VERSION timeout {scaled(_RESPONSE_SECONDS)} {path} </dev/null")
 
@@ -46,17 +48,8 @@ class CniPlugin:
     source: PurePosixPath
     sha256: str
 
-    @property
-    def _may_stay(self) -> Succeeds:
-        # cmp comes first, since it is much faster than sha256sum.
-        return Succeeds(f"""\
-[ -L {CNI_PLUGINS.current} ] || exit 1
-[ ! -L {self.path} ] || [ "$(readlink {self.path})" != {CNI_PLUGINS.path(self.path.name)} ] || exit 1
-grep -qs {self.sha256} {checksum_path(self.source)} && cmp -s {self.source} {self.path} && exit
-! sha256sum <{self.path} | grep -v {self.sha256} | grep -qsFf {_COPIED}""")
-
     def needs(self) -> Sequence[Fact[Any]]:
-        return (_works(self.path), self._may_stay)
+        return (_works(self.path), _may_stay(self))
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if all(facts[fact] for fact in self.needs()):
@@ -73,6 +66,16 @@ mv -fT {temporary} {self.path}"""
             fingerprint=fingerprint("cni-plugin", self.path, self.sha256),
             paths=frozenset({self.path}),
         )
+
+
+@cache
+def _may_stay(plugin: CniPlugin) -> Succeeds:
+    # cmp comes first, since it is much faster than sha256sum.
+    return Succeeds(f"""\
+[ -L {CNI_PLUGINS.current} ] || exit 1
+[ ! -L {plugin.path} ] || [ "$(readlink {plugin.path})" != {CNI_PLUGINS.path(plugin.path.name)} ] || exit 1
+grep -qs {plugin.sha256} {checksum_path(plugin.source)} && cmp -s {plugin.source} {plugin.path} && exit
+! sha256sum <{plugin.path} | grep -v {plugin.sha256} | grep -qsFf {_COPIED}""")
 
 
 def install_plugins(ctx: HostContext) -> Iterator[Step]:

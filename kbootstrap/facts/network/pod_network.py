@@ -1,5 +1,6 @@
 """The flannel network in a node's kernel: its subnet, routes to other nodes, and the attached pods."""
 
+import re
 import shlex
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -63,13 +64,15 @@ tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }
   awk -v vxlan={self.vxlan_link} -v vxlan6={self.vxlan_link6} {shlex.quote(_WORKING_ROUTES)}"""
 
     def value(self, output: bytes) -> FlannelState:
-        rows = [line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines()]
+        text = output.decode(errors="replace")
+        subnets, routes, wireguard = (
+            re.findall(f"(?m)^{kind} (.*)", text) for kind in ("subnet", "route", "wireguard")
+        )
         try:
-            subnet = IPv4Network(dict(rows)["subnet"], strict=False)
-        except (KeyError, ValueError):
+            subnet = IPv4Network(subnets[-1], strict=False)
+        except (IndexError, ValueError):
             subnet = None
-        routes = (frozenset(value for kind, value in rows if kind == wanted) for wanted in ("route", "wireguard"))
-        return FlannelState(subnet, *routes)
+        return FlannelState(subnet, frozenset(routes), frozenset(wireguard))
 
 
 class Detachment(StrEnum):
