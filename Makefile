@@ -130,4 +130,4 @@ lock: ## Regenerate requirements.lock from pyproject.toml
 	@scripts/make-lock
 
 clean: ## Remove generated files from this directory
-	@rm -rf $(VENV) $(INSTALLED) .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache dist build
+	@rm -rf $(VENV) $(INSTALLED) benchmarks/.venv .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache dist build

@@ -10,7 +10,7 @@ MODULES = sorted(
     ".".join(path.relative_to(PROJECT).with_suffix("").parts)
     for directory in ("tests/e2e", "benchmarks")
     for path in (PROJECT / directory).rglob("*.py")
-    if path.name != "__init__.py"
+    if path.name != "__init__.py" and ".venv" not in path.relative_to(PROJECT).parts  # that of the peers
 )
 
 
