@@ -1,5 +1,7 @@
 """Measure kbootstrap's own CPU time and memory on large simulated clusters."""
 
+import functools
+import gc
 import sys
 import time
 from collections.abc import Callable
@@ -62,10 +64,18 @@ def main(hosts: int) -> None:
         with simulated(load_inventory(file)):
             for name, command in COMMANDS.items():
                 file.write_text(inventory(hosts) + CHANGED.get(name, ""))
+                _clear_caches()
                 seconds[name] = seconds_of(command, file)
             # Its tests run in other processes.
             seconds["verify (wall clock)"] = seconds_of(("verify", "--limit", "worker"), file, clock=time.monotonic)
     print_costs(hosts, seconds)
+
+
+def _clear_caches() -> None:
+    """Make a command parse and compile what it would in a process of its own."""
+    cached = type(functools.cache(len))
+    for function in (item for item in gc.get_objects() if type(item) is cached):
+        function.cache_clear()
 
 
 if __name__ == "__main__":
