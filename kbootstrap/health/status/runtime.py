@@ -56,7 +56,7 @@ _DRIFTED = DriftedFiles()
 _DEFRAG = UnitState(defrag.SERVICE)
 _DNS_PODS = PodStates((with_labels("kube-system", "k8s-app=kube-dns"),))
 _KMS = KmsFailures()
-_PROXY_TOOLS = {"nftables": ("nft",), "iptables": ("iptables",), "ipvs": ("iptables", "ipset")}
+_PROXY_TOOLS = {"nftables": ("nft",), "iptables": ("iptables",), "ipvs": ("iptables", "ipset"), "none": ()}
 _FAST = PathState(failover.MARKER.path)
 
 
