@@ -72,13 +72,22 @@ def request_script(
     `options` are further arguments of curl.
     """
     limit = scaled(seconds)
-    retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}" if retry else ""
+    retries = retry_options(limit) if retry else ""
     # The apiserver pretty-prints by default when the client is curl.
     compact = (with_parameter(query, "pretty=0") for query in queries)
     urls = " ".join(f'"$server"{shlex.quote(query)}' for query in compact)
-    access = f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
-    request = " ".join(filter(None, (f"timeout {limit} {CURL}{retries}", access, options, urls)))
+    request = " ".join(filter(None, (f"timeout {limit} {CURL}{retries}", access_options(accept), options, urls)))
     return with_credentials(f"{LOCAL_SERVER}\n{request}" if local else request, kubeconfig)
+
+
+def retry_options(limit: str) -> str:
+    """Return curl's options to retry for up to `limit` seconds, after a leading space."""
+    return f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}"
+
+
+def access_options(accept: str) -> str:
+    """Return curl's options for a request within `with_credentials`."""
+    return f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
 
 
 def compressed(script: str) -> str:

@@ -12,15 +12,15 @@ from kbootstrap.facts.fact import Fact, scaled
 from kbootstrap.facts.kubernetes.api import (
     LOCAL_SERVER,
     REQUEST_TIMEOUT,
-    TRIES,
+    access_options,
     compressed,
     decompressed,
     items,
     parse_responses,
+    retry_options,
     with_credentials,
     with_parameter,
 )
-from kbootstrap.pki.paths import CA_CERTIFICATE
 
 T = TypeVar("T")
 
@@ -88,10 +88,9 @@ class ApiQuery(Fact[T]):
     def _transfer(cls, request: Get) -> str:
         """`--next` resets curl's options, so each request repeats them."""
         limit = scaled(request.seconds)
-        retries = f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}"
         return (
-            f"--silent --noproxy '*' --max-time {limit}{'' if cls.is_probe else retries}"
-            f" --header {shlex.quote(f'Accept: {request.accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
+            f"--silent --noproxy '*' --max-time {limit}{'' if cls.is_probe else retry_options(limit)}"
+            f" {access_options(request.accept)}"
             f" --write-out '{_END}' \"$server\"{shlex.quote(with_parameter(request.path, 'pretty=0'))}"
         )
 
