@@ -43,9 +43,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
     due_for_up = min(timedelta(days=settings.renew_before_days), (lifetime + CLOCK_SKEW) * MAX_RENEWAL_FRACTION)
     margin = min(LONGEST_INTERVAL, lifetime / 6)
     delay = margin / 4 * Random(host.name).random()  # noqa: S311 - so that a fault shows on a few hosts first
-    nodes = cluster.nodes if host.is_control_plane else ()
-    peers = sorted((node for node in nodes if node != host), key=lambda node: not node.is_control_plane)
-    clocks = (peers or [host])[:_MAX_CLOCKS] if host.is_control_plane else []
+    clocks = _clock_hosts(cluster, host) if host.is_control_plane else []
     return Config(
         host=host.name,
         days=ceil(settings.days),
@@ -64,6 +62,12 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         kubectl=ADMIN_KUBECTL,
         request_timeout=timeouts.scaled(REQUEST_TIMEOUT),
     )
+
+
+def _clock_hosts(cluster: Cluster, signer: Host) -> list[Host]:
+    """Return the nodes with whose clocks a signer compares its own."""
+    peers = sorted((node for node in cluster.nodes if node != signer), key=lambda node: not node.is_control_plane)
+    return (peers or [signer])[:_MAX_CLOCKS]
 
 
 def certificate_renewal(ctx: HostContext) -> list[Step]:
