@@ -132,7 +132,6 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     included, nor `quorum-loss-restore` on a kubeadm cluster: use `drill run`.
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills
-    from kbootstrap.drills.faults.members import QUORUM_LOSS
     from kbootstrap.layouts.catalogue import layout_of
 
     cluster = options.load(opts.inventory, foreign=True)
@@ -140,7 +139,7 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     chosen = []
     for drill in (drill for drill in DRILLS if drill.in_suite):
         reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
-        if not reason and drill.name == QUORUM_LOSS.name and layout_of(cluster).tool:  # old schedules lack it
+        if not reason and not drill.in_foreign_suite and layout_of(cluster).tool:
             reason = f"it takes the API down; on this cluster, only `kbootstrap drill run {drill.name}` runs it"
         if reason is None:
             chosen.append(drill)

@@ -201,6 +201,7 @@ QUORUM_LOSS = Drill(
     budget=lambda _cluster: (recovers_within("restore and recovery", RECOVERY_SECONDS),),
     prepare=_lose_quorum,
     needs=_needs_backups,
+    in_foreign_suite=False,
     breaks_quorum=True,
     recovery_timeout=300.0,
 )

@@ -98,6 +98,8 @@ class Drill:
     """The alert that the add-on `monitoring` must raise; None if the fault ends before anybody should be paged."""
     in_suite: bool = True
     """Whether `drill suite`, and so a schedule, includes the drill. Otherwise it runs only when it is named."""
+    in_foreign_suite: bool = True
+    """Whether it does so on another tool's cluster too. Its schedules must not gain a disruptive drill."""
     limits_pods: bool = False
     """Whether the outages that a pod sees have the budgets of `pod_budgets`. Otherwise they are only reported."""
     stalls_watches: bool = False
