@@ -82,6 +82,7 @@ def main(
     for name, rows in tables.items():
         console.print(_table(name, *rows))
     if page:
+        tables.pop(Name.RELEASE, None)  # the manual describes only this release
         PAGE.write_text(with_tables(PAGE.read_text(encoding="utf-8"), outcomes, costs, tables), encoding="utf-8")
     if json_ is not None:
         json_.write_text(as_json(system, outcomes, {**costs, **values}) + "\n", encoding="utf-8")
