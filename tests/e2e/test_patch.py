@@ -99,7 +99,8 @@ def test_a_failing_or_hanging_hook_stops_the_run(testbed: Testbed) -> None:
 
 @pytest.mark.variant("updates")
 def test_updates_of_nginx_and_libc_fail_no_request(testbed: Testbed, tmp_path: Path) -> None:
-    """The hosts go back to the versions of the release's main suite. They have no sources, as if air-gapped."""
+    """The hosts go back to the versions of the release's main suite. Their updates come from this machine."""
+    testbed.change({"artifacts": {"packages": "control-machine"}})  # the cloud image has a mirror without updates
     outdated = [host for host in testbed.nodes if testbed.spec.release(host) is None]
     old = download(tmp_path, *(f"{name}/{freedesktop_os_release()['VERSION_CODENAME']}" for name in OUTDATED))
     for host in outdated:
