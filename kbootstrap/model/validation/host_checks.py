@@ -47,6 +47,8 @@ def check_etcd_members(cluster: Cluster) -> Iterator[Problem]:
             f"just like {count - 1}, with one more that can fail"
         )
         hint = f"{where}: {', '.join(names)}; use {count - 1} or {count + 1}"
+        if cluster.etcd_members == cluster.control_planes and len(cluster.hosts) > count:
+            hint += ", or give the role etcd to three hosts, which may have other roles too"
         yield Problem.at(("hosts",), reason, hint)
     if count > MAX_ETCD_MEMBERS:
         hint = f"etcd recommends at most {MAX_ETCD_MEMBERS}: more members slow down every write"

@@ -72,6 +72,7 @@ WRONG = [
     pytest.param(HEAD + "hosts: {w: {address: 198.18.0.9, roles: [worker]}}\n", (3, 1), "control-plane", "", id="cp"),
     pytest.param(HEAD + members(2), (3, 1), "even number of etcd members", "use 1 or 3", id="two"),
     pytest.param(HEAD + members(4), (3, 1), "4 survive the loss of 1, just like 3", "cp1, cp2, cp3, cp4", id="four"),
+    pytest.param(HEAD + members(2) + "  w: {address: 198.18.0.9, roles: [worker]}\n", (3, 1), "even", "three hosts"),
     pytest.param(BASE.replace(", roles: [worker]", ", roles: [etcd]"), (3, 1), "just like 1", "role etcd", id="apart"),
     # labels and taints
     pytest.param(BASE + "groups: {all: {labels: {a b: c}}}\n", (9, 25), "not a label key", "", id="label-key"),
