@@ -224,6 +224,13 @@ def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> N
     screen.print("Then the inventory is applied to the hosts, as with `up`.")
     for lost in case.lost_claims:
         screen.print(f"[yellow]Warning: {escape(str(lost))}.[/]")
+    if backup := case.lost_backup:
+        warning = Advice(
+            f"the newest backup, {backup.id}, is only on {', '.join(backup.valid)}, and is deleted;"
+            " {} takes one on another etcd host",
+            ("backup run", "--limit", "HOST"),
+        )
+        screen.print(f"[yellow]Warning: {escape(warning)}.[/]")
 
 
 def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:

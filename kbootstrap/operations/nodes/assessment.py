@@ -14,6 +14,7 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.guards.drain_checks import Drains, drain_blockers
 from kbootstrap.health.rules.diagnosis import degraded
+from kbootstrap.health.status.backups import StoredBackup
 from kbootstrap.health.status.status import Status, read_basic_status
 from kbootstrap.hosts.lost import is_removable, lacks_apiservers, lost_host_advice
 from kbootstrap.hosts.remaining import cluster_without, with_stacked_etcd
@@ -92,6 +93,8 @@ class NodeAssessment:
     """The hosts whose members must go before etcd's CORRUPT alarm is disarmed; None without such an alarm."""
     lost_claims: tuple[LostClaim, ...] = ()
     """The claims whose data was only on hosts that are gone or reinstalled."""
+    lost_backup: StoredBackup | None = None
+    """The newest backup, if only the target hosts have it."""
 
     @property
     def sequence(self) -> tuple[str, ...]:
@@ -186,8 +189,10 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     stale = tuple(name for name in host_facts if cluster.host(name).is_node and name not in registered)
     stale = stale if needs_api or status.api else ()  # without the API, the new kubelets take over the old Nodes
     lost = _lost_claims(cluster, {**serving, **own}, request, stale)
+    newest = status.backups.recovery_point if status.backups else None
+    backup = newest if newest and {*newest.valid} <= {*request.names} else None
     return NodeAssessment(
-        request, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost
+        request, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost, backup
     )
 
 

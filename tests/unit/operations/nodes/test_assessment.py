@@ -47,7 +47,7 @@ class Hosts:
         self.alarm = ""
         self.hashes: dict[str, int] = {}
         self.nodes = [SimpleNamespace(name=host.name) for host in cluster.nodes]
-        monkeypatch.setattr(assessment, "read_basic_status", lambda *_cluster: SimpleNamespace(api=self))
+        monkeypatch.setattr(assessment, "read_basic_status", lambda *_cluster: SimpleNamespace(api=self, backups=None))
         monkeypatch.setattr(assessment, "degraded", lambda _status, _settings: self.problems)
         monkeypatch.setattr(assessment, "drain_blockers", self.drain_blockers)
         self.drained: list[str] = []
