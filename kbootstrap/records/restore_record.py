@@ -6,6 +6,7 @@ from pathlib import PurePosixPath
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from kbootstrap.components.etcd.members import BUMP_REVISION
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
 
@@ -15,9 +16,6 @@ DONE = STATE_DIR / "restored.json"
 ETCD_DROP_IN = PurePosixPath("/run/systemd/system/etcd.service.d/restore.conf")
 """Changes etcd's command during a restore. A reboot removes it."""
 
-BUMP_REVISION = 1_000_000_000
-"""More revisions than any cluster writes between a backup and its restore, so that no client has seen the new ones
-(Kubernetes documentation, restoring an etcd cluster)."""
 
 RECORD_FACTS = (PathState(IN_PROGRESS), PathState(DONE))
 

@@ -37,6 +37,11 @@ SETTLE_SECONDS = 120.0
 PAUSE_SECONDS = 1.0
 
 
+BUMP_REVISION = 1_000_000_000
+"""More revisions than any cluster writes between a backup and its restore, so that no client has seen the new ones
+(Kubernetes documentation, restoring an etcd cluster)."""
+
+
 def former_hosts(cluster: Cluster, facts: Mapping[str, Facts]) -> list[Host]:
     """The hosts that have etcd installed but no longer have the etcd role."""
     return [host for host in cluster.hosts if not host.is_etcd and host.name in facts and facts[host.name][INSTALLED]]
@@ -65,11 +70,16 @@ def current_list(
     """Choose among the member lists that hosts report, each with the status of the host's member.
 
     Hosts that a restore or recovery abandoned can return with a quorum of the former cluster. Their list is recognized
-    by a host that now belongs to another cluster.
+    by a host that now belongs to another cluster. A cluster that was started by hand looks the same, but lacks the
+    revision that a restore adds: then the one with more data is current.
     """
     ids = {etcd.peer_url(cluster.host(name)): status.cluster for name, (status, _) in views.items() if status}
-    lists = [listed for _, listed in views.values() if listed]
-    return min(lists, key=lambda view: len({ids[url] for x in view for url in x.peer_urls if url in ids}), default=())
+    revisions = {listed: min(status.revision, BUMP_REVISION) for status, listed in views.values() if status}
+
+    def rank(listed: tuple[ListedMember, ...]) -> tuple[int, int]:
+        return -revisions.get(listed, 0), len({ids[url] for x in listed for url in x.peer_urls if url in ids})
+
+    return min((listed for _, listed in views.values() if listed), key=rank, default=())
 
 
 def members(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[Member, ...]:

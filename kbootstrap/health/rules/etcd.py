@@ -254,7 +254,7 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
                 yield from _silent_member(status, host)
             continue
         if has_former_cluster and host in status.non_members:
-            what = "its etcd member belongs to the cluster from before a restore or recovery, and serves stale data"
+            what = "its etcd member belongs to another cluster, such as that from before a restore or recovery"
             yield Problem.of(
                 host, "etcd-former-cluster", what, Advice(f"on the host: `{SET_DATA_ASIDE}`; then {{}}", "up")
             )

@@ -8,13 +8,14 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from kbootstrap.agent.storage.names import LOCAL
+from kbootstrap.components.etcd.members import BUMP_REVISION
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.records.restore_record import BUMP_REVISION, DONE, IN_PROGRESS, read_record
+from kbootstrap.records.restore_record import DONE, IN_PROGRESS, read_record
 
 
 @dataclass(frozen=True, slots=True, order=True)

@@ -627,10 +627,13 @@ def _non_members(cluster: Cluster, etcd_facts: Mapping[str, Facts]) -> tuple[str
         for name, facts in etcd_facts.items()
         if (member := facts[layout.etcd_status])
     }
-    urls = {url for member in current_list(cluster, views) for url in member.peer_urls}
-    if layout.tool and urls - {*map(etcd.peer_url, cluster.etcd_members)}:
-        return ()  # its members have DNS names, or addresses in another network
-    return tuple(host.name for host in cluster.etcd_members if urls and etcd.peer_url(host) not in urls)
+    current = current_list(cluster, views)
+    urls = {url for member in current for url in member.peer_urls}
+    if not urls or (layout.tool and urls - {*map(etcd.peer_url, cluster.etcd_members)}):
+        return ()  # another tool's members may have DNS names, or addresses in another network
+    ids = {member.cluster for member, listed in views.values() if listed == current}
+    strangers = {name for name, (member, _) in views.items() if member.cluster not in ids}
+    return tuple(h.name for h in cluster.etcd_members if h.name in strangers or etcd.peer_url(h) not in urls)
 
 
 def _endpoint_state(cluster: Cluster, facts: Mapping[str, Facts]) -> Endpoint:

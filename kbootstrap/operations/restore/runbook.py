@@ -7,13 +7,13 @@ import kbootstrap
 from kbootstrap.components.control_plane.etcd import DATA, USER, peer_url
 from kbootstrap.components.etcd.backup import DIRECTORY
 from kbootstrap.components.etcd.etcd_tools import ETCDCTL, ETCDUTL
+from kbootstrap.components.etcd.members import BUMP_REVISION
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import MANIFESTS
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.kms import Kms, backup_notice
 from kbootstrap.pki import paths
 from kbootstrap.planning.artifacts import release_of
-from kbootstrap.records.restore_record import BUMP_REVISION
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
 

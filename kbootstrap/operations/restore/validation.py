@@ -9,6 +9,7 @@ from typing import Any
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.etcd.alarms import NOSPACE_THRESHOLD
+from kbootstrap.components.etcd.members import BUMP_REVISION
 from kbootstrap.errors import PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
@@ -16,7 +17,6 @@ from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.restore.steps import STAGE
-from kbootstrap.records.restore_record import BUMP_REVISION
 
 SPARE_BYTES = 256 * 2**20
 """Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""

@@ -7,6 +7,7 @@ import pytest
 
 from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.components.control_plane.etcd import peer_url
+from kbootstrap.components.etcd.members import BUMP_REVISION
 from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
@@ -15,7 +16,7 @@ from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.rules.weak_points import weak_points
 from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.layouts.kubeadm import DaemonProcess
-from kbootstrap.records.restore_record import BUMP_REVISION, DONE, IN_PROGRESS, RestoreRecord
+from kbootstrap.records.restore_record import DONE, IN_PROGRESS, RestoreRecord
 from tests.support.status.basic import MEMBERS, NOW, RUNNING, member
 from tests.support.status.foreign import CLUSTER, status
 

@@ -13,7 +13,7 @@ import pytest
 from kbootstrap.backups.archives.protobuf import encode
 from kbootstrap.backups.archives.sources import DirectoryPath
 from kbootstrap.components.control_plane.etcd import STATUS
-from kbootstrap.components.etcd.members import current_list
+from kbootstrap.components.etcd.members import BUMP_REVISION, current_list
 from kbootstrap.errors import PreflightFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
@@ -193,16 +193,21 @@ def test_status_names_the_command(responds: bool) -> None:
     assert "`kbootstrap recover --without cp2 --without cp3`" in advice
 
 
-def test_hosts_that_return_with_the_former_cluster() -> None:
-    former, current = tuple(map(listed, (1, 2, 3))), (listed(3),)
+@pytest.mark.parametrize(
+    ("of_three", "of_one", "strangers"),
+    [
+        pytest.param(655, BUMP_REVISION + 600, ["cp1", "cp2"], id="recovered"),
+        pytest.param(3 * BUMP_REVISION, BUMP_REVISION + 600, ["cp1", "cp2"], id="restored-again"),
+        pytest.param(655, 1, ["cp3"], id="started-by-hand"),
+    ],
+)
+def test_hosts_with_another_cluster(of_three: int, of_one: int, strangers: list[str]) -> None:
+    three, one = tuple(map(listed, (1, 2, 3))), (listed(3),)
     views = {
-        "cp1": (member("cp1", cluster=1), former),
-        "cp2": (member("cp2", cluster=1), former),
-        "cp3": (member("cp3", cluster=2, leader=13, raft_index=5), current),
+        "cp1": (member("cp1", cluster=1, revision=of_three), three),
+        "cp2": (member("cp2", cluster=1, revision=of_three), three),
+        "cp3": (member("cp3", cluster=2, revision=of_one, leader=13, raft_index=5), one),
     }
-    assert current_list(CLUSTER, views) == current
+    assert current_list(CLUSTER, views) == (three if "cp3" in strangers else one)
     found = status({name: {STATUS: own, fact_of(name, EtcdMembers): known} for name, (own, known) in views.items()})
-    assert [(one.where, "before a restore or recovery" in one.message) for one in problems(found)] == [
-        ("cp1", True),
-        ("cp2", True),
-    ]
+    assert [(one.where, one.code) for one in problems(found)] == [(name, "etcd-former-cluster") for name in strangers]
