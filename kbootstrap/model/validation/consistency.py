@@ -77,6 +77,7 @@ def check_consistency(
         (network_checks.check_subnets(cluster), ["network"]),
         (network_checks.check_vips(cluster), ["network", "cluster", "groups", "load_balancer"]),
         (settings_checks.check_etcd(cluster), ["etcd"]),
+        (settings_checks.check_containerd_version(cluster), ["artifacts"]),
         (on_each_host(flag_checks.check_extra_args, cluster), ["artifacts"]),
         (flag_checks.check_etcd(cluster), []),
         (flag_checks.check_metrics(cluster), []),

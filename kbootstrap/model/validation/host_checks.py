@@ -50,6 +50,9 @@ def check_etcd_members(cluster: Cluster) -> Iterator[Problem]:
         if cluster.etcd_members == cluster.control_planes and len(cluster.hosts) > count:
             hint += ", or give the role etcd to three hosts, which may have other roles too"
         yield Problem.at(("hosts",), reason, hint)
+    if count == 1 and len(cluster.control_planes) > 1:
+        hint = "once a host has the role etcd, only hosts with that role run a member: give it to three"
+        yield Problem.at(("hosts",), f"etcd runs only on {names[0]}, so the API fails with it", hint, warning=True)
     if count > MAX_ETCD_MEMBERS:
         hint = f"etcd recommends at most {MAX_ETCD_MEMBERS}: more members slow down every write"
         yield Problem.at(("hosts",), f"{count} etcd members are more than recommended", hint, warning=True)

@@ -16,6 +16,8 @@ HEARTBEATS_PER_ELECTION = 5
 """etcd does not start with fewer heartbeats per election timeout."""
 MIN_ETCD_VERSION = Version(3, 5, 10)
 """The first version whose etcdutl can keep revisions increasing after a restore (`--bump-revision`)."""
+MIN_CONTAINERD_VERSION = Version(2, 0, 0)
+"""The first version that reads version 3 of containerd's configuration."""
 COMPACTION = "etcd-compaction-interval"
 """The apiserver's flag; by default it compacts every 5 minutes, and with 0 never."""
 MAX_QUOTA = 8 * 2**30
@@ -41,6 +43,14 @@ def check_etcd(cluster: Cluster) -> Iterator[Problem]:
     if etcd.quota_bytes > MAX_QUOTA:
         message = f"a quota above {MAX_QUOTA // 2**30} GiB makes snapshots and restarts slow"
         yield Problem.at(("etcd", "quota_bytes"), message, warning=True)
+
+
+def check_containerd_version(cluster: Cluster) -> Iterator[Problem]:
+    """Warn of a containerd that does not know its configuration's format."""
+    version = cluster.settings.artifacts.versions.get("containerd")
+    if version is not None and version < MIN_CONTAINERD_VERSION:
+        message, hint = f"containerd {version} is too old for its configuration", f"{MIN_CONTAINERD_VERSION} or later"
+        yield Problem.at(("artifacts", "versions", "containerd"), message, hint, warning=True)
 
 
 def check_certificates(cluster: Cluster) -> Iterator[Problem]:

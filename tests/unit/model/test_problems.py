@@ -268,6 +268,15 @@ def test_credentials_for_several_mirrors_get_a_warning(loader: InventoryLoader) 
     assert "a, b all get these credentials" in loader.warning(text)
 
 
+def test_one_etcd_host_for_two_control_plane_hosts_gets_a_warning(loader: InventoryLoader) -> None:
+    text = HEAD + members(2) + "  w: {address: 198.18.0.9, roles: [worker, etcd]}\n"
+    assert "etcd runs only on w" in loader.warning(text)
+
+
+def test_containerd_1_gets_a_warning(loader: InventoryLoader) -> None:
+    assert "too old" in loader.warning(BASE + "artifacts: {versions: {containerd: 1.7.27}}\n")
+
+
 def test_circular_jumps(loader: InventoryLoader) -> None:
     text = BASE.replace("11, roles: [control-plane]", "11, roles: [control-plane], ssh: {jump: w1}").replace(
         "21, roles: [worker]", "21, roles: [worker], ssh: {jump: cp1}"
