@@ -184,11 +184,14 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "immutable after the cluster is created": "cluster.endpoint.apiserver_port network.allocate_node_cidrs",
             "only with `address`, and the apiservers' port in `apiserver_port`; host by host": "cluster.endpoint.port",
             "only `adopt` may remove it": "cluster.managed_by",
-            "daemons switch to it, host by host": "cluster.endpoint.mode cluster.endpoint.address",
+            "daemons switch to it, host by host": "cluster.endpoint.mode",
+            "daemons switch to it; until then, keep the old value in `kube_apiserver.extra_sans`": """
+                cluster.endpoint.address
+            """,
             "move the old value to `former_services`; IPv6 cannot be added, changed or removed": "network.services",
             "the API and DNS are no longer served there": "network.former_services",
             "move the old value to `former_domains`": "network.domain",
-            "move the old value to `former_pods`; IPv6 cannot be added, changed or removed": "network.pods",
+            "unless it grows, move the old value to `former_pods`; IPv6 stays as it was created": "network.pods",
             "move the old value to `former_cni`": "network.cni",
             "flannel stops on all nodes": "network.former_cni",
             "controller-managers allocate node CIDRs again": "network.former_pods",
