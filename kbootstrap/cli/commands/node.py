@@ -228,7 +228,7 @@ def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> N
         warning = Advice(
             f"the newest backup, {backup.id}, is only on {', '.join(backup.valid)}, and is deleted;"
             " {} takes one on another etcd host",
-            ("backup run", "--limit", "HOST"),
+            "backup run --limit HOST",
         )
         screen.print(f"[yellow]Warning: {escape(warning)}.[/]")
 

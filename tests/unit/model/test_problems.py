@@ -15,6 +15,7 @@ def members(count: int) -> str:
     )
 
 
+WORKER = "  w: {address: 198.18.0.9, roles: [worker]}\n"
 FORMER = "network: {{former_services: [{}]}}\n"
 DENIES = "kube_apiserver: {extra_args: {enable-admission-plugins: 'NodeRestriction,DenyServiceExternalIPs'}}\n"
 
@@ -72,7 +73,7 @@ WRONG = [
     pytest.param(HEAD + "hosts: {w: {address: 198.18.0.9, roles: [worker]}}\n", (3, 1), "control-plane", "", id="cp"),
     pytest.param(HEAD + members(2), (3, 1), "even number of etcd members", "use 1 or 3", id="two"),
     pytest.param(HEAD + members(4), (3, 1), "4 survive the loss of 1, just like 3", "cp1, cp2, cp3, cp4", id="four"),
-    pytest.param(HEAD + members(2) + "  w: {address: 198.18.0.9, roles: [worker]}\n", (3, 1), "even", "three hosts"),
+    pytest.param(HEAD + members(2) + WORKER, (3, 1), "even", "three hosts"),
     pytest.param(BASE.replace(", roles: [worker]", ", roles: [etcd]"), (3, 1), "just like 1", "role etcd", id="apart"),
     # labels and taints
     pytest.param(BASE + "groups: {all: {labels: {a b: c}}}\n", (9, 25), "not a label key", "", id="label-key"),
@@ -342,7 +343,7 @@ def test_any_version_without_a_catalogue(loader: InventoryLoader) -> None:
         (BASE + "etcd: {quota_bytes: 9000000000}\n", "slow"),
         (BASE + "etcd: {auto_compaction: 24h}\n", "the last 5 minutes"),
         (BASE + "groups: {empty: {}}\n", "no hosts"),
-        (BASE + "  e1: {address: 198.18.0.81, roles: [etcd], labels: {a: b}}\n", "no effect"),
+        (HEAD + members(1) + "  e: {address: 198.18.0.81, roles: [etcd], labels: {a: b}}\n" + WORKER, "no effect"),
         (HEAD + members(9) + "  w1: {address: 198.18.0.99, roles: [worker]}\n", "9 etcd members are more than"),
         (BASE + "containerd: {registries: {'https://r.example/v1/': {insecure: true}}}\n", "write r.example"),
         (BASE + "containerd: {registries: {index.docker.io: {insecure: true}}}\n", "write docker.io"),
