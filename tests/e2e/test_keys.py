@@ -65,7 +65,7 @@ def test_a_key_on_two_hosts_and_damaged_files_on_the_third(testbed: Testbed) -> 
     testbed.ssh("cp3", f"sed -i '3y/ABCDEFGH/BCDEFGHA/' {paths.FRONT_PROXY_CA_CERTIFICATE}")
     testbed.run("up").expect(0, "is ready")
     require_readable(testbed, "first", "second")
-    assert testbed.ssh("cp3", f"cat {CONFIG.parent}/.replaced/{CONFIG.name}.*") == before
+    assert testbed.ssh("cp3", f"cat $(ls {CONFIG.parent}/.replaced/{CONFIG.name}.* | tail -n 1)") == before
     assert testbed.ssh("cp3", f"cat {paths.PKI}/.replaced/sa.key.*") == "junk"
     testbed.require_converged()
 
