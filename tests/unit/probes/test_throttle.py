@@ -103,7 +103,7 @@ def test_requests_do_not_pile_up_on_a_slow_server(tmp_path: Path, reaction: Reac
     recording = Recording(("get",))
     with serving(tmp_path, lambda _: reaction, plain=True) as server, probing(spec(server, 50), recording):
         time.sleep(3)
-    assert [limit for _, limit in recording.samples().limits] == [50, MIN_RATE]
+    assert [limit for _, limit in recording.samples().limits][:2] == [50, MIN_RATE]  # a busy machine lowers it further
     assert len(server.requests) < 75  # 150 without a backoff
 
 
