@@ -118,7 +118,8 @@ coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests
 	@$(UNIT) tests/simulated --cov=kbootstrap --cov-report=term:skip-covered --cov-report=html:build/coverage
 
 pythons: ## Run the unit tests with each supported Python; python3.11 and the others must be in PATH
-	@for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version; done
+	@failed=; for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version || failed+=" $$version"; done; \
+	  [ -z "$$failed" ] || { echo "failed with Python$$failed"; exit 1; }
 
 release-check: test-packages $(VENV)/.installed ## Run all that a release needs, or its PART=a,b (as root, many hours)
 	@$(BIN)/python -m tests.release_check

@@ -80,13 +80,14 @@ class World:
     def run(self, *, dies_at: int = -1) -> int:
         self.state(calls=0, dies_at=dies_at)
         directory = PurePosixPath(self.directory)
+        seconds = 60 if dies_at < 0 else 3  # only an attempt that dies can wait for its deadline
         own = JoiningMember(
             "cp3",
             URL,
             ("https://198.18.0.11:2379",),
             after=f"echo ETCD_INITIAL_CLUSTER_STATE=new >{directory}/initial.env",
-            admitted_seconds=3,
-            caught_up_seconds=3,
+            admitted_seconds=seconds,
+            caught_up_seconds=seconds,
             data=directory / "data",
             marker=directory / "marker",
             initial=directory / "initial.env",
