@@ -55,7 +55,7 @@ TURN = Playbook(
     name="adopt",
     phases=(
         Phase(phase="save"),
-        Phase(phase="prepare"),
+        Phase(phase="prepare", components=("pki", "host", "packages")),  # named, so that the planner fetches packages
         Phase(phase="configure"),
         Phase(phase="stop", hosts="control-plane"),
         Phase(phase="etcd", hosts="etcd", checks=("etcd-healthy",)),
@@ -111,9 +111,9 @@ mv {new} {ADOPTION}"""
     return [_quiet(f"copy kubeadm's files to {ADOPTION}", script, f"[ -d {ADOPTION} ]")]
 
 
-def _prepare(ctx: HostContext) -> list[Step]:
+def _binaries(ctx: HostContext) -> list[Step]:
     deliveries = {"control-plane-binaries": ctx.host.is_control_plane, "node-binaries": ctx.host.is_node}
-    return _components(ctx, "pki", "host", "packages", *filter(deliveries.get, deliveries))
+    return _components(ctx, *filter(deliveries.get, deliveries))
 
 
 def _control_plane(ctx: HostContext) -> list[Step]:
@@ -209,7 +209,7 @@ def _quiet(title: str, script: str, unless: str) -> Command:
 _PHASES: Mapping[str, Callable[[HostContext], list[Step]]] = {
     "kubelet-certificates": _kubelet_certificate,
     "save": _save,
-    "prepare": _prepare,
+    "prepare": _binaries,
     "configure": _configure,
     "stop": lambda _ctx: [_stop_pods(*CONTROL_PLANE_UNITS)],
     "etcd": _etcd,
