@@ -5,6 +5,7 @@ import re
 import pytest
 import yaml
 
+from kbootstrap.steps.package import Packages
 from tests.support.simulated.clusters import KEY_FILE, secrets
 from tests.support.simulated.kubeadm import kubeadm, with_external_etcd
 from tests.support.simulated.outcomes import SMALL, advice, assert_settled, unfinished
@@ -141,6 +142,14 @@ def test_tuned_settings_are_carried_over_or_listed():
     assert "https://mirror.test" in sim.inventory
     assert sim.api.find("deployments", "kube-system", "coredns")["spec"]["replicas"] == 3
     sim.ok("plan")
+
+
+def test_a_host_without_package_sources_gets_its_packages_from_this_machine(monkeypatch):
+    sim, installed = kubeadm(), []
+    sim["w1"].disk.put("/etc/apt/sources.list", "")
+    monkeypatch.setattr(Packages, "diff", lambda step, *_: installed.append(step.debs))
+    sim.ok("adopt --limit w1 -y")
+    assert installed[-1] is not None
 
 
 def test_a_cluster_without_kube_proxy_gets_none():
