@@ -9,6 +9,7 @@ from kbootstrap.backups.serving.replay import APISERVER_LEASES
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.daemons import DAEMONS
+from kbootstrap.components.etcd.backup import FAILURE_SERVICE
 from kbootstrap.components.etcd.member_setup import MemberSetup, initial_cluster
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -52,12 +53,14 @@ def fence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[St
                 unless=f"[ -e {FENCE} ]",
             )
         )
+    # Stopping a running backup starts FAILURE_SERVICE, which would stay failed after the loop has killed it.
     stop = f"""\
 systemctl stop --no-block {units} 2>/dev/null || true
 systemctl kill --signal=KILL {kube_apiserver.UNIT} 2>/dev/null || true
 for unit in {units}; do
   [ "$(systemctl show --property=LoadState --value $unit)" = not-found ] || systemctl stop $unit
-done"""
+done
+systemctl reset-failed {FAILURE_SERVICE} 2>/dev/null || true"""
     active = f"systemctl show --property=ActiveState --value {units} | grep -qvxE '(inactive|failed|)'"
     steps.append(Command("stop the services that use the API", stop, unless=f"! {active}"))
     return steps
