@@ -20,5 +20,4 @@ def test_the_page_lists_every_difference(testbeds: TestbedFactory, request: pyte
     found = differences(observe(request.getfixturevalue("addons_journey")), theirs)
     testbed.note(f"{len(found)} of {len(theirs)} values differ from kubeadm's")
     unlisted, gone = compare(found, listed(PAGE.read_text()))
-    assert not unlisted, "\n".join(unlisted)
-    assert not gone
+    assert not unlisted + gone, "\n".join(["not listed:", *unlisted, "no longer different:", *gone])
