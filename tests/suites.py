@@ -88,7 +88,7 @@ SUITES = {
     ),
     "journey-addons": Suite(
         "The differences from kubeadm; DNS, tokens, policies, add-ons and pod networks under applications",
-        45,
+        50,
         "differences workload_settings policy_recipes host_software|kms addons|charts|tenants|policies|scaling"
         " pod_range|own_network|dual_stack|metallb|traefik|isolation cloud",
         is_journey=True,
