@@ -99,7 +99,10 @@ def _daemons(testbed: Testbed, first: str, worker: str) -> Iterator[tuple[str, s
     for daemon, text in flags.items():
         pairs = re.findall(r"^([a-z0-9_-]+)(?:: ?|=| |$)(.*)", text, re.MULTILINE)
         assert len(pairs) > 10, text
-        yield from ((f"{daemon} --{name}", value.strip()) for name, value in pairs)
+        for name, value in pairs:
+            # The apiserver fills this flag from a Go map, in random order.
+            items = sorted(value.strip("[] ").split(",")) if name == "watch-cache-sizes" else [value.strip()]
+            yield f"{daemon} --{name}", ",".join(items)
     configurations = {
         "kubelet": testbed.kubectl(f"get --raw /api/v1/nodes/{worker}/proxy/configz"),
         "kube-proxy": testbed.ssh(worker, "curl --silent --fail http://127.0.0.1:10249/configz"),
