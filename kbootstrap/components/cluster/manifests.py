@@ -31,6 +31,9 @@ MANAGED_SELECTOR = f"{MANAGED_BY}={FIELD_MANAGER}"
 APPLY_SECONDS = 60
 """Timeout of one request, before scaling. Apiservers abort longer requests (the default of --request-timeout)."""
 
+_DROPPED_CONNECTION = ("http2: client connection lost", "sent GOAWAY", "reset by peer", ": EOF", "unexpected EOF")
+"""How client-go reports it (k8s.io/apimachinery/pkg/util/net). An overloaded apiserver misses the client's pings."""
+
 _TRANSIENT_ERRORS = "|".join(
     f"*'{text}'*"
     for text in (
@@ -41,6 +44,7 @@ _TRANSIENT_ERRORS = "|".join(
         "Client.Timeout",
         "connection refused",
         "TLS handshake timeout",  # fixed at 10 s in kubectl, which is too short on slow hosts
+        *_DROPPED_CONNECTION,
         "no matches for kind",  # its CRD has just been applied
         "conditions accessor error",  # also for a new CRD
         "error looking up service account",  # in a new namespace

@@ -178,6 +178,9 @@ def test_dns_runs_from_published_images_of_every_version() -> None:
         ("failed to allocate IP 10.96.0.10: provided IP is already allocated", 9, 1, 5),
         ("the server was unable to return a response in the time allotted, but may still be processing it", 1, 0, 2),
         ("the server is currently unable to handle the request", 1, 0, 2),
+        ("Unable to connect to the server: http2: client connection lost", 1, 0, 2),
+        ("Unable to connect to the server: EOF", 1, 0, 2),
+        ("read tcp 127.0.0.1:40112->127.0.0.1:6443: read: connection reset by peer", 1, 0, 2),
         ("spec.ports: Required value", 9, 1, 1),
     ],
 )
