@@ -20,8 +20,10 @@ DEAD_CONNECTION_SECONDS = 45
 """The time in which client-go notices a dead HTTP/2 connection, unless one of kbootstrap's proxies aborts it."""
 LIVENESS_SECONDS = 120
 """The time until a static pod is restarted: kubeadm's liveness probes fail eight times, each after up to 15 s."""
-FAST_MARGIN, UPSTREAM_MARGIN = 1, 15
-"""Seconds for a change of endpoints to reach the nodes. Upstream promises no figure, so its margin is generous."""
+FAST_MARGIN, UPSTREAM_MARGIN = 2, 15
+"""Seconds beyond the grace period and the node monitor's pass that notices its end: the grace period starts only with
+the pass after the last renewal, and kube-proxy syncs once per second. Upstream promises no figure, so its margin is
+generous."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,8 +26,8 @@ KUBEADM = replace(VIP, settings=VIP.settings.model_copy(update={"managed_by": "k
 @pytest.mark.parametrize(
     ("cluster", "settings", "host", "expected"),
     [
-        (VIP, FAST, "w1", [2, 20, 5]),
-        (VIP, FAST, "cp1", [2, 47, 5]),
+        (VIP, FAST, "w1", [2, 21, 5]),
+        (VIP, FAST, "cp1", [2, 48, 5]),
         (VIP, UPSTREAM, "cp2", [70, 70, 40]),
         (KUBEADM, UPSTREAM, "cp2", [115, 115, 85]),
         (KUBEADM, replace(UPSTREAM, backends={"pod-dns": ["w1"]}), "w1", [70, 40]),
