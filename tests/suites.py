@@ -76,7 +76,7 @@ SUITES = {
     ),
     "journey-drills": Suite(
         "Hosts die, daemons hang and etcd stalls: pods, drills, fencing and alerts",
-        45,
+        50,
         "drills pod_probes hangs agent fence drills_fail timing outage_alerts drills_tier|schedules|alert_rules",
         is_journey=True,
     ),

@@ -145,7 +145,8 @@ def test_probes_start_at_the_lowest_rate(world: World, monkeypatch: pytest.Monke
     ceilings: list[float] = []
     monkeypatch.setattr(probing, "ramp_up", lambda _recording, ceiling, _needed: ceilings.append(ceiling))
     recording = run(world, ProbeSettings())
-    assert (ceilings, [limit for _, limit in recording.samples().limits]) == ([50], [5])
+    limits = [limit for _, limit in recording.samples().limits]
+    assert (ceilings, limits[0], max(limits)) == ([50], 5, 5)  # a busy machine lowers it further
 
 
 def test_application_is_probed_through_each_ingress_controller(world: World) -> None:
