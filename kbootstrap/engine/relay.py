@@ -65,7 +65,8 @@ while (!grep { $_ != $listener } $sockets->can_read) {
   if ($pid) { $child{$pid} = 1; next }
   close $listener;
   alarm $seconds;
-  sysread $peer, my $request, 4096;
+  my $request = "";  # bash sends it line by line, and closing with unread data would reset the connection
+  sysread $peer, $request, 4096 - length $request, length $request or exit until $request =~ /\r\n\r\n/;
   my ($method, $digest) = $request =~ m{^(GET|HEAD) /sha256/([0-9a-f]{64}) };
   $digest && open(my $file, "<", $digest) or print($peer "HTTP/1.0 404 Not Found\r\n\r\n"), exit;
   print $peer "HTTP/1.0 200 OK\r\nContent-Length: " . (-s $file) . "\r\n\r\n";

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import random
+import select
 import socket
 import subprocess
 import tempfile
@@ -95,6 +96,17 @@ def test_one_compressed_copy_crosses_the_link(artifact, tmp_path):
     assert 0 < first.received < len(CONTENT) / 3
     assert events[-1] == Progress("sending to cp1", len(CONTENT), len(CONTENT))
     assert not Path(relay.DIRECTORY).exists()
+
+
+def test_a_request_may_arrive_line_by_line(artifact):
+    host = Host("cp1")
+    with serving(artifact, host) as deliver:
+        deliver(host, [DIGEST])
+        with socket.create_connection(("127.0.0.1", relay.RELAY), timeout=10) as client:
+            client.sendall(f"GET /sha256/{DIGEST} HTTP/1.0\r\n".encode())
+            assert select.select([client], [], [], 0.3)[0] == [], "closing with unread data resets the connection"
+            client.sendall(b"\r\n")
+            assert client.makefile("rb").read().endswith(CONTENT)
 
 
 def test_the_next_run_continues_after_a_break(artifact, tmp_path):
