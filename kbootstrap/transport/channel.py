@@ -113,6 +113,10 @@ class OrderedTransport(Transport):
         super().__init__(*args, **options)
         self.packetizer.REKEY_BYTES = REKEY_BYTES
 
+    def start_client(self, event: threading.Event | None = None, timeout: float | None = None) -> None:
+        """Negotiate the session within `handshake_timeout`. SSHClient would pass its TCP connection timeout."""
+        super().start_client(event, self.handshake_timeout)
+
     def open_channel(self, *args: Any, **options: Any) -> OrderedChannel:  # noqa: ANN401 - paramiko's
         try:
             return ordered(super().open_channel(*args, **options))

@@ -134,7 +134,7 @@ class Dialer:
             connect_timeout=timeouts.connect,
             connect_kwargs={
                 "sock": proxy,
-                "banner_timeout": timeouts.banner,
+                "banner_timeout": timeouts.handshake,
                 "auth_timeout": timeouts.auth,
                 "channel_timeout": timeouts.channel * max(1.0, timeouts.scale),
                 "auth_strategy": Login(target, self._key),
@@ -186,7 +186,7 @@ def _transport(
         # paramiko sends keepalives but does not detect missing replies; the kernel does.
         set_ack_timeout(sock, timeouts.silence)
     transport = OrderedTransport(sock)
-    transport.handshake_timeout = timeouts.banner + timeouts.connect
+    transport.handshake_timeout = timeouts.handshake
     transport.set_keepalive(int(timeouts.keepalive))
     security = transport.get_security_options()
     security.ciphers = [name for name in CIPHERS if name in security.ciphers]

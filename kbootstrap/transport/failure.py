@@ -54,9 +54,9 @@ _EXPLANATIONS: tuple[tuple[type[Exception], str, str], ...] = (
 def _handshake_error(reason: str, endpoint: str, timeouts: Timeouts) -> Unreachable:
     # paramiko has no exception types for these. If its wording changes, the raw reason is still reported.
     if "banner" in reason or reason in {"No existing session", "Negotiation failed."}:
-        seconds = max(timeouts.connect, timeouts.banner)
         return Unreachable(
-            f"{endpoint} accepts connections, but sent no SSH banner within {seconds:g} s",
-            hint="the host may be overloaded, MaxStartups may be exceeded, or another service may listen on this port",
+            f"{endpoint} accepts connections, but sent no SSH banner within {timeouts.handshake:g} s",
+            hint="the host may be overloaded (raise `timeouts.connect_seconds`), MaxStartups may be exceeded, or"
+            " another service may listen on this port",
         )
     return Unreachable(f"{endpoint}: the SSH handshake failed: {reason}", hint="check the sshd log")

@@ -11,9 +11,7 @@ class Timeouts:
     """
 
     connect: float = 10.0
-    """Timeout for the TCP connection, and again for the key exchange."""
-    banner: float = 15.0
-    """Timeout for the server's SSH banner."""
+    """Timeout for the TCP connection."""
     auth: float = 30.0
     """Authentication timeout for each key offered."""
     channel: float = 15.0
@@ -24,3 +22,8 @@ class Timeouts:
     """Time without a TCP acknowledgment after which a connection is dropped."""
     scale: float = 1.0
     """The inventory's multiplier for command timeouts, applied by callers. Above 1 for slow hosts."""
+
+    @property
+    def handshake(self) -> float:
+        """Timeout for the server's banner and the key exchange, which need the host's CPU, unlike the connection."""
+        return self.connect * max(1.0, self.scale)

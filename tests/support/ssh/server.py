@@ -18,7 +18,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.ssh import connect
 from kbootstrap.transport.timeouts import Timeouts
 
-QUICK = Timeouts(connect=2, banner=2, auth=5, channel=5)
+QUICK = Timeouts(connect=2, auth=5, channel=5)
 """Timeouts for unresponsive servers only: working servers may be slow on a busy machine."""
 _KEEPERS: list[socket.socket] = []
 

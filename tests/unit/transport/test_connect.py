@@ -177,10 +177,20 @@ def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes, 
         threading.Thread(target=greet, daemon=True).start()
         host = server.host()
         error = refusal(replace(host, ssh=replace(host.ssh, port=silent.getsockname()[1])), timeouts=QUICK)
-        assert [one.banner_timeout for one in started] == [QUICK.banner]
+        assert [one.banner_timeout for one in started] == [QUICK.handshake]
         assert "SSH" in error.message
         assert error.hint
         accepted[0].close()
+
+
+@pytest.mark.parametrize(("connect_seconds", "scale", "seconds"), [(0.5, 1, 0.5), (0.3, 4, 1.2), (0.5, 0.1, 0.5)])
+def test_a_silent_sshd_gets_the_time_that_the_error_names(server, connect_seconds, scale, seconds) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        host, began = server.host(), time.monotonic()
+        host = replace(host, ssh=replace(host.ssh, port=silent.getsockname()[1]))
+        error = refusal(host, timeouts=replace(QUICK, connect=connect_seconds, scale=scale))
+    assert time.monotonic() - began >= seconds
+    assert f"sent no SSH banner within {seconds} s" in error.message
 
 
 def test_an_unknown_hostname_is_reported(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
