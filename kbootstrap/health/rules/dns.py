@@ -43,7 +43,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
         yield Problem.of(
             "CoreDNS",
             "dns-no-endpoints",
-            "its pods are ready, but the API listed no endpoint of its Service, so no query was sent",
+            "its pods are ready, but no query was sent: its Service has no endpoints, or no node got an API response",
             Advice("{} reverts changes to the Service; otherwise: ", "up") + SHOW_DNS_ENDPOINTS,
         )
     for host, responses in status.dns_responses.items():
