@@ -26,9 +26,8 @@ from kbootstrap.components.cluster.changes import (
 )
 from kbootstrap.components.cluster.chart_drift import MANAGER, ReleaseDrift
 from kbootstrap.components.cluster.core_addons import is_first_control_plane
-from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
-from kbootstrap.components.cluster.manifests import with_retries
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, await_webhooks
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts, scaled

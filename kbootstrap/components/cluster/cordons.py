@@ -6,8 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.components.cluster.core_addons import managed_nodes
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts

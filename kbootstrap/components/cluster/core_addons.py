@@ -12,7 +12,7 @@ import yaml
 
 from kbootstrap.components.cluster.corefile import METRICS_PORT, corefile
 from kbootstrap.components.cluster.kubeadm_objects import RELEASE_COREDNS, remove_kube_proxy
-from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
@@ -178,9 +178,9 @@ class RetiredCas:
             return None
         patch = json.dumps({"data": {key: ca.certificate.decode(errors="replace") for key, ca in cas.items()}})
         target = f"--namespace=kube-system configmap/{_NAME}"
+        commands = (f"wait --for=create {target}", f"patch {target} --type=merge --patch={quote(patch)}")
         return Change(
             title=f"remove retired CAs from ConfigMap kube-system/{_NAME}",
-            script=f"{kubectl(f'wait --for=create {target}')} >/dev/null\n"
-            + kubectl(f"patch {target} --type=merge --patch={quote(patch)} >/dev/null"),
+            script="\n".join(with_retries(kubectl(command)) for command in commands),
             fingerprint=fingerprint("retired-cas"),
         )

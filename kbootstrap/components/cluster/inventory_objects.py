@@ -25,7 +25,7 @@ from kbootstrap.components.cluster.changes import (
     update_loss,
 )
 from kbootstrap.components.cluster.drift import find_drift, immutable_fields, is_expiring_job
-from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import (
     ManagedObjects,
@@ -33,7 +33,6 @@ from kbootstrap.components.cluster.manifests import (
     delete_command,
     digest_of,
     with_ownership,
-    with_retries,
 )
 from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
@@ -374,7 +373,7 @@ def _script(
     yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in last)
     if old:
         names = " ".join(map(quote, old))
-        yield kubectl(f"--namespace={RECORD_NAMESPACE} delete secret {names} --ignore-not-found >/dev/null")
+        yield with_retries(kubectl(f"--namespace={RECORD_NAMESPACE} delete secret {names} --ignore-not-found"))
 
 
 def _start_job_once(job: Object, record: LastApplied) -> Iterator[str]:

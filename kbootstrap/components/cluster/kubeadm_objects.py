@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlencode
 
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR, with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
+from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR
 from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
 from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
 from kbootstrap.facts.system.command import Succeeds

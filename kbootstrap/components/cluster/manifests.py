@@ -11,7 +11,7 @@ from urllib.parse import quote_plus
 import yaml
 
 from kbootstrap.components.cluster.drift import DriftRepair, find_drift, report_unrepairable
-from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.objects import yaml_file
@@ -30,39 +30,6 @@ MANAGED_SELECTOR = f"{MANAGED_BY}={FIELD_MANAGER}"
 
 APPLY_SECONDS = 60
 """Timeout of one request, before scaling. Apiservers abort longer requests (the default of --request-timeout)."""
-
-_DROPPED_CONNECTION = ("http2: client connection lost", "sent GOAWAY", "reset by peer", ": EOF", "unexpected EOF")
-"""How client-go reports it (k8s.io/apimachinery/pkg/util/net). An overloaded apiserver misses the client's pings."""
-
-_TRANSIENT_ERRORS = "|".join(
-    f"*'{text}'*"
-    for text in (
-        "already allocated",  # a Service address that a killed run is still requesting
-        "in the time allotted",
-        "unable to handle the request",
-        "etcdserver: ",
-        "Client.Timeout",
-        "connection refused",
-        "TLS handshake timeout",  # fixed at 10 s in kubectl, which is too short on slow hosts
-        *_DROPPED_CONNECTION,
-        "no matches for kind",  # its CRD has just been applied
-        "conditions accessor error",  # also for a new CRD
-        "error looking up service account",  # in a new namespace
-    )
-)
-"""Transient API errors. Those without a comment come from an apiserver that has just started."""
-
-TRIES = 5
-"""The number of attempts, one second apart; more on slow hosts."""
-
-_RETRY = """\
-tries={tries}
-until reply=$({apply} 2>&1 >/dev/null); do
-  case $reply in {passing}) tries=$((tries - 1)) ;; *) tries=0 ;; esac
-  if [ $tries -eq 0 ]; then printf '%s\\n' "$reply" >&2; exit 1; fi
-  sleep 1
-done"""
-
 
 _DELETE = """\
 reply=$({delete} 2>&1 >/dev/null) || case $reply in
@@ -214,11 +181,6 @@ def _saved_keys(content: bytes) -> list[ObjectKey]:
         return [ObjectKey.of(item) for item in items]
     except (yaml.YAMLError, KeyError, TypeError, AttributeError):
         return []
-
-
-def with_retries(command: str) -> str:
-    """Shell that retries a command on transient API errors."""
-    return _RETRY.format(apply=command, passing=_TRANSIENT_ERRORS, tries=scaled(TRIES))
 
 
 def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:

@@ -12,8 +12,7 @@ from typing import Any
 
 from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.core_addons import managed_nodes
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.removed_nodes import admit_script
 from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext

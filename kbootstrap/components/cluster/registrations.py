@@ -10,7 +10,7 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from kbootstrap.components.cluster.core_addons import managed_nodes
-from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, ClusterNodes, wait_for_registration
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
@@ -168,7 +168,9 @@ class AssignPodCidrs:
 {wait_for_registration(name, self.seconds)}
 part=$({kubectl(f"get node {node} --output=jsonpath={{.spec.podCIDR}}")})
 [ -n "$part" ] || [ -z "$unseen" ] || {{ echo {node} {quote(_PLANNED_WITHOUT_NODES)} >&2; exit 1; }}
-[ -n "$part" ] || {kubectl(f"patch node {node} --type=merge --patch={patch} >/dev/null")}"""
+if [ -z "$part" ]; then
+{with_retries(kubectl(f"patch node {node} --type=merge --patch={patch}"))}
+fi"""
 
 
 def registrations(ctx: HostContext) -> list[Step]:

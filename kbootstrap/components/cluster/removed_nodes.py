@@ -8,8 +8,8 @@ import json
 from collections.abc import Collection
 from dataclasses import dataclass
 
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import apply_objects, with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
+from kbootstrap.components.cluster.manifests import apply_objects
 from kbootstrap.components.cluster.tenant_admission import binding
 from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
 from kbootstrap.model.objects.manifests import Object

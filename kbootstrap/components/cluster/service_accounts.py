@@ -7,7 +7,7 @@ up to 48 minutes later. The pods stay ready meanwhile.
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from kbootstrap.components.cluster.kubectl import kubectl
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
@@ -33,7 +33,7 @@ def token_refreshes(missing: Collection[ObjectKey], live: Iterable[Object]) -> l
         account = item["spec"]["template"]["spec"].get("serviceAccountName", "")
         if ObjectKey("", "ServiceAccount", key.namespace, account) in missing:
             workload = quote(f"{key.kind.lower()}/{key.name}")
-            script = kubectl(f"--namespace={quote(key.namespace)} rollout restart {workload} >/dev/null")
+            script = with_retries(kubectl(f"--namespace={quote(key.namespace)} rollout restart {workload}"))
             diff = f"restart {key}: its ServiceAccount is recreated, and its pods need new tokens"
             restarts.append(Restart(script, diff))
     return restarts

@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
-from kbootstrap.components.cluster.kubectl import FIELD_MANAGER
-from kbootstrap.components.cluster.manifests import apply_command, define_objects, with_retries
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, with_retries
+from kbootstrap.components.cluster.manifests import apply_command, define_objects
 from kbootstrap.facts.fact import scaled
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 

@@ -4,8 +4,7 @@ import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.fact import read_facts, scale_assignment, scaled
 from kbootstrap.facts.kubernetes.volumes import LocalVolume

@@ -16,8 +16,8 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from kbootstrap.agent.renewal.record import Record
 from kbootstrap.components.certificates import nearest_api
-from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.cluster.manifests import APPLY_SECONDS, apply_objects, with_retries
+from kbootstrap.components.cluster.kubectl import kubectl, with_retries
+from kbootstrap.components.cluster.manifests import APPLY_SECONDS, apply_objects
 from kbootstrap.components.cluster.renewal import SERVICE
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver, kube_controller_manager, kube_scheduler

@@ -88,7 +88,7 @@ def test_only_changed_objects_are_applied() -> None:
     assert "-  a: '1'\n+  a: '2'" in found.diff
     assert sent(found.script) == [["Secret"], ["ConfigMap"]]
     [old] = memory(SHOP, CONFIG)
-    assert f"delete secret {old} --ignore-not-found" in found.script.splitlines()[-1]
+    assert f"delete secret {old} --ignore-not-found" in found.script.rpartition("apply --server-side")[2]
 
 
 def test_objects_removed_from_the_inventory_are_deleted() -> None:

@@ -5,7 +5,8 @@ import pytest
 import yaml
 
 from kbootstrap.components.cluster.core_addons import coredns, rbac
-from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, digest_of, with_retries
+from kbootstrap.components.cluster.kubectl import with_retries
+from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, digest_of
 from kbootstrap.facts.fact import Facts, scale_assignment
 from kbootstrap.facts.kubernetes.api import list_path
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState

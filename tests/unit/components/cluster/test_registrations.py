@@ -155,17 +155,17 @@ def test_new_nodes_get_free_subnets() -> None:
     ("own", "in_use", "ok", "assigned"),
     [("", "", True, True), ("", "10.200.0.0/24", False, False), ("10.200.0.0/24", "10.200.0.0/24", True, False)],
 )
-def test_a_plan_without_the_nodes_assigns_no_subnet_twice(own: str, in_use: str, ok: bool, assigned: bool) -> None:
+def test_a_plan_without_the_nodes_assigns_no_subnet_twice(tmp_path, own, in_use, ok, assigned) -> None:
     step = AssignPodCidrs(("w1",), IPv4Network("10.200.0.0/16"), 24, 60)
     change = step.diff(Facts({ClusterNodes(): None}), frozenset())
     assert change is not None
     stub = f"""\
 kubectl() {{
-  case $* in *'get nodes'*) echo {in_use} ;; *'get node w1'*) echo {own} ;; *patch*) echo assigned >&2 ;; esac
+  case $* in *'get nodes'*) echo {in_use} ;; *'get node w1'*) echo {own} ;; *patch*) >{tmp_path}/assigned ;; esac
 }}
 """
     result = shell(stub + change.script.replace(str(KUBECTL.path()), "kubectl"), "-eu")
-    assert (result.ok, "assigned" in result.errors) == (ok, assigned)
+    assert (result.ok, (tmp_path / "assigned").exists()) == (ok, assigned)
     assert ok or "w1 has no pod CIDR yet" in result.errors
 
 
