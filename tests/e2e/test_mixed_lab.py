@@ -97,6 +97,8 @@ class Mixed:
 
     testbed: Testbed
     outside: CA
+    older: str
+    """The version that the cluster was created with."""
 
 
 @pytest.fixture(scope="module")
@@ -110,15 +112,10 @@ def mixed(testbeds: TestbedFactory) -> Mixed:
     }
     testbed, outside = testbeds(lab, settings), external_ca()
     renew(testbed.directory, outside)
-    return Mixed(testbed, outside)
+    return Mixed(testbed, outside, older=version(testbed))
 
 
-METHODS = ["dr", "nat"]
-default_method_only = pytest.mark.parametrize("testbed", METHODS[:1], indirect=True, scope="module")
-"""Marks a test that does not depend on how packets are forwarded. Under emulation, each takes minutes."""
-
-
-@pytest.fixture(scope="module", params=METHODS)
+@pytest.fixture(scope="module", params=["nat", "dr"])
 def testbed(request: pytest.FixtureRequest, mixed: Mixed) -> Testbed:
     """The same cluster, with each forwarding method in turn."""
     configure(mixed.testbed, {"method": request.param})
@@ -223,10 +220,12 @@ def test_every_control_plane_host_gets_connections(testbed: Testbed) -> None:
     assert len(servers(testbed, "lb1")) == 3
 
 
-@default_method_only
 def test_manual_changes_to_the_ipvs_table_are_repaired(testbed: Testbed) -> None:
     server = servers(testbed, "lb1")[0]
-    testbed.ssh("lb1", f"ipvsadm -e -t {VIP}:6443 -r {server} -g -w 0; ipvsadm -a -t {VIP}:6443 -r 198.18.55.9:6443")
+    flag = {"nat": "-m", "dr": "-g"}[method(testbed)]
+    testbed.ssh(
+        "lb1", f"ipvsadm -e -t {VIP}:6443 -r {server} {flag} -w 0; ipvsadm -a -t {VIP}:6443 -r 198.18.55.9:6443"
+    )
     assert list(testbed.plan()) == ["lb1"]
     testbed.run("up", timeout=UP_SECONDS).expect(0)
     assert testbed.plan() == {}
@@ -256,7 +255,6 @@ def test_a_director_without_power(testbed: Testbed) -> None:
     assert probe.silence() < LOST_POWER_SECONDS, probe.summary(since)
 
 
-@default_method_only
 def test_directors_hand_over_before_they_reboot(testbed: Testbed) -> None:
     wait_for_lb1(testbed)
     with api(testbed) as probe, open_connection(testbed) as line:
@@ -270,7 +268,6 @@ def test_directors_hand_over_before_they_reboot(testbed: Testbed) -> None:
     assert probe.silence() < HAND_OVER_SECONDS, probe.summary(since)
 
 
-@default_method_only
 def test_a_real_server_without_power(testbed: Testbed) -> None:
     wait_for_lb1(testbed)
     with ExitStack() as afterwards, api(testbed) as probe:
@@ -286,7 +283,6 @@ def test_a_real_server_without_power(testbed: Testbed) -> None:
     wait_until(lambda: len(servers(testbed, "lb1")) == 3, seconds=120, what="cp2 is back in the table")
 
 
-@default_method_only
 def test_the_drill_of_a_real_server(testbed: Testbed) -> None:
     """The VIP drills do not run here: emulated load balancers are too slow for their budgets."""
     wait_for_lb1(testbed)
@@ -294,7 +290,6 @@ def test_the_drill_of_a_real_server(testbed: Testbed) -> None:
     require_passed(testbed, "real-server-kill", options=PROBES)
 
 
-@default_method_only
 def test_the_drill_fails_without_health_checks_of_real_servers(testbed: Testbed) -> None:
     """keepalived checks the real servers only every two hours."""
     config, reload = "/etc/kbootstrap/keepalived.conf", "systemctl reload kube-endpoint-keepalived"
@@ -309,16 +304,18 @@ def test_the_drill_fails_without_health_checks_of_real_servers(testbed: Testbed)
         )
 
 
-@default_method_only
 def test_an_upgrade_causes_no_downtime(testbed: Testbed, mixed: Mixed) -> None:
+    """Upgrades with the first forwarding method, and rolls back with the second."""
     wait_for_lb1(testbed)
+    there = version(testbed) == mixed.older
+    way = ("--to", NEWER) if there else ("--back",)
     with ExitStack() as stack:
         clients = [stack.enter_context(probing(slowly(application(mixed.outside, name, VIP)))) for name in NAMES]
         page = str(testbed.directory / f"{method(testbed)}.html")
-        done = testbed.run("upgrade", "--to", NEWER, *PROBES, "--report", page, timeout=UP_SECONDS)
+        done = testbed.run("upgrade", *way, *PROBES, "--report", page, timeout=UP_SECONDS)
     require_unnoticed(report(testbed, done, method(testbed)), *EDGE_PROBES)
     done.expect(0)
-    assert versions(testbed) == {NEWER}
+    assert versions(testbed) == {NEWER if there else mixed.older}
     for name, probe in zip(NAMES, clients, strict=True):
         testbed.note(f"{name}: {probe.summary(0)}")
         assert not probe.failures()
