@@ -64,10 +64,9 @@ def connect_unidentified(
     register_secrets(secret_values(cluster.all_settings))
     with suppress(RuntimeError):  # the home directory is unknown
         open_log_file(log_directory(cluster))
-    settings = cluster.settings.timeouts
     outcomes = connect_all(
         hosts if hosts is not None else cluster.hosts,
-        timeouts=Timeouts(connect=settings.connect_seconds, scale=settings.scale),
+        timeouts=Timeouts.of(cluster),
         sudo_password=sudo_passwords(),
         direct=no_proxy_entries(cluster),
     )

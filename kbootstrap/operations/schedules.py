@@ -55,8 +55,7 @@ def operations_host(cluster: Cluster, host: Host | None) -> Iterator[Systemd]:
     if host is None:
         yield LocalSystemd()
         return
-    timeouts = Timeouts(connect=cluster.settings.timeouts.connect_seconds)
-    connection = connect(host, timeouts=timeouts, sudo_password=sudo_passwords())
+    connection = connect(host, timeouts=Timeouts.of(cluster), sudo_password=sudo_passwords())
     try:
         yield RemoteSystemd(connection)
     finally:

@@ -7,6 +7,7 @@ tunnels. On a busy machine this happens within minutes.
 """
 
 import threading
+import time
 from typing import Any, ClassVar
 
 from paramiko import Channel, Message, SSHException, Transport
@@ -22,6 +23,10 @@ happen during an artifact transfer.
 
 class NoResponse(SSHException):
     """sshd does not respond to a request, although the host's kernel keeps the connection alive."""
+
+
+class HandshakeTimeout(SSHException):
+    """The SSH handshake timed out. The message says what the server failed to do."""
 
 
 class OrderedChannel(Channel):
@@ -114,8 +119,16 @@ class OrderedTransport(Transport):
         self.packetizer.REKEY_BYTES = REKEY_BYTES
 
     def start_client(self, event: threading.Event | None = None, timeout: float | None = None) -> None:
-        """Negotiate the session within `handshake_timeout`. SSHClient would pass its TCP connection timeout."""
-        super().start_client(event, self.handshake_timeout)
+        """Negotiate the session within `handshake_timeout`, not SSHClient's TCP timeout. Raises HandshakeTimeout."""
+        deadline = time.monotonic() + self.handshake_timeout
+        # paramiko has three timers. Whichever expires first, it raises one of these or returns without a session.
+        try:
+            super().start_client(event, self.handshake_timeout)
+        except (EOFError, SSHException):
+            if time.monotonic() < deadline or self.initial_kex_done:
+                raise
+        if not self.initial_kex_done:
+            raise HandshakeTimeout("finished no SSH key exchange" if self.remote_version else "sent no SSH banner")
 
     def open_channel(self, *args: Any, **options: Any) -> OrderedChannel:  # noqa: ANN401 - paramiko's
         try:

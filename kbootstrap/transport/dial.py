@@ -135,8 +135,8 @@ class Dialer:
             connect_kwargs={
                 "sock": proxy,
                 "banner_timeout": timeouts.handshake,
-                "auth_timeout": timeouts.auth,
-                "channel_timeout": timeouts.channel * max(1.0, timeouts.scale),
+                "auth_timeout": timeouts.extended(timeouts.auth),
+                "channel_timeout": timeouts.extended(timeouts.channel),
                 "auth_strategy": Login(target, self._key),
                 "transport_factory": functools.partial(_transport, target.identity, timeouts),
             },

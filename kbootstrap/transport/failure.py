@@ -8,6 +8,7 @@ from paramiko import ChannelException, SSHException
 from paramiko.ssh_exception import IncompatiblePeer, NoValidConnectionsError
 
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.transport.channel import HandshakeTimeout
 from kbootstrap.transport.timeouts import Timeouts
 
 _NETWORK_HINT = "check that the host is up, the address and port are correct, and the firewall allows SSH"
@@ -22,7 +23,7 @@ def translate_error(error: Exception, endpoint: str, timeouts: Timeouts) -> Kboo
         # There is one error per resolved address; any of them will do.
         error = next(iter(error.errors.values()))
     if type(error) is SSHException:
-        return _handshake_error(str(error), endpoint, timeouts)
+        return _handshake_error(str(error), endpoint)
     for kind, message, hint in _EXPLANATIONS:
         if isinstance(error, kind):
             return Unreachable(f"{endpoint} {message.format(error=error, timeouts=timeouts)}", hint=hint)
@@ -36,6 +37,11 @@ _EXPLANATIONS: tuple[tuple[type[Exception], str, str], ...] = (
     (socket.gaierror, "cannot be resolved: unknown hostname", "check the hostname, or use an IP address"),
     (UnicodeError, "cannot be resolved: invalid hostname", "check the hostname, or use an IP address"),
     (TimeoutError, "did not respond within {timeouts.connect:g} s", _NETWORK_HINT),
+    (
+        HandshakeTimeout,
+        "accepts connections, but {error} within {timeouts.handshake:g} s",
+        "the host may be overloaded (raise `timeouts.connect_seconds`), or another service may listen on this port",
+    ),
     (ConnectionRefusedError, "refused the connection", "check that sshd is running and listens on this port"),
     (
         ChannelException,
@@ -51,12 +57,11 @@ _EXPLANATIONS: tuple[tuple[type[Exception], str, str], ...] = (
 )
 
 
-def _handshake_error(reason: str, endpoint: str, timeouts: Timeouts) -> Unreachable:
+def _handshake_error(reason: str, endpoint: str) -> Unreachable:
     # paramiko has no exception types for these. If its wording changes, the raw reason is still reported.
-    if "banner" in reason or reason in {"No existing session", "Negotiation failed."}:
+    if "banner" in reason:
         return Unreachable(
-            f"{endpoint} accepts connections, but sent no SSH banner within {timeouts.handshake:g} s",
-            hint="the host may be overloaded (raise `timeouts.connect_seconds`), MaxStartups may be exceeded, or"
-            " another service may listen on this port",
+            f"{endpoint} accepts connections, but sent no SSH banner",
+            hint="MaxStartups may be exceeded, or another service may listen on this port",
         )
     return Unreachable(f"{endpoint}: the SSH handshake failed: {reason}", hint="check the sshd log")

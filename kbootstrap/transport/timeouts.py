@@ -1,6 +1,9 @@
 """Timeouts for opening SSH connections and for detecting dead ones."""
 
 from dataclasses import dataclass
+from typing import Self
+
+from kbootstrap.model.cluster import Cluster
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +18,7 @@ class Timeouts:
     auth: float = 30.0
     """Authentication timeout for each key offered."""
     channel: float = 15.0
-    """Timeout for opening a channel to start a command or a tunnel. Multiplied by `scale` if that is above 1."""
+    """Timeout for opening a channel to start a command or a tunnel."""
     keepalive: float = 10.0
     """Keepalive interval on an idle connection."""
     silence: float = 20.0
@@ -23,7 +26,17 @@ class Timeouts:
     scale: float = 1.0
     """The inventory's multiplier for command timeouts, applied by callers. Above 1 for slow hosts."""
 
+    @classmethod
+    def of(cls, cluster: Cluster) -> Self:
+        """Return the timeouts that a cluster's inventory sets."""
+        settings = cluster.settings.timeouts
+        return cls(connect=settings.connect_seconds, scale=settings.scale)
+
+    def extended(self, seconds: float) -> float:
+        """Return a timeout multiplied by `scale`, if that is above 1."""
+        return seconds * max(1.0, self.scale)
+
     @property
     def handshake(self) -> float:
         """Timeout for the server's banner and the key exchange, which need the host's CPU, unlike the connection."""
-        return self.connect * max(1.0, self.scale)
+        return self.extended(self.connect)

@@ -54,8 +54,7 @@ class Routes:
     @cached_property
     def open_isolated(self) -> OpenTunnels:
         """Opens tunnels in a separate process. All share one, whose start takes a second of CPU time."""
-        timeouts = Timeouts(connect=self.cluster.settings.timeouts.connect_seconds)
-        return self.stack.enter_context(isolated_tunnels(timeouts))
+        return self.stack.enter_context(isolated_tunnels(Timeouts.of(self.cluster)))
 
     def endpoint(self) -> Target:
         """Return the probes' target for the API endpoint. In endpoint mode `local`, it is a worker's own proxy."""

@@ -7,10 +7,12 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from paramiko import Transport
 
 from kbootstrap.compat import raise_file_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError, Unreachable
@@ -163,24 +165,31 @@ def test_a_closed_port_is_reported(server: Server) -> None:
     assert "sshd is running" in (error.hint or "")
 
 
+@contextmanager
+def greeted(server: Server, greeting: bytes, *, hang_up=False):
+    """Yield a host whose port sends `greeting`, and nothing more."""
+    with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as stack:
+
+        def greet() -> None:
+            peer = stack.enter_context(listener.accept()[0])
+            peer.sendall(greeting)
+            if hang_up:
+                peer.shutdown(socket.SHUT_WR)
+
+        threading.Thread(target=greet, daemon=True).start()
+        host = server.host()
+        yield replace(host, ssh=replace(host.ssh, port=listener.getsockname()[1]))
+
+
 @pytest.mark.parametrize("greeting", [b"", b"HTTP/1.1 400 Bad Request\r\n\r\n", b"SSH-2.0-half\r\n"])
 def test_a_non_ssh_service_is_reported_in_time(server: Server, greeting: bytes, monkeypatch) -> None:
     started, start = [], OrderedTransport.start
     monkeypatch.setattr(OrderedTransport, "start", lambda self: (started.append(self), start(self)))
-    with socket.create_server(("127.0.0.1", 0)) as silent:
-        accepted: list[socket.socket] = []
-
-        def greet() -> None:
-            accepted.append(silent.accept()[0])
-            accepted[0].sendall(greeting)
-
-        threading.Thread(target=greet, daemon=True).start()
-        host = server.host()
-        error = refusal(replace(host, ssh=replace(host.ssh, port=silent.getsockname()[1])), timeouts=QUICK)
-        assert [one.banner_timeout for one in started] == [QUICK.handshake]
-        assert "SSH" in error.message
-        assert error.hint
-        accepted[0].close()
+    with greeted(server, greeting) as host:
+        error = refusal(host, timeouts=QUICK)
+    assert [one.banner_timeout for one in started] == [QUICK.handshake]
+    assert "SSH" in error.message
+    assert error.hint
 
 
 @pytest.mark.parametrize(("connect_seconds", "scale", "seconds"), [(0.5, 1, 0.5), (0.3, 4, 1.2), (0.5, 0.1, 0.5)])
@@ -191,6 +200,22 @@ def test_a_silent_sshd_gets_the_time_that_the_error_names(server, connect_second
         error = refusal(host, timeouts=replace(QUICK, connect=connect_seconds, scale=scale))
     assert time.monotonic() - began >= seconds
     assert f"sent no SSH banner within {seconds} s" in error.message
+
+
+@pytest.mark.parametrize("timer", [1.9, 60])
+def test_a_stalled_key_exchange_is_a_timeout_whichever_timer_ends_it(server: Server, timer, monkeypatch) -> None:
+    """The caller's timer races with that of paramiko's thread, which reports a closed connection."""
+    start = Transport.start_client
+    monkeypatch.setattr(Transport, "start_client", lambda self, event, _: start(self, event, timer))
+    with greeted(server, b"SSH-2.0-half\r\n") as host:
+        assert refusal(host, timeouts=QUICK).message.endswith("but finished no SSH key exchange within 2 s")
+
+
+def test_a_connection_that_sshd_drops_at_once_is_no_timeout(server: Server) -> None:
+    with greeted(server, b"Exceeded MaxStartups\r\n", hang_up=True) as host:
+        error = refusal(host)
+    assert error.message.endswith("but sent no SSH banner")
+    assert "MaxStartups" in error.hint
 
 
 def test_an_unknown_hostname_is_reported(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
