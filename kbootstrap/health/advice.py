@@ -2,7 +2,10 @@
 
 from kbootstrap.errors import Advice, Problem
 
-SHOW_DNS_ENDPOINTS = "kubectl -n kube-system get services,endpointslices -l k8s-app=kube-dns -o wide"
+SHOW_DNS_ENDPOINTS = (
+    "kubectl -n kube-system get services,endpointslices -l k8s-app=kube-dns -o wide;"
+    " if that lists endpoints, the API was too slow: raise `timeouts.scale`"
+)
 RESTORE_FILES = Advice("{} restores its files", "up")
 
 REVERT_OBJECTS = Advice("{} reverts changes to its objects; otherwise: ", "up")

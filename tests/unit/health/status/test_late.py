@@ -1,5 +1,6 @@
 """A late answer is asked for again, and is then unknown: no quorum is lost by a timeout, and no data put at risk."""
 
+from dataclasses import replace
 from itertools import product
 from types import SimpleNamespace
 
@@ -9,6 +10,8 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.leases import LeaseAges
+from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
+from kbootstrap.facts.network.dns import ClusterDns
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.status.status import second_facts
@@ -39,6 +42,16 @@ def test_only_late_answers_are_asked_for_again():
 
 def test_other_apiservers_stand_in_for_the_first():
     assert asked_again(cp1={LeaseAges(): None}) == {name: [LeaseAges()] for name in MEMBERS}
+
+
+@pytest.mark.parametrize(("ready", "answered", "again"), [(2, "", True), (2, "w1", False), (0, "", False)])
+def test_the_endpoints_of_ready_dns_pods_are_listed_again_if_no_node_got_them(ready, answered, again):
+    changed = {
+        name: {one: () for one in facts if isinstance(one, ClusterDns) and name != answered}
+        for name, facts in seen({}).items()
+    }
+    changed["cp1"][ApiState()] = replace(seen({})["cp1"][ApiState()], dns=Replicas(2, ready))
+    assert (fact("cp2", ClusterDns) in asked_again(**changed).get("cp2", ())) == again
 
 
 def test_no_fact_is_read_a_third_time(monkeypatch):
