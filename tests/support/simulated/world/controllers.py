@@ -140,11 +140,12 @@ def _evict_pods(api, node, has_kubelet):
 
 
 def _lease_subnet(api, host, flanneld):
-    node = api.find("nodes", "", host.name)
+    name = flanneld.environment.get("NODE_NAME", host.name)
+    node = api.find("nodes", "", name)
     if flanneld.is_registered or not (cidr := node and node["spec"].get("podCIDR")):
         return
     host.processes[flanneld.pid], host.world.is_settled = flanneld._replace(is_registered=True), False
-    api.patch("nodes", "", host.name, {"metadata": {"annotations": {"flannel.alpha.coreos.com/backend-data": "{}"}}})
+    api.patch("nodes", "", name, {"metadata": {"annotations": {"flannel.alpha.coreos.com/backend-data": "{}"}}})
     settings = f"FLANNEL_NETWORK={cidr}\nFLANNEL_SUBNET={cidr.replace('.0/', '.1/')}\nFLANNEL_MTU=1450\n"
     host.disk.put("/run/flannel/subnet.env", settings)
     systemd.run_commands(host, flanneld.unit, "ExecStartPost")

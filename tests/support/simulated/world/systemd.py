@@ -35,6 +35,7 @@ def run_commands(host, unit, key):
     """Run the commands of a setting such as ExecStart. Raises OSError if one fails."""
     for line in setting(host, unit, key):
         shell = Shell(host)
+        shell.variables.update(pair.split("=", 1) for pair in setting(host, unit, "Environment"))
         for file in setting(host, unit, "EnvironmentFile"):
             shell.variables.update(re.findall(r"^(\w+)=(.*)", host.disk.text(file.lstrip("-")), re.MULTILINE))
         shell.variables["UNIT"] = unit
