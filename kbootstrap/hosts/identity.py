@@ -165,5 +165,5 @@ def _other_host(cluster: Cluster, name: str, actual: str) -> Problem:
     host = cluster.host(name)
     hint = "correct the addresses in the inventory"
     if all(other.name != actual for other in cluster.hosts):
-        hint = f"name it {actual} in the inventory; to rename a host, remove it under its old name and add it again"
+        hint = f"name it {actual} in the inventory; to rename a host, see `kbootstrap manual nodes rename-a-host`"
     return Problem.of(name, "wrong-host", f"the machine at {host.ssh_address or host.address} is {actual}", hint)

@@ -1,5 +1,6 @@
 """`node` and `reset`, alone and when they meet other operations and lost hosts."""
 
+import re
 import shlex
 
 import pytest
@@ -290,3 +291,17 @@ def test_no_object_is_looked_up_before_the_quorum_is_repaired(monkeypatch):
     cluster.ok("up")
     assert lookups == []
     cluster.ok("plan")
+
+
+def test_one_of_three_etcd_hosts_is_renamed_as_the_manual_says():
+    cluster = running()
+    original = cluster.inventory
+    renamed = cluster.inventory = original.replace("cp3:", "cp9:")
+    assert "manual nodes rename-a-host" in cluster.run("up").text
+    cluster.inventory = re.sub(r"((?:cp1|cp2|w1):.*)]", r"\1, etcd]", original)
+    cluster.ok("up")
+    cluster.ok(f"node remove cp3 {GO}")
+    cluster.inventory = renamed
+    cluster.ok("up")
+    assert (cluster.members(), sorted(cluster.nodes())) == (["cp1", "cp2", "cp9"], ["cp1", "cp2", "cp9", "w1", "w2"])
+    assert secrets(cluster) == {"saved", "recent"}

@@ -146,7 +146,7 @@ def check_cidr_sizes(cluster: Cluster) -> Iterator[Problem]:
         yield Problem.at(where, message, f"at most /{network.pods.prefixlen + MAX_NODE_CIDR_BITS}")
     elif len(cluster.nodes) > 2**bits:
         message = f"{network.pods} has {2**bits} node CIDRs of /{network.node_prefix} for {len(cluster.nodes)} nodes"
-        yield Problem.at(_PODS, message, "use a larger pod CIDR or smaller node CIDRs (node_prefix)")
+        yield Problem.at(_PODS, message, "use a larger pod CIDR or, in a new cluster, smaller node CIDRs (node_prefix)")
     pods = cluster.settings.kubelet.config.get("maxPods", PODS_PER_NODE)
     capacity = 2 ** (32 - network.node_prefix) - 2
     if isinstance(pods, int) and capacity < pods:
