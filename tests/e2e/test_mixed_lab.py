@@ -59,6 +59,8 @@ more for emulated directors."""
 SYNC_SECONDS = 5.0
 """Time until the standby director knows a connection: the kernel syncs new ones after two to three seconds
 (IPVS_SYNC_FLUSH_TIME). It resets those that it does not know."""
+STATS_SECONDS = 2.5
+"""Time until the statistics of IPVS include a connection: its estimator sums the CPUs' counters every two seconds."""
 KEEPALIVE_SECONDS = 15
 """The keepalive interval of Go clients. With `nat`, a new director can route responses only once it has seen a packet
 from the client, and a proxy closes a connection that is idle for a minute."""
@@ -188,6 +190,7 @@ def servers(testbed: Testbed, director: str) -> list[str]:
 
 def forwarded(testbed: Testbed) -> int:
     """How many connections lb1's kernel has forwarded."""
+    time.sleep(STATS_SECONDS)
     output = testbed.ssh("lb1", "ipvsadm --list --numeric --stats --exact")
     found = re.search(rf"TCP\s+{VIP}:6443\s+(\d+)", output)
     assert found, output
