@@ -123,6 +123,11 @@ FAULTS = {
     "etcd's database belongs to root": Fault(
         "unit-unstartable", "/member/snap/db", (Damage("cp2", "chown root: /var/lib/etcd/member/snap/db"),)
     ),
+    "corrupt kubelet checkpoint": Fault(
+        "unit-crashing",
+        "could not restore state from checkpoint",
+        (Damage("w1", "truncate --size=9 /var/lib/kubelet/cpu_manager_state && systemctl restart --no-block kubelet"),),
+    ),
     "a missing disk in fstab": Fault(
         "boot-mount-missing",
         "UUID=1234 for /mnt/data",

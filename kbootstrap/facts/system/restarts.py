@@ -18,9 +18,9 @@ _RESTART_SCHEDULED = "5eb03494b6584870a536b337290809b3"
 _FATAL = (
     r"^(panic|fatal error|[Ee]rror):|^F[0-9]{4} |command failed|flag provided but not defined"
     r'|"level":"(panic|fatal)"|"msg":"failed to verify flags"|\[emerg\]|Failed (at step|to locate executable)'
-    "|has been permanently removed|^this host was an etcd member"
+    "|Failed to start ContainerManager|has been permanently removed|^this host was an etcd member"
 )
-"""How Go's runtime, klog, zap, nginx, systemd and our own etcd guard log the error that ends a process."""
+"""How Go's runtime, klog, the kubelet, zap, nginx, systemd and our own etcd guard log the error that ends a process."""
 _COMPLAINT = r"error|fail|cannot|can.t|unable|invalid|denied|not found|no such|n.t exist|non-existent"
 _RESTART = re.compile(r"([\d.]+) .* (\S+): Scheduled restart job")
 
@@ -51,6 +51,7 @@ class RecentRestarts(CommandFact[Mapping[str, Restarts]]):
 
     @property
     def command(self) -> str:
+        # No --lines: before systemd 255, it counts from --since, and selects the oldest lines.
         journal = f"journalctl --quiet --no-pager --boot --since=-{WINDOW_MINUTES}min"
         matches = " ".join(shlex.quote(f"UNIT={unit}") for unit in self.units)
         return f"""\
@@ -62,7 +63,7 @@ for unit in {shlex.join(self.units)}; do
   case $restarts in *" $unit: "*) ;; *) continue ;; esac
   {journal} --output=cat --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
     cut -c1-400 | sed "s/^/error $unit /"
-  {journal} --output=cat --lines=50 _SYSTEMD_UNIT="$unit" | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1 |
+  {journal} --output=cat _SYSTEMD_UNIT="$unit" | tail -n 50 | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1 |
     cut -c1-400 | sed "s/^/complaint $unit /"
 done"""
 
@@ -88,7 +89,7 @@ class LastError(CommandFact[str]):
 
     @property
     def command(self) -> str:
-        journal = f"journalctl --quiet --no-pager --since=-1min --lines=200 --output=cat _SYSTEMD_UNIT={self.unit}"
+        journal = f"journalctl --quiet --no-pager --since=-1min --output=cat _SYSTEMD_UNIT={self.unit}"
         return f"{journal} | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1"
 
     def value(self, output: bytes) -> str:

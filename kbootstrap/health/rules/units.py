@@ -29,7 +29,20 @@ _DAMAGED_DATA = re.compile(
 _NEEDS_ETCD = "it needs etcd: repair that first"
 _CHOWN = f"on the host: `chown -R {etcd.USER}: {etcd.DATA}/member`"
 _OTHER_CAUSE = re.compile(r"no space left|permission denied|read-only file system|verify flags|flag provided")
-
+_BAD_CHECKPOINT = re.compile(
+    r"(could not restore state from|failed to get) checkpoint|start (cpu|memory) manager error"
+)
+"""Matches the errors with which the kubelet exits when it cannot use one of its `*_state` files."""
+_DISCARD_CHECKPOINTS = (
+    "a checkpoint is corrupt, or predates a change of the CPU or memory manager's settings; on the host:"
+    f" `cd {kubelet.DIRECTORY} && mv *_state $(mktemp -d checkpoints.XXXX)`; then restart the pods that have exclusive"
+    " CPUs or resource claims there"
+)
+_DAMAGED_STATE = {
+    containerd.UNIT: (containerd.DAMAGED_DATABASE, containerd.DAMAGE_ADVICE),
+    kubelet.UNIT: (_BAD_CHECKPOINT, _DISCARD_CHECKPOINTS),
+}
+"""The errors of node daemons whose state can be set aside, and how to do that."""
 
 _SHARED = f"several hang: look for a common cause, such as an authorization webhook, in journalctl -u {APISERVER}"
 
@@ -74,8 +87,10 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
     missing = status.host_runtimes[host].missing.get(unit)
     if missing or status.has_damaged_files(host):
         return _CHOWN if missing and missing[0].startswith(OWNERSHIP) else RESTORE_FILES
-    if unit == containerd.UNIT and containerd.DAMAGED_DATABASE.search(error) and not _OTHER_CAUSE.search(error):
-        return containerd.DAMAGE_ADVICE
+    if unit in _DAMAGED_STATE and not _OTHER_CAUSE.search(error):
+        damage, repair = _DAMAGED_STATE[unit]
+        if damage.search(error):
+            return repair
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
     if unit == etcd.UNIT and (is_damaged or host in status.non_members):
         return replacement_advice(status, host)

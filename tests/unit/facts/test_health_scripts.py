@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.facts.network import pod_network
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel
-from kbootstrap.facts.system.restarts import RecentRestarts
+from kbootstrap.facts.system.restarts import LastError, RecentRestarts
 from tests.support.local_host import shell
 
 JOURNAL = """\
@@ -26,7 +26,12 @@ def test_a_crash_loop_is_reported_with_its_latest_error():
     fact = RecentRestarts(("etcd.service", "kubelet.service"))
     [(unit, restarts)] = fact.value(shell(JOURNAL + fact.command).stdout).items()
     assert (unit, restarts.ages, restarts.looping) == ("etcd.service", (9, 7, 5, 3, 1), True)
-    assert restarts.error == "panic: failed to open database"
+    assert restarts.error == restarts.complaint == "panic: failed to open database"
+
+
+def test_a_running_unit_is_reported_with_its_latest_error():
+    fact = LastError("etcd.service")
+    assert fact.value(shell(JOURNAL + fact.command).stdout) == "panic: failed to open database"
 
 
 def test_a_vxlan_route_needs_its_neighbor_and_fdb_entries(tmp_path):

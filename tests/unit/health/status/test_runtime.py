@@ -123,6 +123,20 @@ def test_a_member_is_replaced_only_for_damaged_data(error, advice):
     assert (where, error in what, next_step.startswith(advice)) == ("cp3", True, True), next_step
 
 
+@pytest.mark.parametrize(
+    ("error", "is_discarded"),
+    [
+        ("panic: could not restore state from checkpoint: unexpected end of JSON input", True),
+        ("failed to get checkpoint dra_manager_state: invalid character 'x'", True),
+        ("could not restore state from checkpoint: write cpu_manager_state: no space left on device", False),
+        ("failed to load kubelet config file", False),
+    ],
+)
+def test_kubelet_checkpoints_are_discarded_only_if_they_are_the_cause(error, is_discarded):
+    [(_, _, advice)] = reported(w1=crashing("w1", "kubelet.service", error))
+    assert ("mv *_state" in advice) == is_discarded
+
+
 def test_removed_member_is_replaced_whatever_its_last_error():
     listed = tuple(ListedMember(n, f"cp{n}", (etcd.peer_url(CLUSTER.host(f"cp{n}")),), (), False) for n in (1, 2))
     others = {name: {fact(name, EtcdMembers): listed} for name in ("cp1", "cp2")}
