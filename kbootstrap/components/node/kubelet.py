@@ -13,6 +13,7 @@ from kbootstrap.components.failover import LEASE_KEY, node_timing
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
+from kbootstrap.components.node.kubelet_checkpoints import outdated_checkpoints
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.components.node.pods import KUBELET_UNIT
@@ -70,6 +71,7 @@ def kubelet(ctx: HostContext) -> list[Step]:
         unpacker(),
         *name_servers(ctx),
         *cpu_weight(ctx),
+        *outdated_checkpoints(CONFIG, ctx.settings.kubelet.config),
         File(CONFIG, yaml_file(deep_merge(_config(ctx), ctx.settings.kubelet.config)), 0o600),
         *pod_network_of(ctx.cluster).before_kubelet(ctx),
         *_service(ctx),

@@ -16,6 +16,7 @@ from kbootstrap.components.flag_files import FlagFiles
 from kbootstrap.components.host.hosts_file import TemplateBlock
 from kbootstrap.components.node.cni_plugins import CniPlugin
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
+from kbootstrap.components.node.kubelet_checkpoints import OutdatedCheckpoint
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
 from kbootstrap.facts.system.python import ZIPAPP
@@ -75,6 +76,8 @@ def step_text(step: Step) -> str:
             return f"=== copy {source} to {path}\n"
         case Absent(path):
             return f"=== absent {path}\n"
+        case OutdatedCheckpoint(path, policy=policy):
+            return f"=== checkpoint {path} of policy {policy}\n"
         case Certificate(spec=spec):
             return f"=== certificate {step.cert_path} {step.key_path} {step.owner}\n{spec}\n"
         case Kubeconfig(path, server_url, spec=spec):
