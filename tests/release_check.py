@@ -16,7 +16,7 @@ PARTS = {
     **{name.removeprefix("journey-"): f"test-{name}" for name, suite in SUITES.items() if suite.is_journey},
     "takeover": "test-releases PART=takeover_latest,takeover,takeover_bundles",
     "conformance": "test-releases PART=conformance",
-    # Together, the two forwarding methods take two hours on a slow machine.
+    # Together, the two forwarding methods can exceed the limit on a slow machine.
     **{f"lvs-{method}": f"test-platforms PART=mixed_lab PYTEST_ADDOPTS=-k[{method}]" for method in ("nat", "dr")},
     "vagrant": "test-platforms PART=vagrant/validate,vagrant/cluster",
     "arm64": "test-platforms PART=arm64",
