@@ -8,7 +8,7 @@ from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
-from kbootstrap.steps.file import Absent, PathStep
+from kbootstrap.steps.file import Absent
 from kbootstrap.steps.step import Change, Paths, Step
 
 _FILES = {"cpuManagerPolicy": "cpu_manager_state", "memoryManagerPolicy": "memory_manager_state"}
@@ -23,20 +23,21 @@ def outdated_checkpoints(config: PurePosixPath, wanted: Mapping[str, Any]) -> li
 
 
 @dataclass(frozen=True, slots=True)
-class OutdatedCheckpoint(PathStep):
+class OutdatedCheckpoint:
     """A checkpoint to remove when `key` in the file `config` is about to become `policy`."""
 
+    checkpoint: PurePosixPath
     config: PurePosixPath
     key: str
     policy: str
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (PathState(self.path), PathState(self.config))
+        return (PathState(self.checkpoint), PathState(self.config))
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         # The configuration must change too: a flag or a drop-in may have set the checkpoint's policy.
-        in_use = (_policy(facts, self.path, "policyName"), _policy(facts, self.config, self.key))
-        return None if self.policy in in_use else Absent(self.path).diff(facts, touched)
+        in_use = (_policy(facts, self.checkpoint, "policyName"), _policy(facts, self.config, self.key))
+        return None if self.policy in in_use else Absent(self.checkpoint).diff(facts, touched)
 
 
 def _policy(facts: Facts, path: PurePosixPath, key: str) -> str:
