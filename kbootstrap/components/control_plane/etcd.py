@@ -195,9 +195,10 @@ def _checks(version: Version) -> dict[str, object]:
 
 
 def quota_bytes(cluster: Cluster) -> int | None:
-    """etcd's database size quota from the inventory; None if `extra_args` overrides the setting."""
+    """etcd's database size quota from the inventory, where `extra_args` wins; None if that has no positive number."""
     settings = cluster.settings.etcd
-    return None if "quota-backend-bytes" in settings.extra_args else settings.quota_bytes
+    flag = settings.extra_args.get("quota-backend-bytes", str(settings.quota_bytes))
+    return (int(flag) or None) if flag.isdecimal() else None
 
 
 def client_url(member: Host) -> str:
