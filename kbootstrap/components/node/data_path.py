@@ -4,11 +4,13 @@ The plan of `up` contains these repairs.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from kbootstrap.components.node import cni_plugins, kube_proxy, kubelet
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
 from kbootstrap.components.node.pod_networks import pod_network_of
+from kbootstrap.errors import Advice
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.system.command import Succeeds
@@ -16,7 +18,8 @@ from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.steps.fault import RepairableProblem
 
-_FORWARDING = (SysctlValue("net.ipv4.ip_forward"), SysctlValue("net.bridge.bridge-nf-call-iptables"))
+_BRIDGE_FILTER = SysctlValue("net.bridge.bridge-nf-call-iptables")
+_FORWARDING = (SysctlValue("net.ipv4.ip_forward"), _BRIDGE_FILTER)
 _FORWARDING6 = SysctlValue("net.ipv6.conf.all.forwarding")
 
 _PROXY_RULES = tuple(
@@ -67,8 +70,12 @@ def _proxy_rules(cluster: Cluster) -> Mapping[Succeeds, RepairableProblem]:
 
 def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RepairableProblem]:
     for sysctl in _forwarding(cluster):  # the step that sets the host's sysctls repairs these
-        if facts[sysctl] == "0" and sysctl.key not in cluster.settings_for(host).host.sysctls:
-            yield RepairableProblem(f"{sysctl.key} is 0: pod traffic is not forwarded")
+        problem = RepairableProblem(f"{sysctl.key} is 0: pod traffic is not forwarded")
+        wanted = cluster.settings_for(host).host.sysctls.get(sysctl.key)
+        if facts[sysctl] == "0" and wanted != "0":
+            yield problem
+        elif facts[sysctl] == "0" and sysctl != _BRIDGE_FILTER:  # some pod networks do without that one
+            yield replace(problem, hint=Advice("remove it from `host.sysctls` in the inventory, then run {}", "up"))
     yield from (fault for has_rules, fault in _proxy_rules(cluster).items() if not facts[has_rules])
     yield from cni_plugins.host_faults(facts)
     yield from pod_network_of(cluster).host_faults(facts)

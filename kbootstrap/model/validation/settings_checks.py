@@ -23,6 +23,7 @@ COMPACTION = "etcd-compaction-interval"
 MAX_QUOTA = 8 * 2**30
 """etcd warns about larger quotas: snapshots and restarts become slow."""
 _SWITCH = {"true": 1, "yes": 1, "on": 1, "false": 0, "no": 0, "off": 0}
+_FORWARDING = ("net.ipv4.ip_forward", "net.ipv4.conf.all.forwarding")
 
 
 def check_etcd(cluster: Cluster) -> Iterator[Problem]:
@@ -65,11 +66,15 @@ def check_certificates(cluster: Cluster) -> Iterator[Problem]:
 
 
 def check_sysctls(cluster: Cluster) -> Iterator[Problem]:
-    """Check that boolean sysctls are numbers; only printk_devkmsg accepts on and off."""
+    """Check that boolean sysctls are numbers; only printk_devkmsg accepts on and off. Warn if pods get no routing."""
     for name, value in cluster.settings.host.sysctls.items():
         if value.lower() in _SWITCH and not name.endswith("printk_devkmsg"):
             hint = f"write {_SWITCH[value.lower()]}"
             yield Problem.at(("host", "sysctls", name), f"the kernel does not accept {value!r}", hint)
+        elif name.replace("/", ".") in _FORWARDING and value.strip() == "0":
+            message = "nodes route the traffic of their pods, which stops without forwarding"
+            hint = "remove it, unless it applies only to hosts that are not nodes"
+            yield Problem.at(("host", "sysctls", name), message, hint, warning=True)
 
 
 def check_firewall_clients(cluster: Cluster) -> Iterator[Problem]:
