@@ -65,6 +65,7 @@ nav:
       - explanation/agent.md
       - explanation/continuous-backups.md
       - explanation/drift.md
+      - explanation/rollouts.md
       - explanation/upgrades.md
       - explanation/probes.md
   - Development:

@@ -1,8 +1,9 @@
 """User-facing errors: what happened, where, with which command, and what to do next."""
 
 import shlex
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
+from types import MappingProxyType
 from typing import Self
 
 from kbootstrap.masking.text import mask, mask_message
@@ -55,6 +56,8 @@ class KbootstrapError(Exception):
     problems: tuple["Problem", ...] = ()
     nothing_changed = False
     """Whether it has stopped an operation before its first change. Only the runner sets it."""
+    details: Mapping[str, tuple[str, ...]] = MappingProxyType({})
+    """What a stopped rollout has changed and put back, by the keys of the JSON output."""
 
     def __init__(
         self,

@@ -22,6 +22,7 @@ phases:
     components: [reboot]
     rolling: true
     last: etcd-leader
+    guards: [smoke-test]
     checks: [etcd-healthy]
     gates: [etcd-in-sync]
 
@@ -30,7 +31,7 @@ phases:
     components: [reboot]
     rolling: true
     last: etcd-leader
-    guards: [no-new-failures, drained, out-of-balancers, out-of-lvs, vips-moved]
+    guards: [no-new-failures, drained, out-of-balancers, smoke-test, out-of-lvs, vips-moved]
     checks: [apiserver-ready]
     gates: [etcd-in-sync, controllers-healthy, leaders-elected, kubelet-healthy, boot-id-reported, node-ready]
 
@@ -39,7 +40,7 @@ phases:
     components: [reboot]
     rolling: true
     batched: true
-    guards: [no-new-failures, drained]
+    guards: [no-new-failures, drained, smoke-test]
     gates: [kubelet-healthy, boot-id-reported, node-ready]
 
   - phase: load-balancers       # each hands over its VIPs before it reboots

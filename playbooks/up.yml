@@ -1,6 +1,7 @@
 # The phases of `kbootstrap up`, in order. A phase starts on a host as soon as that host has finished `after` and all
 # hosts have finished `after_all`; independent phases run in parallel. On hosts that are already serving, a `rolling`
-# phase runs one host at a time, inside the `guards`, and each host must pass the `gates`.
+# phase runs one host at a time, inside the `guards`, and each host must pass the `gates`. `smoke-test` compares
+# what works before and after a host's change, and `undo` puts a host back if it fails inside that guard.
 name: up
 description: from whatever the hosts are to the cluster of the inventory
 phases:
@@ -25,6 +26,13 @@ phases:
     components: [host, disks]
     after_all: [keys, firewall]
 
+  - phase: sysctls              # on serving hosts, the sysctls whose values the inventory changes
+    components: [sysctls]
+    after: [prepare]
+    rolling: true
+    batched: true
+    guards: [undo, smoke-test]
+
   - phase: etcd-failed          # unhealthy members on hosts without the etcd role: they would block new members
     components: [failed-etcd-member]
     after_all: []
@@ -34,11 +42,11 @@ phases:
   - phase: etcd                 # new members join one at a time: etcd admits only one learner
     hosts: etcd
     components: [etcd-disk, etcd]
-    after: [prepare]
+    after: [prepare, sysctls]
     after_all: [returns, etcd-failed]
     rolling: true
     last: etcd-leader
-    guards: [apiserver-stopped]
+    guards: [apiserver-stopped, undo, smoke-test]
     checks: [etcd-serving]
     gates: [etcd-replicating]
 
@@ -50,7 +58,7 @@ phases:
 
   - phase: packages             # before the node binaries: dpkg syncs to disk at every step
     components: [packages]
-    after: [prepare]
+    after: [prepare, sysctls]
 
   - phase: backup               # of etcd and the keys, if enabled in the inventory
     hosts: etcd
@@ -65,7 +73,7 @@ phases:
   - phase: deliver-control-plane # control-plane binaries, in parallel with etcd and the packages
     hosts: control-plane
     components: [control-plane-binaries]
-    after: [prepare]
+    after: [prepare, sysctls]
 
   - phase: apiservers
     hosts: control-plane
@@ -73,7 +81,7 @@ phases:
     after: [deliver-control-plane, packages] # the check needs curl
     after_all: [etcd, etcd-alarms]
     rolling: true
-    guards: [out-of-balancers]
+    guards: [out-of-balancers, undo, smoke-test]
     checks: [apiserver-ready]
     gates: [etcd-in-sync]
 
@@ -147,6 +155,7 @@ phases:
     after_all: [apiservers, release] # it caches tokens, which no apiserver may sign with an old key
     rolling: true
     last: controllers-leader
+    guards: [undo, smoke-test]
     gates: [controllers-healthy, leaders-elected]
 
   - phase: deliver              # node binaries: after those of the control plane, which has more to do
@@ -161,7 +170,7 @@ phases:
     after_all: [leftovers]
     rolling: true
     batched: true
-    guards: [no-new-failures]
+    guards: [undo, no-new-failures, smoke-test]
     gates: [node-ready]
 
   - phase: images               # on all nodes at once: not disruptive
@@ -176,7 +185,7 @@ phases:
     after_all: [apiservers, release, vip, services]
     rolling: true
     batched: true
-    guards: [no-new-failures]
+    guards: [undo, no-new-failures, smoke-test]
     gates: [kubelet-healthy, node-ready]
 
   - phase: node-monitor         # shorten the nodes' grace period, once all kubelets renew their leases often enough
@@ -212,6 +221,7 @@ phases:
     components: [rbac, kubeadm-dns, coredns]
     after: [endpoint]
     after_all: [apiservers, release, services]
+    guards: [smoke-test]
 
   - phase: policies             # network policies, if the inventory has the add-on that enforces them
     hosts: node
@@ -259,7 +269,7 @@ phases:
     after_all: [own-network]
     rolling: true
     batched: true
-    guards: [no-new-failures, drained]
+    guards: [no-new-failures, drained, smoke-test]
     gates: [kubelet-healthy, node-ready]
 
   - phase: firewall-cleanup     # close the ports of former hosts, roles and CIDRs, once nothing uses them

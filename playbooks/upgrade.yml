@@ -45,7 +45,7 @@ phases:
     components: [etcd]
     rolling: true
     last: etcd-leader
-    guards: [apiserver-stopped]
+    guards: [apiserver-stopped, smoke-test]
     checks: [etcd-healthy]
     gates: [etcd-in-sync]
 
@@ -53,7 +53,7 @@ phases:
     hosts: control-plane
     components: [admin, kube-apiserver]
     rolling: true
-    guards: [out-of-balancers]
+    guards: [out-of-balancers, smoke-test]
     checks: [apiserver-ready]
     gates: [etcd-in-sync]
 
@@ -62,13 +62,14 @@ phases:
     components: [kube-controller-manager, kube-scheduler]
     rolling: true
     last: controllers-leader
+    guards: [smoke-test]
     gates: [controllers-healthy, leaders-elected]
 
   - phase: control-plane-nodes  # kubelet, containerd, runc, CNI plugins, kube-proxy, flannel
     hosts: control-plane
     components: [containerd, images, kubelet, kube-proxy, flannel]
     rolling: true
-    guards: [no-new-failures, drained]
+    guards: [no-new-failures, drained, smoke-test]
     gates: [kubelet-healthy, node-ready]
 
   - phase: workers              # the same components, in batches of `--batch`
@@ -76,12 +77,13 @@ phases:
     components: [containerd, images, kubelet, kube-proxy, flannel]
     rolling: true
     batched: true
-    guards: [no-new-failures, drained]
+    guards: [no-new-failures, drained, smoke-test]
     gates: [kubelet-healthy, node-ready]
 
   - phase: cluster              # cluster objects: RBAC, DNS, labels
     hosts: first-control-plane
     components: [rbac, coredns, node-labels]
+    guards: [smoke-test]
 
   - phase: backups              # update the backup tools and the version that backups record
     hosts: etcd

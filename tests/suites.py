@@ -101,9 +101,9 @@ SUITES = {
     ),
     "changes": Suite(
         "A running cluster gets other addresses, roles, CAs and logins; seeded walks over edits, damage and kills",
-        200,
+        230,
         "service_ranges former_addresses changes role_change losses own_ca rotation_obstacles oidc walk damage_walk"
-        " meetings",
+        " meetings bad_settings",
     ),
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",

@@ -59,6 +59,7 @@ _SINGLE = re.compile(r"^\( (.*?)\n\); printf '\\036'$", re.DOTALL | re.MULTILINE
 _GUARD = re.compile(r"^if \( (.*?)\n\) >/dev/null; then echo yes; else echo no; fi$", re.DOTALL | re.MULTILINE)
 _JOURNAL = re.compile(rf"tail -n (\d+) {HOST_JOURNAL}")
 _PEERS = re.compile(r"set -- .*?((?: [\d.]+:\d+)+)\nperl ")
+_UNIT_RUNS = re.compile(r"date .*NRestarts\S* (.*)")
 _CERTIFICATE = re.compile(r"client-certificate-data: (\S+)")
 
 
@@ -87,6 +88,10 @@ def output(machine: Machine, command: str) -> bytes:
     """The output of a read-only command."""
     if "$server" in command:
         return machine.api.answer(command)
+    if units := _UNIT_RUNS.match(command):
+        started = time.strftime("%a %F %T UTC", time.gmtime())
+        shown = [f"{_RUNS}\nNRestarts=0\nExecMainStartTimestamp={started}"] * len(units[1].split())
+        return f"{time.time():.0f}\n".encode() + "\n\n".join(shown).encode()
     if peers := _PEERS.match(command):
         return "".join(f"{peer} open\n" for peer in peers[1].split()).encode()
     if journal := _JOURNAL.match(command):

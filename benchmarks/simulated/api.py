@@ -19,6 +19,8 @@ _PATCH = re.compile(r"patch node (\S+) --type=merge --patch=('.*?')(?: 2>&1)? >/
 _TAINT = re.compile(r"taint node (\S+) --overwrite (.*?)(?: 2>&1)? >/dev/null")
 _OURS = f"labelSelector={quote_plus(MANAGED_SELECTOR, safe='/')}"
 _NODES = "/api/v1/nodes"
+_ONE_NODE = re.compile(rf"{_NODES}\?fieldSelector=metadata.name%3D([\w.-]+)")
+_PODS = "/api/v1/pods?"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
 _EMPTY = {"/secrets?": "Secret", "/daemonsets?fieldSelector": "DaemonSet", "/deployments?fieldSelector": "Deployment"}
@@ -68,7 +70,14 @@ class Api:
             lists += [
                 {"kind": f"{one['kind']}List", "apiVersion": one["apiVersion"], "items": [one]} for one in self.objects
             ]
-        if _NODES in question:
+        if _PODS in question and "fieldSelector" in question:
+            lists.append({"kind": "PodList", "items": []})
+        if node := _ONE_NODE.search(question):
+            status = self._nodes[node[1]]["status"]
+            now = {"lastHeartbeatTime": datetime.now(UTC).isoformat()}
+            status["conditions"] = [condition | now for condition in status["conditions"]]
+            lists.append({"kind": "NodeList", "items": [self._nodes[node[1]]]})
+        elif _NODES in question:
             lists.append({"kind": "NodeList", "apiVersion": "v1", "items": list(self._nodes.values())})
         if _LEASES in question:
             names = ("kube-controller-manager", "kube-scheduler")

@@ -46,6 +46,8 @@ class Check:
     """Hosts that can run the probe instead of the host itself. The first connected one is used."""
     condition: ClusterCondition | None = None
     """A condition to wait for instead of a probe."""
+    look: Callable[[], object] | None = None
+    """Called now and then while the probe fails. It raises if waiting any longer is pointless."""
 
     def script(self, scale: float = 1.0) -> str:
         """Return shell code that exits 0 once the probe succeeds, or 1 with its last output at the deadline.

@@ -11,7 +11,7 @@ from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.sections.flag_files import Component, files_directory
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import REPLACED, Change, Paths, Step, fingerprint, quote
+from kbootstrap.steps.step import REPLACED, Change, Paths, Step, Undo, fingerprint, quote
 
 _CREDENTIALS = re.compile(rb"PRIVATE KEY-----|(key-data|token|password|secret)\"?\s*:", re.IGNORECASE)
 
@@ -68,6 +68,7 @@ class FlagFiles:
             script="\n".join(f"rm -rf {quote(copies / path.name)}.[0-9]*Z.* {quote(path)}" for path in paths),
             fingerprint=fingerprint("stale-files", *paths),
             paths=frozenset(paths),
+            undo=Undo(frozenset(paths)),
         )
 
 

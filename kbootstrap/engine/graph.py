@@ -50,12 +50,12 @@ def task_graph(plan: Plan) -> TaskGraph:
         for number, batch in enumerate(split_into_batches(phase, tasks)):
             for task in batch:
                 own: set[Node] = {key for name in on_same_host if (key := TaskId(name, task.host)) in graph}
-                graph[TaskId(phase.phase, task.host)] = before | own | (disruptions if task.disrupts else set())
+                graph[TaskId(phase.phase, task.host)] = before | own | (disruptions if task.is_guarded else set())
             # Waiting for a batch implies waiting for the earlier ones.
             ended[phase.phase] = Milestone(phase.phase, f"batch {number}")
             graph[ended[phase.phase]] = {TaskId(phase.phase, task.host) for task in batch}
             before = {ended[phase.phase]}
-        disrupted: set[Node] = {TaskId(phase.phase, task.host) for task in tasks if task.disrupts}
+        disrupted: set[Node] = {TaskId(phase.phase, task.host) for task in tasks if task.is_guarded}
         if disrupted:
             restarts = Milestone(phase.phase, "restarts")
             graph[restarts] = disrupted | disruptions

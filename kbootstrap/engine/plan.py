@@ -30,11 +30,18 @@ class Task:
     """Whether a unit of this phase was running on the host and accepting clients at planning time."""
     group: str = ""
     """Only hosts of the same group change at the same time."""
+    on_trial: bool = False
+    """Whether it needs its smoke test even if it disrupts no client, as after an earlier run has failed there."""
 
     @property
     def disrupts(self) -> bool:
         """Whether the task disrupts clients of this host."""
         return self.serving and any(change.disrupts for change in self.changes)
+
+    @property
+    def is_guarded(self) -> bool:
+        """Whether the task runs inside guards, and never beside such a task of another phase."""
+        return self.disrupts or self.on_trial
 
 
 @dataclass(frozen=True)

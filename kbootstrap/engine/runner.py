@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from graphlib import TopologicalSorter
 from queue import SimpleQueue
 
@@ -20,7 +20,7 @@ from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unrea
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.steps.reboot import NO_REBOOT
-from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.connection import Connection, Result
 from kbootstrap.transport.log import LOG, log_as
 from kbootstrap.transport.parallel import raise_failures
 from kbootstrap.waiting import poll
@@ -33,6 +33,9 @@ BOOT_TIMEOUT = 600.0
 
 CHECK_GRACE_SECONDS = 60.0
 """Grace period after a check's deadline, for its last attempt and the response."""
+
+LOOK_SECONDS = 6.0
+"""How long a check with a `look` is polled on the host at a time. Leaders renew their leases twice in that time."""
 
 MAX_PARALLEL = 64
 
@@ -137,7 +140,7 @@ class Runner:
         error: str | None = None
         try:
             with ExitStack() as held:
-                for guard in self.guards(task) if task.disrupts else ():
+                for guard in self.guards(task) if task.is_guarded else ():
                     held.enter_context(guard)
                 if any(change.reboots for change in task.changes):
                     before = read_boot_id(self.connections[task.host])
@@ -215,8 +218,16 @@ def wait_for_check(check: Check, host: str, connections: Mapping[str, Connection
         if failure := wait_for_condition(check.condition, connections, deadline):
             raise CheckFailed(f"{message}: {failure.message}", hint=failure.hint)
         return
-    with log_as(f"check {check.name} for {host}", stdout=True):
-        result = connections[target].run_script(check.script(scale), timeout=deadline + CHECK_GRACE_SECONDS)
+    part = replace(check, deadline=min(check.deadline, LOOK_SECONDS)) if check.look else check
+
+    def attempt() -> Result:
+        with log_as(f"check {check.name} for {host}", stdout=True):
+            result = connections[target].run_script(part.script(scale), timeout=deadline + CHECK_GRACE_SECONDS)
+        if check.look and not result.ok:
+            check.look()
+        return result
+
+    result = poll(attempt, deadline if check.look else 0, 0, until=lambda result: result.ok)
     if not result.ok:
         raise CheckFailed(message, host=host, output=result.text or result.errors, hint=check.hint or None)
 

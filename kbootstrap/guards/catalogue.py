@@ -32,3 +32,8 @@ GUARDS: Mapping[str, Guard] = MappingProxyType(
         "vips-moved": vips_moved,
     }
 )
+
+SMOKE_TEST, UNDO = "smoke-test", "undo"
+"""The guards of a trial, which need the task and the run: see rollouts/trial.py. Only some commands use them."""
+
+GUARD_NAMES = (*GUARDS, SMOKE_TEST, UNDO)

@@ -1,5 +1,6 @@
 """The context of a guard: the host that is about to be changed, and the rest of the cluster."""
 
+import threading
 from collections.abc import Iterable, Mapping, MutableMapping
 from dataclasses import dataclass, field
 
@@ -8,6 +9,9 @@ from kbootstrap.events import Note, Sink
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
+
+MEMORY_LOCK = threading.Lock()
+"""Held for each access to an operation's memory by a task: those of a batch run concurrently."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,7 +4,6 @@ A rollout keeps the state before the work in its operation's memory until the ch
 would take the broken pods for granted, and break those of the next host.
 """
 
-import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -19,7 +18,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, on_node, replica_queries
 from kbootstrap.grouping import grouped
-from kbootstrap.guards.context import GuardContext
+from kbootstrap.guards.context import MEMORY_LOCK, GuardContext
 from kbootstrap.waiting import poll_until_empty
 
 NO_NEW_FAILURES = "no-new-failures"
@@ -37,8 +36,6 @@ _SHUTDOWN_REASONS = ("NodeShutdown", "Terminated")
 """The kubelet's reasons for the pods that it rejects and terminates in a graceful node shutdown."""
 _DELETIONS_AT_ONCE = 100
 """With `maxSurge`, a DaemonSet creates pods as fast as the kubelet rejects them."""
-
-_MEMORY = threading.Lock()
 
 
 _SERVICE_KINDS = ("DaemonSet", "ReplicaSet", "ReplicationController", "StatefulSet")
@@ -139,7 +136,7 @@ def no_new_failures(ctx: GuardContext) -> Iterator[None]:
 
 def open_gates(ctx: GuardContext) -> dict[str, Baseline]:
     """Return, by host, the baselines of the checks that earlier runs have not passed."""
-    with _MEMORY:
+    with MEMORY_LOCK:
         stored = {
             key: Baseline.model_validate_json(text) for key, text in ctx.memory.items() if key.startswith(BASELINE)
         }
@@ -172,13 +169,13 @@ def broken_nodes(ctx: GuardContext, baseline: Baseline) -> set[str]:
 
 
 def _remember(ctx: GuardContext, baseline: Baseline) -> None:
-    with _MEMORY:
+    with MEMORY_LOCK:
         if ctx.memory.get(ROLLOUT) == ctx.run:
             ctx.memory[BASELINE + ctx.host.name] = baseline.model_dump_json()
 
 
 def _forget(ctx: GuardContext, name: str) -> None:
-    with _MEMORY:
+    with MEMORY_LOCK:
         ctx.memory.pop(BASELINE + name, None)
 
 

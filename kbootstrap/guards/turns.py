@@ -28,7 +28,7 @@ from kbootstrap.transport.parallel import on_all
 
 UNFINISHED = STATE_DIR / "unfinished-turn"
 
-_FINISH = Change("finish the interrupted work on the host", ":", fingerprint("finish"), disrupts=True)
+FINISH = Change("finish the interrupted work on the host", ":", fingerprint("finish"), disrupts=True)
 _HINT = "fix the cause, or the hook in the inventory, then run the same command again to resume"
 
 
@@ -51,7 +51,7 @@ def with_unfinished_turns(plan: Plan, connections: Mapping[str, Connection]) -> 
     marked = on_all(hosts, lambda _name, host: host.run(f"[ -e {UNFINISHED} ]").ok)
     turns = {(task.phase, task.host) for task in plan.tasks if marked[task.host] and is_turn(plan, task)}
     tasks = tuple(
-        replace(task, changes=(*task.changes, _FINISH))
+        replace(task, changes=(*task.changes, FINISH))
         if (task.phase, task.host) in turns and not task.disrupts
         else task
         for task in plan.tasks

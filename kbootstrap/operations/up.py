@@ -1,7 +1,7 @@
 """`up` and `playbook run`: the operation that applies a playbook and the inventory to the hosts."""
 
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 
 from kbootstrap.engine.plan import Plan, Task
@@ -12,6 +12,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.openings import host_openings, manages_firewall
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_and_plan
+from kbootstrap.operations.runner.inventory_copy import naming_changed_keys
 from kbootstrap.operations.runner.proposal import Needs, Proposal
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import playbook_stage
@@ -50,10 +51,17 @@ class Converge:
         if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
             raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory
         plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, run.peers))
+        stage = playbook_stage(run, cluster, plan_ctx)
+        plan_ctx = replace(plan_ctx, plan=stage.plan)
         if self.approved is not None:
             require_same_plan(self.approved, cluster, plan_ctx.plan)
-        stage = playbook_stage(run, cluster, plan_ctx)
-        return Proposal(run, [stage], around=lambda run: self.health(cluster, run.connections, plan_ctx, run.emit))
+
+        @contextmanager
+        def around(run: Run) -> Iterator[None]:
+            with naming_changed_keys(run), self.health(cluster, run.connections, plan_ctx, run.emit):
+                yield
+
+        return Proposal(run, [stage], around=around)
 
 
 def firewall_peers(cluster: Cluster, playbook: Playbook, limit: Sequence[str]) -> list[str]:

@@ -40,7 +40,7 @@ from kbootstrap.components.host.apparmor import APPARMOR_FACTS
 from kbootstrap.components.host.firewall import firewall, firewall_cleanup
 from kbootstrap.components.host.needrestart import exempt_services
 from kbootstrap.components.host.packages import packages
-from kbootstrap.components.host.system import host, reboot
+from kbootstrap.components.host.system import host, reboot, sysctls
 from kbootstrap.components.monitoring.agents import monitoring_agents
 from kbootstrap.components.monitoring.watchdog import AGENT_UNITS, watchdog
 from kbootstrap.components.node.cni_migration import cni_migration
@@ -86,6 +86,7 @@ def _former_pod_cidr(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 COMPONENTS: Mapping[str, Component] = MappingProxyType(
     {
         "host": Component(host, prepare=(with_packages,), is_core=True),
+        "sysctls": Component(sysctls),
         "disks": Component(disks, settings=("host.disks",)),
         "etcd-disk": Component(etcd_disk, settings=("host.disks",)),
         "node-disks": Component(node_disks, settings=("host.disks",)),

@@ -33,6 +33,7 @@ from kbootstrap.pki.supplied import unused_cas, with_supplied_cas
 from kbootstrap.planning.artifacts import ClusterArtifacts, architecture_of, release_of
 from kbootstrap.planning.catalogue import COMPONENTS, components_of, host_phases
 from kbootstrap.planning.component import VERSION_PLAYBOOKS, Draft, Scope
+from kbootstrap.planning.deferrals import with_deferrals
 from kbootstrap.planning.dns_port import dns_port
 from kbootstrap.planning.helm import local_helm
 from kbootstrap.planning.installed import InstalledArtifacts
@@ -125,7 +126,8 @@ def _build_plan(scope: Scope) -> PlanContext:
     artifacts = _fetch_artifacts(draft, installed, is_new=existing is None)
     contexts = _contexts(draft, artifacts, now)
     steps, step_facts = _read_steps(scope, contexts, installed)
-    plan = leaders_last(make_plan(scope.playbook, steps, step_facts, batch_groups(cluster)), scope.targets)
+    plan = with_deferrals(make_plan(scope.playbook, steps, step_facts, batch_groups(cluster)))
+    plan = leaders_last(plan, scope.targets)
     require_space(plan, artifacts.all, installed)
     return PlanContext(
         contexts, plan, artifacts, steps, {name: facts[name].merged(step_facts[name]) for name in contexts}

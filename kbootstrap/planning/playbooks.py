@@ -10,7 +10,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.catalogue import GUARD_NAMES
 from kbootstrap.hosts.leaders import LEADERS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
@@ -58,7 +58,7 @@ def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | No
             ("component", "components", phase.components, COMPONENTS),
             ("check", "checks", phase.checks, CHECKS),
             ("check", "gates", phase.gates, CHECKS),
-            ("guard", "guards", phase.guards, GUARDS),
+            ("guard", "guards", phase.guards, GUARD_NAMES),
             ("order", "last", (phase.last,) if phase.last else (), LEADERS),
         ):
             problems += [

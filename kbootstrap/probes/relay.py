@@ -78,17 +78,6 @@ while (1) {
 """
 
 
-def find_container(container: str) -> str:
-    """Return shell code that sets `process` to the /proc directory of the container with this ID."""
-    return f"""\
-process=
-for file in $(grep -slF {shlex.quote(container)} /proc/[0-9]*/cgroup); do
-  [ "${{file%/*}}/ns/net" -ef /proc/self/ns/net ] || process=${{file%/*}}
-done
-[ -n "$process" ] || {{ echo "the pod's container has no process"; exit 1; }}
-"""
-
-
 def relay_command(targets: Sequence[str], timeout: float) -> str:
     """Return shell code that runs the relay for `$process`. Its first line is a port for each target, or an error.
 

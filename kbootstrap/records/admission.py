@@ -16,6 +16,9 @@ NEED_MEMBERS = frozenset({Kind.REBOOT, Kind.PATCH, Kind.ETCD})
 WITHOUT_RECORD = frozenset({*REPAIRS, Kind.RESET, Kind.RESET_HOSTS, Kind.ETCD, Kind.REGISTRY})
 """These go on if no host can store the record, as when all disks are full."""
 
+REJECTED = "rejected"
+"""The key in an operation's memory that says that its change has failed a test. It lists the hosts that have it."""
+
 _NEED_ETCD = frozenset(Kind) - {*RESTORES, Kind.RESET, Kind.RESET_HOSTS, Kind.ACCESS, Kind.BACKUP, Kind.ABANDON}
 _ADOPTIONS = frozenset({Kind.ADOPT, Kind.ADOPT_UNDO})
 
@@ -78,6 +81,9 @@ def way_on(unfinished: Sequence[Unfinished]) -> Advice:
     newest = unfinished[-1]
     if newest.kind == Kind.UNKNOWN:
         return Advice("{} writes a new record; {} shows the last runs", "resume --abandon", "history")
+    if REJECTED in newest.memory:
+        subject = "inventory" if newest.kind == Kind.UP else "playbook"
+        return Advice(f"correct the {subject}, or fix the cause of that error, then run {{}}", newest.arguments)
     which = "it" if len(unfinished) == 1 else f"the newest operation, `{newest.kind}`"
     resume = Advice("{} continues ", "resume") + which
     if newest.rollback:

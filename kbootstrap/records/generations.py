@@ -29,10 +29,11 @@ HISTORY = PathState(STATE_DIR / "inventory-history.json")
 _JOURNAL = LastLines(HOST_JOURNAL, 200)
 HISTORY_FACTS = (HISTORY, StoredInventory(), _JOURNAL, PathState(HOSTS_FILE))
 GENERATIONS_KEPT = 50
+_ALL_LEVELS = 8
 
 _NOT_A_SETTING = re.compile(
     r"(apiVersion|ssh|drills|power|upgrades|hooks|verify)(\..*)?|artifacts\.(?!versions).*|timeouts\.connect_seconds"
-    r"|(hosts|groups)\..*\.(ssh|ssh_address|vars|address|roles|hosts)"
+    r"|(hosts|groups)\.[^.]*\.(ssh|vars)\..*|(hosts|groups)\..*\.(ssh|ssh_address|vars|address|roles|hosts)"
 )
 """Matches the keys that concern only the control machine, and those that `Member` covers."""
 
@@ -81,6 +82,10 @@ class History(_Stored):
     serial: int = 0
     current: Summary
     generations: tuple[Generation, ...]
+    pending: tuple[str, ...] = ()
+    """The keys that have changed since the last inventory that `up` has applied to all hosts."""
+    has_failed: bool = False
+    """Whether their rollout has failed."""
 
     def last_change_of(self, host: str) -> Generation | None:
         """Return the generation that last added, changed or removed a host."""
@@ -91,6 +96,19 @@ def summarize(cluster: Cluster) -> Summary:
     """Return the summary of a cluster's inventory."""
     hosts = {host.name: Member(address=str(host.address), roles=tuple(sorted(host.roles))) for host in cluster.hosts}
     return Summary(hosts=hosts, settings={**_digests(cluster.inventory), "cluster.kubernetes": str(cluster.kubernetes)})
+
+
+def changed_keys(facts: Mapping[str, Facts], cluster: Cluster) -> list[str]:
+    """Return the settings that differ from the hosts' copy of the inventory, or whose rollout is not complete.
+
+    Each is named by its whole path, such as `kubelet.config.maxPods`.
+    """
+    holders = [facts[name] for name in newest_first(facts)]
+    history, copy = (parse_history(holders[0]), holders[0].get(StoredInventory(), None)) if holders else (None, None)
+    old = _digests(copy.content.decode(errors="replace"), _ALL_LEVELS) if copy else {}
+    new = _digests(cluster.inventory, _ALL_LEVELS) if old else {}
+    keys = {*differing(old, new)} - {"cluster.kubernetes"}
+    return sorted({*keys, *(history.pending if history else ())})
 
 
 def differing(one: Mapping[str, object], other: Mapping[str, object]) -> list[str]:
@@ -114,8 +132,17 @@ def extended(history: History | None, summary: Summary, change: Generation, remo
         generations = (*generations, change.model_copy(update=details))[-GENERATIONS_KEPT:]
     elif history.serial:
         return history
+    return _successor(history, current=summary, generations=generations)
+
+
+def revised(history: History, **fields: object) -> History:
+    """Return the history with these values; the same one if it has them."""
+    return history if history.model_copy(update=fields) == history else _successor(history, **fields)
+
+
+def _successor(history: History, **fields: object) -> History:
     # The clock orders the copies of hosts that no run could reach together.
-    return History(serial=max(history.serial + 1, int(time.time())), current=summary, generations=generations)
+    return history.model_copy(update={**fields, "serial": max(history.serial + 1, int(time.time()))})
 
 
 def parse_history(facts: Facts) -> History | None:
@@ -176,16 +203,18 @@ def _listed_hosts(facts: Facts) -> Summary | None:
     return Summary(hosts={name: Member(address=address, roles=()) for address, name in lines}) if lines else None
 
 
-@lru_cache(maxsize=2)
-def _digests(text: str) -> Mapping[str, str]:
+@lru_cache(maxsize=4)
+def _digests(text: str, depth: int = 1) -> Mapping[str, str]:
     try:
         sections = parse_document(text, Path()).value
     except InvalidInput:
         return {}
+    if not isinstance(sections, dict):
+        return {}
     return {
         key: hashlib.sha256(json.dumps(value, sort_keys=True, default=str).encode()).hexdigest()[:12]
         for name, section in sections.items()
-        for key, value in _flatten(name, section or {}, 2 if name in ("hosts", "groups") else 1)
+        for key, value in _flatten(name, section or {}, depth + (name in ("hosts", "groups")))
         if not _NOT_A_SETTING.fullmatch(key)
     }
 

@@ -108,6 +108,10 @@ def compare(summary: Summary, history: History, facts: Mapping[str, Facts], igno
     settings = [
         key for key in keys if any(generation.settings.get(key, "") == summary.settings.get(key) for generation in past)
     ]
+    if history.has_failed:  # going back is the repair
+        settings = [
+            key for key in settings if not any(f"{failed}.".startswith(f"{key}.") for failed in history.pending)
+        ]
     return Comparison(lacking, removed, edited if is_earlier else (), settings)
 
 

@@ -1,4 +1,4 @@
-"""What a change does. Effects select a run's safety checks: see operations/runner/preconditions.py."""
+"""What a change does. Effects select a run's safety checks (operations/runner/preconditions.py) and its tests."""
 
 from dataclasses import dataclass
 
@@ -8,6 +8,37 @@ class Restarts:
     """Restarts a running systemd unit on the host, with the inventory's settings."""
 
     unit: str
+
+
+@dataclass(frozen=True, slots=True)
+class Starts:
+    """Starts a systemd unit on the host that is not running."""
+
+    unit: str
+
+
+@dataclass(frozen=True, slots=True)
+class SetsSysctls:
+    """Gives these kernel parameters the inventory's new value, or takes that back, on a host that had others."""
+
+    keys: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DnsSetup:
+    """What a pod of CoreDNS runs with. `pod_spec` is JSON, and `domain` one that it must serve."""
+
+    corefile: str
+    pod_spec: str
+    domain: str
+
+
+@dataclass(frozen=True, slots=True)
+class ReconfiguresDns:
+    """Changes the configuration of the running CoreDNS."""
+
+    old: DnsSetup
+    new: DnsSetup
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,4 +68,4 @@ class Evicts:
     batches: tuple[frozenset[str], ...]
 
 
-Effect = Restarts | Stops | Wipes | RemovesMember | Evicts
+Effect = Restarts | Starts | SetsSysctls | ReconfiguresDns | Stops | Wipes | RemovesMember | Evicts

@@ -9,7 +9,18 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.masking.data import mask_versions
-from kbootstrap.steps.step import MASKED, REPLACED, Change, Paths, fingerprint, has_key_material, quote, write_file
+from kbootstrap.steps.step import (
+    MASKED,
+    REPLACED,
+    Change,
+    Paths,
+    Undo,
+    fingerprint,
+    has_key_material,
+    quote,
+    restoring,
+    write_file,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +71,7 @@ class File(PathStep):
             diff="\n".join(filter(None, lines)),
             # A permission change alone does not require restarting the file's readers.
             paths=frozenset() if same else frozenset({self.path}),
+            undo=None if now.kind == "directory" else restoring(self.path, now.content, self.content),
         )
 
 
@@ -106,6 +118,7 @@ class Directory(PathStep):
             script=f"mkdir -p {path}\nchown {self.owner}:{self.group} {path}\nchmod {self.mode:04o} {path}",
             fingerprint=fingerprint("directory", self.path, *wanted),
             diff=_permission_text(*wanted),
+            undo=Undo(),
         )
 
 
@@ -128,6 +141,8 @@ class Link(PathStep):
             fingerprint=fingerprint("link", self.path, self.target),
             diff=f"{now.target or now.kind} -> {self.target}",
             paths=frozenset({self.path}),
+            # `current` selects a version, which may have migrated its data at once.
+            undo=None if now.kind == "directory" or self.path.name == "current" else restoring(self.path),
         )
 
 
@@ -145,6 +160,7 @@ class Absent(PathStep):
             script=f"rmdir {path}" if now.kind == "directory" else f"rm -f {copies}.[0-9]*Z.* {path}",
             fingerprint=fingerprint("absent", self.path),
             paths=frozenset({self.path}),
+            undo=restoring(self.path, now.content),
         )
 
 

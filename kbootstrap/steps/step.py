@@ -30,6 +30,16 @@ _KEY_MATERIAL = re.compile(rb"PRIVATE KEY-----|client-key-data|EncryptionConfig"
 
 
 @dataclass(frozen=True, slots=True)
+class Undo:
+    """How to take a change back: `paths` are copied before it and restored, and then `script` runs."""
+
+    paths: Paths = frozenset()
+    script: str = field(default="", repr=False)
+    save: str = field(default="", repr=False)
+    """Shell code that runs before the change, and prints the commands that restore state outside of files."""
+
+
+@dataclass(frozen=True, slots=True)
 class Change:
     """One change to a host.
 
@@ -64,6 +74,8 @@ class Change:
     """The lossless part of the change, applied instead if the losses are not confirmed."""
     required: bool = False
     """Whether the rest of the plan depends on the losses. If so, the run is refused unless they are confirmed."""
+    undo: Undo | None = None
+    """None if it is not safe to take back, as for keys, versions, packages and commands."""
 
 
 class Step(Protocol):
@@ -135,6 +147,11 @@ def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group
 def has_key_material(path: PurePosixPath, content: bytes) -> bool:
     """Whether a file holds keys or is part of the PKI. Based on the new content, since the old may be corrupt."""
     return path.is_relative_to(PKI) or _KEY_MATERIAL.search(content) is not None
+
+
+def restoring(path: PurePosixPath, *contents: bytes) -> Undo | None:
+    """Return the undo that restores a path; None if one of its `contents`, old or new, has keys."""
+    return None if has_key_material(path, b"".join(contents)) else Undo(frozenset({path}))
 
 
 def _keep_copy(path: PurePosixPath, new: str) -> str:

@@ -8,8 +8,9 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue, normalize_value, proc_path
+from kbootstrap.steps.effects import SetsSysctls
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, Undo, fingerprint, quote
 
 ORIGINALS = STATE_DIR / "sysctls"
 """Directory of the original parameter values: one file per managed file, with the same name and `KEY VALUE` lines."""
@@ -30,6 +31,8 @@ class Sysctls:
     at_least: frozenset[str] = frozenset()
     restore_on_removal: frozenset[str] = frozenset()
     """Parameters reset to their original value when removed. Others keep their value until the next boot."""
+    configured: frozenset[str] = frozenset()
+    """The parameters whose values are the inventory's."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (*self.file.needs(), PathState(self.originals_path), SysctlSettings(), *map(SysctlValue, self.values))
@@ -60,12 +63,16 @@ class Sysctls:
         script += (_set(key, value) for key, value in self.values.items() if key in wrong or now[key] is None)
         diff += (f"{key}: {now[key]} -> {wanted}" for key, wanted in wrong.items())
         diff += (f"{key}: restore {value}" for key, value in removed.items())
+        lines_now = {key: f"\n-{key} = {value}\n" for key, value in self._boot_values(facts).items()}
+        changed = (*(key for key in sorted(self.configured) if lines_now[key] not in ours), *removed)
         return Change(
             title="set kernel parameters",
             script="\n".join(script),
             fingerprint=fingerprint("sysctls", self.path, *sorted(self.values.items())),
             diff="\n".join(diff),
             paths=written.paths if written else frozenset(),
+            effects=frozenset({SetsSysctls(changed)} if changed and ours else ()),
+            undo=Undo(frozenset({self.path, self.originals_path}), save="\n".join(map(_save, (*wrong, *removed)))),
         )
 
     def _boot_values(self, facts: Facts) -> dict[str, str]:
@@ -103,6 +110,12 @@ class Sysctls:
         """The step that writes the sysctl.d file. A dash before each key makes boot ignore a missing parameter."""
         lines = (f"-{key} = {value}\n" for key, value in self.values.items())
         return File(self.path, "".join((_HEADER, *lines)).encode())
+
+
+def _save(key: str) -> str:
+    """Return shell code that prints the command that restores a parameter's present value."""
+    path, command = quote(proc_path(key)), quote(f"sysctl --quiet --write {quote(key)}='%s'\\n")
+    return f'[ ! -w {path} ] || printf {command} "$(head -n 1 {path})"'
 
 
 def _set(key: str, value: str) -> str:

@@ -4,7 +4,7 @@ A digest of the inputs is recorded at each start, so there are no handlers to lo
 restart, the next run does it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Any, Literal
@@ -12,11 +12,13 @@ from typing import Any, Literal
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
-from kbootstrap.steps.effects import Restarts
-from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote
+from kbootstrap.steps.effects import Restarts, Starts
+from kbootstrap.steps.step import Change, Paths, ServingStep, Undo, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")
 """The systemd states of a unit that is enabled, or that other units pull in."""
+
+_EFFECTS: Mapping[str, type[Starts | Restarts]] = {"start": Starts, "restart": Restarts}
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,8 +65,16 @@ class Unit(ServingStep):
             fingerprint=fingerprint("unit", self.name, *self.inputs),
             diff=", ".join(reasons),
             disrupts=action == "restart",
-            effects=frozenset({Restarts(self.name)} if action == "restart" else ()),
+            effects=frozenset({_EFFECTS[action](self.name)} if action in _EFFECTS else ()),
+            undo=Undo() if action == "enable" else self._undo(now, action),
         )
+
+    def _undo(self, now: UnitStatus, action: str) -> Undo | None:
+        """The stamp is restored last: until the unit has restarted, the next run must take it for outdated."""
+        script = (
+            f"systemctl daemon-reload\n{self._restart(action)}\necho {quote(now.stamp)} >{quote(STAMPS / self.name)}"
+        )
+        return Undo(script=script) if now.running else None
 
     def _outdated(self, now: UnitStatus, touched: Paths) -> Sequence[str]:
         """Return the reasons why the running unit is out of date."""
@@ -95,20 +105,23 @@ esac"""
         return "systemctl daemon-reload" if now.enabled in STARTS_AT_BOOT else f"systemctl enable --quiet {name}"
 
     def _script(self, now: UnitStatus, action: str) -> str:
-        name, stamp = quote(self.name), quote(STAMPS / self.name)
-        block = "" if self.wait or action == "reload" else "--no-block "
         # Restart even if it was stopped: systemd may have started it with the old files in the meantime.
         return f"""\
 [ -d {quote(STAMPS)} ] || mkdir -p {quote(STAMPS)}
 stamp=$({inputs_digest(self.inputs)})
 {self._load_and_enable(now)}
+{self._restart(action)}
+printf "%s\\n" "$stamp" >{quote(STAMPS / self.name)}"""
+
+    def _restart(self, action: str) -> str:
+        name, block = quote(self.name), "" if self.wait or action == "reload" else "--no-block "
+        return f"""\
 systemctl reset-failed {name} 2>/dev/null || true
 if ! systemctl {block}{"reload" if action == "reload" else "restart"} {name}; then
   systemctl status --no-pager --lines=0 {name} >&2 || true
   journalctl --no-pager --output=cat --lines=20 --unit={name} >&2 || true
   exit 1
-fi
-printf "%s\\n" "$stamp" >{stamp}"""
+fi"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Ssh
 from kbootstrap.private import private_dir
+from kbootstrap.records.generations import HISTORY, parse_history
 from kbootstrap.transport.connection import Connection
 
 _ARCHIVE = re.compile(r"(?P<cluster>.+?)(?:-keys(?=-\w+\.tar))?-(?P<time>\d{8}T\d{6}Z)(?:-[a-z0-9-]+)?\.tar\.age")
@@ -39,9 +40,11 @@ def from_host(destination: str, ssh: Ssh) -> InventoryCopy:
 def read_copy(connection: Connection) -> InventoryCopy:
     """Read a host's copy of the inventory. Raises CommandFailed, which says where else to look, if it has none."""
     paths = [PathState(path) for path in (STATE_DIR, INVENTORY_HOSTS, HOSTS_FILE)]
-    facts = read_facts(connection, (StoredInventory(), *paths))
+    facts = read_facts(connection, (StoredInventory(), HISTORY, *paths))
     if copy := facts[StoredInventory()]:
-        return replace(copy, source=f"{connection.name}:{copy.source}")
+        history = parse_history(facts)
+        failed = history.pending if history and history.has_failed else ()
+        return replace(copy, source=f"{connection.name}:{copy.source}", failed_keys=failed)
     state, holders, hosts_file = (facts[path] for path in paths)
     if not state.exists:
         hint = "kbootstrap has not installed this host, or it was reset: use a control-plane host or a backup"

@@ -19,6 +19,7 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.commands.backup_recovery import Identity, require_identity
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
+from kbootstrap.events import Note
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
 
@@ -124,6 +125,9 @@ def recover(
         console.print(f"{outcome} {copy.source}, saved {copy.saved:%Y-%m-%d %H:%M} UTC", markup=False)
         if kept:
             console.print(f"The file that it replaced is now {kept}", markup=False)
+    if copy.failed_keys:
+        warning = f"the rollout of this inventory has failed: check {', '.join(copy.failed_keys)} before you run `up`"
+        options.print_note(Note(warning, level="warning"))
     try:
         references = list_references(parse_document(text, inventory), os.environ)
     except InvalidInput as error:
@@ -169,5 +173,6 @@ def _as_value(
         "written": written,
         "source": copy.source,
         "saved": copy.saved.isoformat(),
+        **({"failed_keys": copy.failed_keys} if copy.failed_keys else {}),
         "references": to_value(references),
     }

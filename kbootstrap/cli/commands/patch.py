@@ -29,6 +29,7 @@ def patch(
     batch: options.Batch = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
+    no_smoke_test: options.NoSmokeTest = False,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
     yes: options.IgnoredYes = False,
@@ -49,7 +50,7 @@ def patch(
     operation = Patch(tuple(limit or ()), security_only, reboot, probes)
     allowed = AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    outcome = screen.operate(f"patch {cluster.name}", cluster, operation, allowed=allowed)
+    outcome = screen.operate(f"patch {cluster.name}", cluster, operation, allowed=allowed, smoke_test=not no_smoke_test)
     within_budget, recording, run_id = True, outcome.summary.recording, outcome.run.owner.run
     if recording and recording.from_pods:
         facts = (("cluster", cluster.name), ("run", run_id))

@@ -22,6 +22,7 @@ def reboot(
     batch: options.Batch = None,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
+    no_smoke_test: options.NoSmokeTest = False,
     dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
     yes: options.IgnoredYes = False,
@@ -37,4 +38,5 @@ def reboot(
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation, allowed = RollingReboot(tuple(limit or ()), only_needed), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
-    return screen.report(screen.operate(f"reboot {cluster.name}", cluster, operation, allowed=allowed))
+    title = f"reboot {cluster.name}"
+    return screen.report(screen.operate(title, cluster, operation, allowed=allowed, smoke_test=not no_smoke_test))

@@ -95,6 +95,7 @@ class Screen:
         show: "Callable[[Proposal[S]], None] | None" = None,
         allow_data_loss: bool = False,
         allowed: "AllowedLosses | None" = None,
+        smoke_test: bool = True,
     ) -> "Outcome[S]":
         """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
         from kbootstrap.guards.blockers import NO_LOSSES
@@ -131,6 +132,7 @@ class Screen:
                 review=review,
                 accept_losses=self.loss_confirmation(allowed=allow_data_loss, yes=yes),
                 allowed=allowed or NO_LOSSES,
+                smoke_test=smoke_test,
             )
             try:
                 return run_operation(cluster, operation, operator)

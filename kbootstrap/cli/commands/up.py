@@ -78,6 +78,7 @@ def up(
     revert: Revert = False,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
+    no_smoke_test: options.NoSmokeTest = False,
     dry_run: options.DryRunOnly = False,
     verbose: options.Verbose = False,
     allow_data_loss: options.AllowDataLoss = False,
@@ -106,7 +107,13 @@ def up(
     first: list[Status] = []
     operation = Converge(request, playbook, approved, partial(require_healthy_after, on_new_cluster=first.append))
     outcome = screen.operate(
-        f"up {cluster.name}", cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed
+        f"up {cluster.name}",
+        cluster,
+        operation,
+        yes=yes,
+        allow_data_loss=allow_data_loss,
+        allowed=allowed,
+        smoke_test=not no_smoke_test,
     )
     code = screen.report(outcome)
     if not (dry_run or limit):

@@ -56,6 +56,7 @@ def upgrade(
     ] = True,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
+    no_smoke_test: options.NoSmokeTest = False,
     accept_removed_apis: Annotated[
         bool, typer.Option("--accept-removed-apis", help="Continue even if removed API versions are in use.")
     ] = False,
@@ -105,7 +106,7 @@ def upgrade(
     screen, title = Screen(dry_run=dry_run, verbose=verbose, json_=json_), f"upgrade {cluster.name}"
     if dry_run or only_plan:
         planned = (
-            screen.operate(title, cluster, operation, allowed=allowed)
+            screen.operate(title, cluster, operation, allowed=allowed, smoke_test=not no_smoke_test)
             if dry_run
             else plan_operation(cluster, operation, allowed)
         )
@@ -125,7 +126,9 @@ def upgrade(
 
     conclude = partial(_conclude, screen, None if keep_inventory else inventory, report)
     try:
-        outcome = screen.operate(title, cluster, operation, yes=yes, show=show, allowed=allowed)
+        outcome = screen.operate(
+            title, cluster, operation, yes=yes, show=show, allowed=allowed, smoke_test=not no_smoke_test
+        )
     except KbootstrapError as error:
         for proposal in proposals:
             conclude(proposal.run, proposal.summary, error)

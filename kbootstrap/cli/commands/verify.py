@@ -29,6 +29,9 @@ def verify(
     junit: Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")] = None,
     hosts_only: Annotated[bool, typer.Option("--hosts-only", help="Skip the tests that start pods.")] = False,
     live_only: Annotated[bool, typer.Option("--live-only", help="Run only the tests that start pods.")] = False,
+    quick: Annotated[
+        bool, typer.Option("--quick", help="Run only the smoke test, which needs no image and takes seconds.")
+    ] = False,
     minimum_days: Annotated[int, typer.Option(min=0, help="Minimum days of certificate validity remaining.")] = 14,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Show every test.")] = False,
     all_pairs: options.AllPairs = False,
@@ -47,22 +50,26 @@ def verify(
     """Verify that hosts and cluster match the inventory."""
     from kbootstrap.verify import verification
     from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance
+    from kbootstrap.verify.quick import verify_quickly
     from kbootstrap.verify.reports.junit import junit as as_junit
 
+    if quick and (conformance or hosts_only or live_only or all_pairs):
+        raise InvalidInput("--quick cannot be combined with --conformance, --hosts-only, --live-only or --all-pairs")
     if conformance and (limit or hosts_only or live_only):
         raise InvalidInput("--conformance cannot be combined with --limit, --hosts-only or --live-only")
     if not conformance and (focus or skip or hydrophone_arg):
         raise InvalidInput("--focus, --skip and --hydrophone-arg need --conformance")
-    if not conformance:
+    if not (conformance or quick):
         verification.prepare()
-    cluster = replace(options.load(inventory, foreign=True, strict=True), all_pairs=all_pairs)
-    scope = verification.scope(
-        cluster, tuple(limit or ()), hosts=not live_only, live=not hosts_only, minimum_days=minimum_days
-    )
+    cluster = replace(options.load(inventory, foreign=True, strict=not quick), all_pairs=all_pairs)
+    selected = () if quick else tuple(limit or ())
+    scope = verification.scope(cluster, selected, hosts=not live_only, live=not hosts_only, minimum_days=minimum_days)
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
         if conformance:
             selection = Selection(focus or CONFORMANCE, skip or "", tuple(hydrophone_arg or ()))
             report = run_conformance(cluster, selection, emit)
+        elif quick:
+            report = verify_quickly(cluster, limit or (), emit)
         else:
             report = verification.verify_cluster(cluster, scope, emit)
     if junit is not None:

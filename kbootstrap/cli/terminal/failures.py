@@ -9,8 +9,11 @@ from rich.markup import escape
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem, Unhealthy
 from kbootstrap.formats import problems_value, type_name
+from kbootstrap.grouping import named
 
 SHOWN_OUTPUT_LINES = 40
+
+_DETAILS = {"changed_hosts": "hosts that have the change"}
 
 
 def show_failure(error: KbootstrapError, console: Output) -> None:
@@ -46,6 +49,10 @@ def _lines(error: KbootstrapError) -> Iterator[str]:
         lines = error.output.strip().splitlines()
         yield "  [dim]output:[/]"
         yield from (f"    {escape(line)}" for line in lines[-SHOWN_OUTPUT_LINES:])
+    for name, values in error.details.items():
+        if name != "put_back" and (values or name == "changed_hosts"):  # the outcome says which were put back
+            text = "; ".join(values) if name == "outcome" else named(values) or "none"
+            yield f"  [dim]{_DETAILS.get(name, name.replace('_', ' '))}:[/] {escape(text)}"
     if error.hint and error.hint not in [problem.hint for problem in error.problems]:
         yield f"  [bold]next:[/] {escape(error.hint)}"
 
@@ -71,6 +78,8 @@ def _value(error: KbootstrapError) -> dict[str, object]:
         "code": error.code,
         "commands": error.commands,
     }
+    if error.details:
+        value["details"] = {**error.details}
     if isinstance(error, HostsFailed):
         value["failures"] = [_value(failure) for failure in error.failures]
     if isinstance(error, InvalidInput | PreflightFailed | Unhealthy):

@@ -24,6 +24,11 @@ def uncordon(node: str) -> str:
     return _patch(node, None, unschedulable=None)
 
 
+def uncordoned(node: str) -> str:
+    """The fingerprint of the change that uncordons a node."""
+    return fingerprint("uncordoned", node)
+
+
 def _patch(node: str, run: str | None, *, unschedulable: bool | None) -> str:
     patch = {"metadata": {"annotations": {CORDONED: run}}, "spec": {"unschedulable": unschedulable}}
     return kubectl(f"patch node {quote(node)} --type=merge --patch={quote(json.dumps(patch))} >/dev/null")
@@ -47,7 +52,7 @@ class Uncordon:
             title=f"uncordon {self.node}",
             # In braces, or errors would be redirected along with the output.
             script=with_retries(f"{{ {uncordon(self.node)}; }}"),
-            fingerprint=fingerprint("uncordoned", self.node),
+            fingerprint=uncordoned(self.node),
             diff=f"run {run} cordoned it and was interrupted",
         )
 

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache
 from http import HTTPStatus
 from ipaddress import IPv4Address, IPv6Address
@@ -13,7 +13,7 @@ import yaml
 from kbootstrap.components.cluster.corefile import METRICS_PORT, corefile
 from kbootstrap.components.cluster.kubeadm_objects import RELEASE_COREDNS, remove_kube_proxy
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
-from kbootstrap.components.cluster.manifests import Manifests
+from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, digest_of
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
@@ -23,10 +23,12 @@ from kbootstrap.facts.kubernetes.api_requests import Request
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS, UNINITIALIZED
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.objects.manifests import ObjectKey
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.model.sections.dns import FORMER_PORT, PORT
 from kbootstrap.pki.ca import Pki
 from kbootstrap.render.renderer import render, render_file
+from kbootstrap.steps.effects import DnsSetup, ReconfiguresDns
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
 DNS_REPLICAS = 2
@@ -154,7 +156,28 @@ def _coredns(ctx: HostContext) -> Manifests:
         address6=cluster.dns_address6,
         local=LOCAL_DNS if ctx.fast_failover and len(cluster.nodes) > 1 else "",
     )
-    return Manifests.from_yaml("coredns", render("addons/coredns.yaml.j2", context))
+    manifests = Manifests.from_yaml("coredns", render("addons/coredns.yaml.j2", context))
+    return _DnsManifests(manifests.name, manifests.objects, manifests.content, cluster.domains)
+
+
+@dataclass(frozen=True, slots=True)
+class _DnsManifests(Manifests):
+    """CoreDNS's objects. A change of its Corefile or its pods says so, for a trial before it is applied."""
+
+    domains: Sequence[str]
+
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        change, existing = Manifests.diff(self, facts, touched), facts[ManagedObjects.of(self.objects)]
+        wanted = [item for item in self.objects if item["kind"] in ("ConfigMap", "Deployment")]
+        live = [existing[key] for key in map(ObjectKey.of, wanted) if key in existing]
+        if change is None or len(live) < len(wanted) or [*map(digest_of, live)] == [*map(digest_of, wanted)]:
+            return change
+        return replace(change, effects=frozenset({ReconfiguresDns(self._setup(*live), self._setup(*wanted))}))
+
+    def _setup(self, config: Mapping[str, Any], deployment: Mapping[str, Any]) -> DnsSetup:
+        text = (config.get("data") or {}).get("Corefile", "")
+        domain = next((domain for domain in self.domains if domain in text.split()), self.domains[0])
+        return DnsSetup(text, json.dumps(deployment["spec"]["template"]["spec"]), domain)
 
 
 @dataclass(frozen=True, slots=True)

@@ -127,6 +127,14 @@ def host(ctx: HostContext) -> list[Step]:
     return steps
 
 
+def sysctls(_ctx: HostContext) -> list[Step]:
+    """Give serving hosts the inventory's new sysctl values. The planner moves that change here from `host`.
+
+    Healthy when `sysctl KEY` shows the value.
+    """
+    return []
+
+
 def system_user(user: str, home: PurePosixPath) -> Command:
     """Create a system user for a daemon.
 
@@ -177,6 +185,7 @@ def kernel_parameters(cluster: Cluster, host: Host) -> Sysctls:
         ours | configured,
         at_least=frozenset(_INOTIFY_SYSCTLS | _TRACKING_SYSCTLS | _NEIGHBOUR_SYSCTLS | _NEIGHBOUR6_SYSCTLS),
         restore_on_removal=frozenset(configured.keys() - ours.keys()),
+        configured=frozenset(configured),
     )
 
 

@@ -2,14 +2,14 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.steps.file import Absent
-from kbootstrap.steps.step import Change, Paths, Step
+from kbootstrap.steps.step import Change, Paths, Step, Undo
 
 _FILES = {"cpuManagerPolicy": "cpu_manager_state", "memoryManagerPolicy": "memory_manager_state"}
 
@@ -37,7 +37,8 @@ class OutdatedCheckpoint:
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         # The configuration must change too: a flag or a drop-in may have set the checkpoint's policy.
         in_use = (_policy(facts, self.checkpoint, "policyName"), _policy(facts, self.config, self.key))
-        return None if self.policy in in_use else Absent(self.checkpoint).diff(facts, touched)
+        change = None if self.policy in in_use else Absent(self.checkpoint).diff(facts, touched)
+        return change and replace(change, undo=Undo(script=change.script))  # by then, it is of the new policy
 
 
 def _policy(facts: Facts, path: PurePosixPath, key: str) -> str:

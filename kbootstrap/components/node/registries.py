@@ -17,7 +17,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import Absent, Directory, File
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, Step, Undo, fingerprint, quote
 
 CERTS = PurePosixPath("/etc/containerd/certs.d")
 
@@ -91,6 +91,7 @@ class PruneRegistries:
             script="".join(f"rm -f {quote(path)}\n" for path in stale) + f"rmdir {directories} 2>/dev/null || true",
             fingerprint=fingerprint("no-other-registries", *self.files),
             diff="\n".join(map(str, stale)),
+            undo=Undo(frozenset(stale)),
         )
 
 

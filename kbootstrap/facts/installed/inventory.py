@@ -28,6 +28,8 @@ class InventoryCopy:
     content: bytes
     source: str
     saved: datetime
+    failed_keys: tuple[str, ...] = ()
+    """The keys that it has changed, if their rollout has failed."""
 
 
 @dataclass(frozen=True, slots=True)

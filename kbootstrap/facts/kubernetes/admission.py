@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.kubernetes.api import items, last_json, list_path, parse_responses, request_script
 from kbootstrap.facts.kubernetes.api_query import ApiQuery, quick
+from kbootstrap.facts.kubernetes.pods import RESTRICTED_CONTAINER, RESTRICTED_POD
 from kbootstrap.facts.kubernetes.webhooks import CONFIGURATIONS, GROUP
 
 TIMEOUT_SECONDS = 7
@@ -19,20 +20,15 @@ TIMEOUT_SECONDS = 7
 
 _METADATA = {"generateName": "kbootstrap-status-"}
 _POD = {
-    "automountServiceAccountToken": False,
-    "securityContext": {"runAsNonRoot": True, "seccompProfile": {"type": "RuntimeDefault"}},
-    "containers": [
-        {
-            "name": "none",
-            "image": "registry.invalid/none:0",
-            "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-        }
-    ],
+    **RESTRICTED_POD,
+    "containers": [{"name": "none", "image": "registry.invalid/none:0", "securityContext": RESTRICTED_CONTAINER}],
 }
 """It meets the Pod Security Standard `restricted`, whose denial would precede the validating webhooks."""
 
 _WEBHOOK_FAILED = re.compile(r'failed calling webhook "([^"]+)"')
 _WEBHOOK_DENIED = re.compile(r'admission webhook "[^"]+" denied the request')
+_BACKEND_FAILED = re.compile(r'\b(Post|Get) "https?://[^"]*": |is forbidden: (an error on the server|the server )')
+"""How Go's HTTP client and client-go report a failed request. ImagePolicyWebhook returns that as a denial."""
 _LATE = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.GATEWAY_TIMEOUT)
 
 
@@ -65,17 +61,20 @@ class DryRunRequest(CommandFact[Admission | None]):
 
     def value(self, output: bytes) -> Admission | None:
         response = last_json(output.decode(errors="replace"))
-        if not isinstance(response, dict):
-            return None
-        if response.get("kind") != "Status":
-            return Admission()
-        code, message = response.get("code", 0), response.get("message", "")
-        if _WEBHOOK_DENIED.search(message):  # with any code that the webhook chooses
-            return Admission(denial=message)
-        if code in _LATE:
-            return None
-        is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR or code == HTTPStatus.UNAUTHORIZED
-        return Admission(error=message) if is_error else Admission(denial=message)
+        return admission_of(response) if isinstance(response, dict) else None
+
+
+def admission_of(response: Mapping[str, Any]) -> Admission | None:
+    """Interpret the response to the creation of an object; None if the apiserver was too busy to decide."""
+    if response.get("kind") != "Status":
+        return Admission()
+    code, message = response.get("code", 0), response.get("message", "")
+    if _WEBHOOK_DENIED.search(message):  # with any code that the webhook chooses
+        return Admission(denial=message)
+    if code in _LATE:
+        return None
+    is_error = code >= HTTPStatus.INTERNAL_SERVER_ERROR or code == HTTPStatus.UNAUTHORIZED
+    return Admission(error=message) if is_error or _BACKEND_FAILED.search(message) else Admission(denial=message)
 
 
 NEW_LEASE = DryRunRequest(

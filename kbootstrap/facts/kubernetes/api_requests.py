@@ -6,6 +6,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
+from http import HTTPStatus
 from typing import Any, NamedTuple, Self
 
 from kbootstrap.facts.curl import CURL
@@ -17,6 +18,7 @@ from kbootstrap.facts.kubernetes.api import (
     last_json,
     parse_responses,
     with_credentials,
+    with_parameter,
 )
 from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get
 from kbootstrap.pki.paths import CA_CERTIFICATE
@@ -30,18 +32,12 @@ _END = re.compile(r"^end of (\d+): (\d+)\n", re.MULTILINE)
 _OPTIONS = f"""\
 silent
 noproxy = "*"
-retry = {TRIES - 1}
-retry-delay = 1
 cacert = "{CA_CERTIFICATE}"
 cert = "/dev/fd/3"
 """
 """`next` resets curl's options, so each request repeats them."""
 
-_DRY_RUN = """\
-request = "PATCH"
-header = "Content-Type: application/apply-patch+yaml"
-data-binary = "@{file}"
-"""
+_CONTENT_TYPES = {"POST": "application/json", "PATCH": "application/apply-patch+yaml"}
 
 
 class Resource(NamedTuple):
@@ -78,51 +74,79 @@ class Response:
 
     status: int = 0
     body: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    text: str = field(default="", repr=False)
+    """The last line of a body that is not JSON, such as a log."""
+
+    @property
+    def ok(self) -> bool:
+        return HTTPStatus.OK <= self.status < HTTPStatus.MULTIPLE_CHOICES
+
+    @property
+    def error(self) -> str:
+        """The API's reason for a failure; empty after a success, and without a response."""
+        return "" if self.ok or not self.status else self.body.get("message") or self.text or f"HTTP {self.status}"
 
 
 @dataclass(frozen=True, slots=True)
 class Request(Fact[Response]):
-    """An API request: a GET of the URL-encoded `path`, or a server-side dry-run apply of the JSON in `dry_run`."""
+    """An API request for the URL-encoded `path`. Those of one batch are sent in order.
+
+    Only the smoke test sends requests that change something.
+    """
 
     concurrent = True
 
     path: str
-    dry_run: str = field(default="", repr=False)
-    manager: str = ""
+    method: str = "GET"
+    body: str = field(default="", repr=False)
+    server: str = ""
+    """The URL of one apiserver, instead of that in the host's kubeconfig."""
+    seconds: int = 0
+    """A timeout of its own, before scaling. With it, the request is sent only once."""
+    ends_batch: bool = False
+    """Whether the later requests are pointless if it gets no response."""
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
         """Return a script that sends the requests. Bodies may hold secrets: a shell built-in writes them to tmpfs."""
-        files = [
-            f"printf %s {shlex.quote(entry.dry_run)} >{number}" for number, entry in enumerate(facts) if entry.dry_run
-        ]
+        files = [f"printf %s {shlex.quote(entry.body)} >{number}" for number, entry in enumerate(facts) if entry.body]
         config = "next\n".join(entry._config(number) for number, entry in enumerate(facts))
-        curl = f'printf %s {shlex.quote(config)} | sed "s|SERVER|$server|" | timeout {scaled(BATCH_SECONDS)} {CURL}'
+        timeouts = sorted({entry.seconds for entry in facts} - {0})
+        edits = ";".join(("s|SERVER|$server|", *(f"s|SECONDS_{one}_|{scaled(one)}|" for one in timeouts)))
+        curl = f'printf %s {shlex.quote(config)} | sed "{edits}" | timeout {scaled(BATCH_SECONDS)} {CURL}'
+        early = " --fail-early" * all(entry.ends_batch for entry in facts)
         setup = (
             'bodies=$(mktemp -d /dev/shm/kbootstrap.XXXXXXXX) && cd "$bodies" || exit 1',
             """trap 'rm -rf "$bodies"' EXIT; trap 'exit 1' HUP INT TERM PIPE""",
         )
-        return "\n".join((*setup, *files, with_credentials(f"{curl} --config -")))
+        return "\n".join((*setup, *files, with_credentials(f"{curl}{early} --config -")))
 
     def _config(self, number: int) -> str:
-        query = f"&dryRun=All&force=true&fieldManager={self.manager}" if self.dry_run else ""
-        return (
-            f'url = "SERVER{self.path}?pretty=0{query}"\n'
-            f'write-out = "\\nend of {number}: %{{http_code}}\\n"\n'
-            f"{_OPTIONS}{_DRY_RUN.format(file=number) if self.dry_run else ''}"
-        )
+        lines = [
+            f'url = "{self.server or "SERVER"}{with_parameter(self.path, "pretty=0")}"',
+            f'request = "{self.method}"',
+            f'write-out = "\\nend of {number}: %{{http_code}}\\n"',
+            f"max-time = SECONDS_{self.seconds}_" if self.seconds else f"retry = {TRIES - 1}\nretry-delay = 1",
+        ]
+        if self.body:
+            lines += (f'header = "Content-Type: {_CONTENT_TYPES[self.method]}"', f'data-binary = "@{number}"')
+        return "\n".join((*lines, _OPTIONS))
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Response]:
         responses = dict.fromkeys(facts, Response())
         parts = _END.split(output.decode(errors="replace"))
         for text, number, status in zip(parts[::3], parts[1::3], parts[2::3], strict=False):
-            body = last_json(text.rstrip("\n").rpartition("\n")[2] + "\n")  # earlier lines are from failed attempts
-            if isinstance(body, dict):
-                responses[facts[int(number)]] = Response(int(status), body)
+            fact, line = facts[int(number)], text.rstrip("\n").rpartition("\n")[2]  # others are of failed attempts
+            if isinstance(body := last_json(f"{line}\n"), dict):
+                responses[fact] = Response(int(status), body)
+            elif fact.seconds and not line.startswith("{"):  # which would be JSON that is cut off
+                responses[fact] = Response(int(status), text=line)
         return responses
 
 
 def dry_run(path: str, item: Mapping[str, Any], manager: str) -> Request:
-    """Build a dry-run request that returns the object as it would be after applying `item`."""
-    return Request(path, json.dumps(item, ensure_ascii=False), manager)
+    """Build a dry-run request that returns the object as it would be after a server-side apply of `item`."""
+    return Request(
+        f"{path}?dryRun=All&force=true&fieldManager={manager}", "PATCH", json.dumps(item, ensure_ascii=False)
+    )

@@ -15,6 +15,16 @@ from kbootstrap.grouping import grouped
 
 ALL_PODS = "/api/v1/pods"
 
+SMOKE_TEST = "kbootstrap.io/smoke-test"
+"""The label of the smoke test's objects. Its value is the command that has created them."""
+
+RESTRICTED_POD = {
+    "automountServiceAccountToken": False,
+    "securityContext": {"runAsNonRoot": True, "runAsUser": 65535, "seccompProfile": {"type": "RuntimeDefault"}},
+}
+RESTRICTED_CONTAINER = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+"""A pod's fields and its containers' security context, which meet the Pod Security Standard `restricted`."""
+
 LIST_SECONDS = 45
 """Timeout for all queries together, before scaling. Shorter than the timeout for a batch of facts."""
 
@@ -78,7 +88,10 @@ class PodState:
 
 @dataclass(frozen=True, slots=True)
 class PodStates(CommandFact[tuple[PodState, ...] | None]):
-    """The pods that any of the `queries` lists; None unless the API answered all. Read on a control-plane host."""
+    """The pods that any of the `queries` lists; None unless the API answered all. Read on a control-plane host.
+
+    Those of the smoke test are left out: they must not block a drain, or count as failures.
+    """
 
     concurrent = True
 
@@ -94,7 +107,8 @@ class PodStates(CommandFact[tuple[PodState, ...] | None]):
     def value(self, output: bytes) -> tuple[PodState, ...] | None:
         try:
             with gzip.open(io.BytesIO(base64.b64decode(output))) as lines:
-                lists = [[*map(_parse_pod, items(response))] for line in lines for response in parse_responses(line)]
+                responses = (response for line in lines for response in parse_responses(line))
+                lists = [[_parse_pod(pod) for pod in items(one) if not is_smoke_test(pod)] for one in responses]
         except (ValueError, OSError, EOFError, zlib.error):
             return None
         if len(lists) != len(self.queries):
@@ -119,6 +133,11 @@ class LastLogLine(CommandFact[str]):
 
     def value(self, output: bytes) -> str:
         return "" if output.startswith(b'{"kind":"Status"') else output.decode(errors="replace").strip()
+
+
+def is_smoke_test(item: Mapping[str, Any]) -> bool:
+    """Whether an object belongs to a smoke test."""
+    return SMOKE_TEST in item["metadata"].get("labels", {})
 
 
 def _parse_pod(item: Mapping[str, Any]) -> PodState:

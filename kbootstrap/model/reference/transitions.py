@@ -41,10 +41,11 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 hooks.after_host hooks.after_host.run hooks.after_host.where hooks.after_host.timeout_seconds
             """,
             "takes effect without a restart": """
-                host host.manage_hosts_file host.journal_max_use host.sysctls host.swap host.selinux etcd.defrag
+                host host.manage_hosts_file host.journal_max_use host.swap host.selinux etcd.defrag
                 host.firewall host.firewall_clients network.cni_ports certificates.auto_renew
                 etcd.defrag.schedule etcd.defrag.min_unused_percent etcd.defrag.min_unused_bytes
             """,
+            "set on serving hosts in the batches of `upgrades.batch`; no daemon restarts": "host.sysctls",
             "new ones are installed; removed ones stay on the hosts": "host.packages",
             "new ones are loaded or started; removed ones stay until the next boot": "host.modules host.services",
             "written or removed on all hosts at once; no daemon restarts": """

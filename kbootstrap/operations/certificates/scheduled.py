@@ -214,7 +214,7 @@ def _stage(run: Run, plan: Plan) -> Stage:
 
     def guards(run: Run, task: Task) -> Sequence[AbstractContextManager[None]]:
         ctx = GuardContext(cluster, cluster.host(task.host), connections, run.owner.run, run.emit)
-        return [GUARDS[name](ctx) for name in plan.phase(task.phase).guards]
+        return [GUARDS[name](ctx) for name in plan.phase(task.phase).guards if name in GUARDS]
 
     def drop_renewed(name: str, host: Connection) -> None:
         if written := {path for task in plan.tasks_on(name) for change in task.changes for path in change.paths}:

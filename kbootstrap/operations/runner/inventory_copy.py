@@ -21,7 +21,17 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.component import VERSION_PLAYBOOKS
 from kbootstrap.records.admission import RESTORES
-from kbootstrap.records.generations import HISTORY, Generation, Summary, current_history, extended, summarize
+from kbootstrap.records.generations import (
+    HISTORY,
+    Generation,
+    History,
+    Summary,
+    changed_keys,
+    current_history,
+    extended,
+    revised,
+    summarize,
+)
 from kbootstrap.records.inventory_history import Comparison, compare, history_facts
 from kbootstrap.records.record import holds_record
 from kbootstrap.records.request import Kind
@@ -47,21 +57,51 @@ def storing_inventory(
     """Store the inventory on the hosts around a run, which is the `with` block, if its playbook configures backups.
 
     It is stored first, so that a run that dies can be resumed from another machine. An upgrade replaces it last: the
-    backup that precedes an upgrade must name the version that it is from.
+    backup that precedes an upgrade must name the version that it is from. The history says which keys
+    `up` has yet to apply to all hosts.
     """
     if "backup" not in playbook.components:
         yield
         return
-    is_upgrade = playbook.name in VERSION_PLAYBOOKS
-    if is_upgrade:
+    if playbook.name in VERSION_PLAYBOOKS:
         _store(run, cluster, connections, _write(INVENTORY, cluster.inventory, overwrite=False))
         yield
-    _store(run, cluster, connections, _next_generation(run, cluster))
-    if not is_upgrade:
+        script, history = _next_generation(run, cluster)
+        _store(run, cluster, connections, script + _write_history(run, history))
+        return
+    script, history = _next_generation(run, cluster)
+    pending = tuple(changed_keys(run.records, cluster)) if run.request.kind == Kind.UP else history.pending
+    history = revised(history, pending=pending, has_failed=history.has_failed and bool(pending))
+    _store(run, cluster, connections, script + _write_history(run, history))
+    yield
+    if pending and run.request.kind == Kind.UP and not run.request.hosts:
+        _store_history(run, revised(history, pending=(), has_failed=False))
+
+
+@contextmanager
+def naming_changed_keys(run: Run) -> Iterator[None]:
+    """If an `up` fails in the block, name the keys that it has changed: in the error, and in the hosts' history."""
+    try:
         yield
+    except KbootstrapError as error:
+        keys = tuple(changed_keys(run.records, run.cluster))
+        if keys and run.request.kind == Kind.UP and not error.nothing_changed:
+            error.details = {"changed_keys": keys, **error.details}
+            if history := current_history(with_current_history(run).records):
+                _store_history(run, revised(history, pending=keys, has_failed=True))
+        raise
 
 
-def _next_generation(run: Run, cluster: Cluster) -> str:
+def _store_history(run: Run, history: History) -> None:
+    _store(run, run.cluster, run.connections_to(filter(holds_record, run.cluster.hosts)), _write_history(run, history))
+
+
+def _write_history(run: Run, history: History) -> str:
+    has_history = any(HISTORY in facts for facts in run.records.values())
+    return _write(HISTORY.path, history.model_dump_json() + "\n") if has_history else ""
+
+
+def _next_generation(run: Run, cluster: Cluster) -> tuple[str, History]:
     """Return shell code that stores the copy, and the history in the run's records with the inventory added.
 
     Hosts that the inventory lacks stay in the history, and the copy that lists them stays too.
@@ -83,10 +123,8 @@ def _next_generation(run: Run, cluster: Cluster) -> str:
     earlier = history.current.unrestored if history else ()
     unrestored = tuple(name for name in lacking if request.kind in RESTORES or name in earlier)
     applied = Summary(hosts={**summary.hosts, **lacking}, settings=summary.settings, unrestored=unrestored)
-    content = extended(history, applied, change, leaving).model_dump_json() + "\n"
-    has_history = any(HISTORY in facts for facts in run.records.values())
     script += _write(INVENTORY, cluster.inventory, overwrite=not lacking)
-    return script + (_write(HISTORY.path, content) if has_history else "")
+    return script, extended(history, applied, change, leaving)
 
 
 def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:

@@ -28,6 +28,8 @@ PROGRESS_SECONDS = 5
 WRITE_SECONDS = 20
 ONE_WAY = "last-step"
 """The key that a stage sets in the run's memory when the operation can no longer be rolled back."""
+NOTHING_LEFT = "nothing-left"
+"""The key that a stage sets when it fails, and has put back all that the operation has changed."""
 
 
 class Progress:
@@ -79,7 +81,8 @@ class Recorder:
                 with self._storing_progress():
                     yield replace(run, memory=_Memory(self._memory, self._store_progress))
             except BaseException as error:
-                self._entry = entry.model_copy(update={"error": _reason(error)})
+                is_left = NOTHING_LEFT not in self._memory
+                self._entry = entry.model_copy(update={"error": _reason(error)}) if is_left else None
                 self._store(self._holders)
                 if isinstance(error, KeyboardInterrupt):
                     run.emit(Note(Advice("{} continues the operation, from any machine", "resume")))

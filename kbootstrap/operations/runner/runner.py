@@ -35,6 +35,7 @@ from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
+from kbootstrap.guards.catalogue import SMOKE_TEST, UNDO
 from kbootstrap.guards.drain_checks import list_evictions
 from kbootstrap.health.ready import require_working
 from kbootstrap.health.rules.diagnosis import diagnose
@@ -78,6 +79,8 @@ class Operator:
     accept_losses: Confirm = decline
     allowed: AllowedLosses = NO_LOSSES
     """The data that drains may delete permanently."""
+    smoke_test: bool = True
+    """Whether changes are tested, and put back if they fail."""
 
 
 def run_operation(cluster: Cluster, operation: Operation[S], operator: Operator) -> Outcome[S]:
@@ -133,6 +136,7 @@ def _connect(
         operator.mode,
         unreachable=failures,
         allowed=operator.allowed,
+        skipped_guards=frozenset(() if operator.smoke_test else (SMOKE_TEST, UNDO)),
         locks=session.enter_context(ExitStack()),
         resources=session.enter_context(ExitStack()),
     )

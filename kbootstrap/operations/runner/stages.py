@@ -26,6 +26,7 @@ from kbootstrap.operations.runner.proposal import Stage
 from kbootstrap.operations.runner.recorder import claim_hosts
 from kbootstrap.operations.runner.renewal import registering_certificates
 from kbootstrap.operations.runner.run import Run
+from kbootstrap.operations.runner.trials import trying, with_trials
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.access.store import sync_records
 from kbootstrap.records.admission import RESTORES
@@ -36,7 +37,7 @@ from kbootstrap.transport.connection import Connection
 
 def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
     """Return the stage that applies a playbook's plan for `cluster`, with its guards and checks."""
-    plan, command = plan_ctx.plan, run.request.kind.command
+    plan, command = with_trials(run, cluster, plan_ctx.plan), run.request.kind.command
     reached = {**run.connections, **{name: peer for name, peer in run.peers.items() if plan.tasks_on(name)}}
     connections = {host.name: reached[host.name] for host in cluster.hosts if host.name in reached}
 
@@ -102,20 +103,32 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
     def checks(task: Task) -> Sequence[Check]:
         planned = plan_ctx.contexts[task.host].cluster if task.host in plan_ctx.contexts else cluster
         scope = CheckContext(planned, cluster.host(task.host), hosts)
-        return applicable_checks(scope, (*plan_ctx.plan.phase(task.phase).checks, *gates(plan_ctx.plan, task)))
+        named = applicable_checks(scope, (*plan_ctx.plan.phase(task.phase).checks, *gates(plan_ctx.plan, task)))
+        return rollout.watched(task, named) if rollout else named
+
+    def wait_for_checks(task: Task) -> None:
+        for check in checks(task):
+            wait_for_check(check, task.host, connections, cluster.settings.timeouts.scale)
 
     def guards(task: Task) -> Sequence[AbstractContextManager[None]]:
         ctx = GuardContext(
             cluster, cluster.host(task.host), connections, run.owner.run, run.emit, run.allowed, run.memory
         )
-        held = [GUARDS[name](ctx) for name in plan_ctx.plan.phase(task.phase).guards if name not in run.skipped_guards]
-        return [turn(ctx, command, run.stop), *held] if has_turns and is_turn(plan_ctx.plan, task) else held
+        names = plan_ctx.plan.phase(task.phase).guards if task.disrupts else ()
+        makers = {name: partial(GUARDS[name], ctx) for name in names if name in GUARDS.keys() - run.skipped_guards}
+        if rollout:
+            held = rollout.guards(task, makers, partial(wait_for_checks, task))
+        else:
+            held = [make() for make in makers.values()]
+        is_own_turn = has_turns and task.disrupts and is_turn(plan_ctx.plan, task)
+        return [turn(ctx, command, run.stop), *held] if is_own_turn else held
 
     with (
         serve_to_cluster(cluster, connections, _copies(plan_ctx), run.emit) as deliver,
         storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
         updating_baseline(connections, plan_ctx),
         registering_certificates(cluster, connections, plan_ctx, run.emit),
+        trying(run, cluster, connections, plan_ctx) as (emit, rollout),
     ):
         Runner(
             plan=plan_ctx.plan,
@@ -123,7 +136,7 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
             deliver=deliver,
             checks=checks,
             guards=guards,
-            emit=run.emit,
+            emit=emit,
             scale=cluster.settings.timeouts.scale,
             stop=run.stop,
             delivery_seconds=deliver.extra_seconds,

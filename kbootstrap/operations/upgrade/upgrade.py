@@ -144,9 +144,8 @@ class Upgrade:
         summary = UpgradeSummary(_rollout(run, facts, path, plan_ctx.plan))
         _require_skew(run, summary.rollout)
 
-        run = replace(
-            run, request=request_for(run, path), skipped_guards=frozenset() if options.drain else DRAIN_GUARDS
-        )
+        skipped = run.skipped_guards if options.drain else run.skipped_guards | DRAIN_GUARDS
+        run = replace(run, request=request_for(run, path), skipped_guards=skipped)
         run, stage = rollout_stage(
             run, target, plan_ctx, [other for other in run.unfinished if not reverts(path, other)]
         )

@@ -14,6 +14,7 @@ from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.facts.network.dns import api_service_name
+from kbootstrap.facts.system.containers import find_container
 from kbootstrap.kube.client import Client
 from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
@@ -24,7 +25,7 @@ from kbootstrap.probes.cluster.applications import responding_probes
 from kbootstrap.probes.cluster.routes import LOOPBACK, Routes
 from kbootstrap.probes.process import probing
 from kbootstrap.probes.recording import Recording
-from kbootstrap.probes.relay import find_container, relay_command
+from kbootstrap.probes.relay import relay_command
 from kbootstrap.probes.replicas import is_ready
 from kbootstrap.probes.spec import REQUEST_TIMEOUT, Probe, Spec, Target
 from kbootstrap.probes.throttle import IDLE_RATE, pod_limit

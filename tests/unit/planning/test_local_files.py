@@ -48,7 +48,7 @@ class Site:
         monkeypatch.setattr(planner, "in_recorded_order", lambda cluster, _: cluster)
         monkeypatch.setattr(planner, "host_steps", lambda book, steps: {one.phase: steps(one) for one in book.phases})
         monkeypatch.setattr(planner, "on_all_streamed", lambda steps, _: {name: Facts() for name, _ in steps})
-        for name in ("make_plan", "leaders_last", "require_space"):
+        for name in ("make_plan", "with_deferrals", "leaders_last", "require_space"):
             monkeypatch.setattr(planner, name, lambda *_: None)
         monkeypatch.setattr(local_files, "read_facts", self._read)
 

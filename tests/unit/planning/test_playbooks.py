@@ -9,7 +9,7 @@ from kbootstrap.checks.catalogue import CHECKS
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.engine.selectors import SELECTORS
 from kbootstrap.errors import InvalidInput, Problem
-from kbootstrap.guards.catalogue import GUARDS
+from kbootstrap.guards.catalogue import GUARD_NAMES
 from kbootstrap.hosts.leaders import LEADERS
 from kbootstrap.model.sections.settings import Upgrades
 from kbootstrap.planning.order import with_batch_settings
@@ -36,7 +36,7 @@ def test_built_in_playbooks_are_found() -> None:
 def test_every_name_is_documented() -> None:
     text = (directory("playbooks").parent / "docs/reference/playbooks.md").read_text()
     rows = {name for line in text.splitlines() if line.startswith("| ") for name in re.findall("`([^`]+)`", line)}
-    assert {*GUARDS, *CHECKS, *LEADERS, *SELECTORS, *Phase.model_fields} <= rows
+    assert {*GUARD_NAMES, *CHECKS, *LEADERS, *SELECTORS, *Phase.model_fields} <= rows
 
 
 def test_documented_examples_are_valid_playbooks(tmp_path: Path) -> None:
@@ -60,8 +60,8 @@ def problems(text: str, tmp_path: Path) -> list[Problem]:
 @pytest.mark.parametrize(
     ("text", "expected", "known"),
     [
-        ("guards: [drained, drain]", "guards: there is no guard 'drain'", GUARDS),
-        ("around: [drained, drain]", "around: there is no guard 'drain'", GUARDS),
+        ("guards: [drained, drain]", "guards: there is no guard 'drain'", GUARD_NAMES),
+        ("around: [drained, drain]", "around: there is no guard 'drain'", GUARD_NAMES),
         ("gates: [node-redy]", "there is no check 'node-redy'", CHECKS),
         ("checks: [node-redy]", "there is no check 'node-redy'", CHECKS),
         ("last: leader", "there is no order 'leader'", LEADERS),
@@ -91,7 +91,8 @@ def test_guards_and_gates_are_only_in_rolling_phases() -> None:
     """Only a rolling phase runs host by host. In other phases, guards and gates would protect nothing."""
     for name in NAMES:
         for phase in builtin_playbook(name).phases:
-            if phase.guards or phase.gates or phase.last:
+            has_dns_trial = "coredns" in phase.components and phase.guards == ("smoke-test",)
+            if (phase.guards and not has_dns_trial) or phase.gates or phase.last:
                 assert phase.rolling, (name, phase.phase)
 
 

@@ -154,6 +154,7 @@ class Apiserver:
             if is_namespaced:
                 metadata["namespace"] = self.get("namespaces", "", namespace)["metadata"]["name"]
             old = {"kind": kind, "apiVersion": version, "metadata": metadata}
+            old |= {"spec": {"clusterIPs": ["10.96.0.1"]}} if resource == "services" else {}
         kept = ("kind", "apiVersion", "metadata", "status") if replace else old
         item = merged({part: old[part] for part in kept if part in old}, patch)
         text = self.prefixes[0] * (resource == "secrets") + compact(item)
@@ -180,6 +181,9 @@ class Apiserver:
         path, query = urlsplit(url)[2:4]
         if path.startswith(("/readyz", "/livez", "/healthz", "/metrics")):
             return 200, "ok"
+        if path.endswith(("/proxy/healthz", "/log")):
+            is_reached = self.process.flags.get("kubelet-preferred-address-types") != "ExternalIP"
+            return (200, "ok") if is_reached else (500, "no preferred addresses found")
         try:
             response = self._respond(method, path, dict(parse_qsl(query)), json.loads(body or "{}"))
         except ApiError as error:
@@ -198,10 +202,15 @@ class Apiserver:
         if path.endswith("/subjectaccessreviews"):
             user, bindings = body["spec"]["user"], self.list("clusterrolebindings")
             names = [one["metadata"]["name"] for one in bindings if user in str(one.get("subjects"))]
-            return {"status": {"reason": "".join(f'RBAC: allowed by ClusterRoleBinding "{name}"' for name in names)}}
+            reason = "".join(f'RBAC: allowed by ClusterRoleBinding "{name}"' for name in names)
+            return {"status": {"allowed": True, "reason": reason}}
+        if path.endswith(("/token", "/tokenreviews")):
+            return {"status": {"token": "simulated", "authenticated": True}}
         namespace, resource, name = map(unquote, _PATH.match(path).groups(""))
-        if method == "GET" and not name:
+        if method in ("GET", "DELETE") and not name:
             items = self.list(resource, namespace, query.get("labelSelector", ""), query.get("fieldSelector", ""))
+            for item in items if method == "DELETE" else ():
+                self.delete(item)
             version, kind, _ = RESOURCES[resource]
             return {"kind": f"{kind}List", "apiVersion": version, "metadata": {}, "items": items}
         if method == "POST" and self.find(resource, namespace, name := body["metadata"].get("name", "generated")):

@@ -9,7 +9,7 @@ import yaml
 
 from tests.support.simulated.shell.filters import digest
 from tests.support.simulated.shell.interpreter import Blocked, Shell
-from tests.support.simulated.world import network, systemd
+from tests.support.simulated.world import network, smoke, systemd
 from tests.support.simulated.world.apiserver import compact, is_ready, timestamp
 from tests.support.simulated.world.host import BOOT_ID
 from tests.support.simulated.world.trust import kubeconfig
@@ -36,7 +36,8 @@ def settle(world):
             _manage_nodes(api, manager, kubelets)
         for client in _clients(api, "flanneld", "kubeconfig-file"):
             _lease_subnet(api, *client)
-        for deployment in api.list("deployments") if manager else ():
+        smoke.settle(api, kubelets, manager, scheduler)
+        for deployment in api.list("deployments") if smoke.runs_controllers(manager) else ():
             _deploy(api, deployment, kubelets, can_schedule=bool(scheduler))
         for daemon_set in api.list("daemonsets", labels="k8s-app=kube-dns") if manager else ():
             _count_daemons(api, daemon_set["metadata"], len(kubelets))
@@ -82,6 +83,7 @@ def _create_defaults(api):
             api.patch("namespaces", "", name, {})
         api.patch("configmaps", "kube-system", "extension-apiserver-authentication", {"data": {}})
         cidrs = api.process.flags["service-cluster-ip-range"].split(",")
+        api.patch("services", "default", "kubernetes", {"spec": {}})
         api.patch("servicecidrs", "", "kubernetes", {"spec": {"cidrs": cidrs}})
 
 
@@ -99,6 +101,9 @@ def _report_node(api, host, kubelet):
         info |= {"containerRuntimeVersion": f"containerd://{runtime and runtime.version}", "operatingSystem": "linux"}
         status = {"nodeInfo": info, "addresses": [{"type": "InternalIP", "address": host.address}]}
         status |= _conditions(bool(runtime and host.disk.glob("/etc/cni/net.d/*.conflist")))
+        status["conditions"][0]["lastHeartbeatTime"] = timestamp(kubelet.started)
+        status["conditions"] += [{"type": "DiskPressure", "status": "True"}] * smoke.has_pressure(host)
+        status["allocatable"] = {"pods": str(smoke.max_pods(host))}
         api.patch("nodes", "", name, {"spec": {}, "status": status})
     return name
 
@@ -188,6 +193,7 @@ def _deploy(api, deployment, kubelets, can_schedule):
             placed[pod["metadata"]["name"]] = pod["spec"].get("nodeName")
         else:
             api.delete(pod)
+    can_schedule &= "schedulingGates" not in template["spec"]
     metadata = {
         "labels": {**template["metadata"]["labels"], "pod-template-hash": revision, "deployment": name},
         "ownerReferences": [
@@ -196,7 +202,7 @@ def _deploy(api, deployment, kubelets, can_schedule):
     }
     ready = 0
     for pod, former in placed.items():
-        node = placed[pod] = former or min(usable, key=[*placed.values()].count, default=None)
+        node = placed[pod] = former or min(usable * can_schedule, key=[*placed.values()].count, default=None)
         ready += (works := bool(node) and (namespace == "kube-system" or not kubelets[node].breaks_pods))
         status = {"phase": "Running" if node else "Pending", **_conditions(works)}
         if can_schedule:

@@ -53,6 +53,10 @@ def etcdctl(shell, *arguments):
         case ["put", key, *value]:
             server.put(key, value[0] if value else shell.read())
             return json.dumps({"header": _header(server)})
+        case ["txn"]:
+            if len(shell.read()) > int(server.process.flags.get("max-request-bytes", 1572864)):
+                raise OSError("Error: etcdserver: request is too large")
+            return "FAILURE\n"
         case ["alarm" | "compaction" | "defrag", *_]:
             return "{}\n" if found.get("w") == "json" else ""
     raise Unsupported(f"etcdctl {words}")

@@ -12,7 +12,7 @@ from kbootstrap.facts.system.sysctls import SYSCTL_FILE, proc_path
 from tests.support.simulated.shell.files import archive
 from tests.support.simulated.shell.interpreter import Shell
 from tests.support.simulated.shell.programs import joined
-from tests.support.simulated.world import network, systemd
+from tests.support.simulated.world import network, smoke, systemd
 from tests.support.simulated.world.apiserver import is_ready, providers
 from tests.support.simulated.world.trust import kubeconfig
 
@@ -67,7 +67,9 @@ def _dns(host, fact):
 
 
 def _sysctl(host, fact):
-    """The kernel has the values of kbootstrap's file."""
+    """The kernel has the values of kbootstrap's file, except for forwarding, which pods change."""
+    if proc_path(fact.key) == smoke.FORWARDING and host.running("kubelet"):
+        return f"{smoke.FORWARDING}:{host.disk.text(smoke.FORWARDING)}"
     values = dict(re.findall(r"^-?(\S+?) ?= ?(.*)", host.disk.text(str(SYSCTL_FILE)), re.MULTILINE))
     return f"{proc_path(fact.key)}:{values.get(fact.key, 0)}\n"
 
@@ -107,6 +109,7 @@ _MODELS = {
     "PeerPorts": lambda host, fact: joined(
         f"{peer} {network.port_state(host, str(peer.address), peer.port)}" for peer in fact.peers
     ),
+    "PodProbes": smoke.probes,
     "SourcesReachable": lambda *_: "yes",
     "SyncLatency": lambda *_: "copied, 0.001 s\n",
     "SysctlValue": _sysctl,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import NamedTuple
 
-from kbootstrap.facts.system.sysctls import proc_path
+from kbootstrap.facts.system.sysctls import SYSCTL_FILE, proc_path
 from tests.support.simulated.shell.disk import Disk, Entry
 from tests.support.simulated.shell.interpreter import Blocked, Shell
 from tests.support.simulated.shell.programs import PROGRAMS
@@ -85,6 +85,8 @@ class Host:
     free_bytes: int = 80 * 2**30
     breaks_pods: bool = False
     """Whether no application's pod becomes ready here."""
+    breaks_sandboxes: bool = False
+    """Whether no pod of the smoke test starts here."""
     updates: tuple = ()
     """The packages that have a newer version. One named `breaks-pods` sets `breaks_pods`."""
 
@@ -111,6 +113,9 @@ class Host:
         own = {BOOT_ID: f"{self.world.new_id():032x}\n", "/proc/stat": f"btime {int(self.now)}\n"}
         for path, text in (_KERNEL_FILES | own).items():
             self.disk.put(path, text)
+        for key, value in re.findall(r"^-(\S+) = (.*)", self.disk.text(str(SYSCTL_FILE)), re.MULTILINE):
+            if proc_path(key) in _KERNEL_FILES:
+                self.disk.put(proc_path(key), f"{value}\n")
         self.disk.make_directories("/run/systemd/system")
         for link in self.disk.glob("/etc/systemd/system/*.wants/*"):
             Shell(self).call("systemctl", "start", "--no-block", posixpath.basename(link))

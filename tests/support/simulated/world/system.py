@@ -5,6 +5,7 @@ import posixpath
 import shlex
 
 from kbootstrap.components.host.packages import ALL
+from kbootstrap.facts.system.sysctls import proc_path
 from tests.support.simulated.shell.programs import PROGRAMS, joined, lines, options, program
 from tests.support.simulated.world import network
 from tests.support.simulated.world.host import INSTALLED
@@ -12,7 +13,7 @@ from tests.support.simulated.world.host import INSTALLED
 ARTIFACTS = {}
 """The contents that the control machine serves, by digest."""
 
-_WITHOUT_EFFECT = """journalctl logger udevadm swapoff swapon nginx keepalived ss dpkg apt-cache systemd-analyze sysctl
+_WITHOUT_EFFECT = """journalctl logger udevadm swapoff swapon nginx keepalived ss dpkg apt-cache systemd-analyze
 iptables-save ip6tables-save conntrack ethtool modinfo bridge umount"""
 _FINDING_NOTHING = "mountpoint findmnt iptables ip6tables pgrep systemd-detect-virt"
 
@@ -34,6 +35,13 @@ INSTALLED["crictl"] = lambda shell, *_: bool(shell.host.running("containerd"))
 @program()
 def uname(shell, flags):
     return " ".join({"n": shell.host.name, "r": "6.12.0", "m": "x86_64"}[flag] for flag in flags[1:]) + "\n"
+
+
+@program()
+def sysctl(shell, *arguments):
+    key, is_write, value = arguments[-1].partition("=")
+    if is_write:
+        shell.write(proc_path(key), f"{value}\n")
 
 
 @program()

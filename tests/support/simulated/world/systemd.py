@@ -2,7 +2,9 @@
 
 import re
 from contextlib import suppress
+from datetime import UTC, datetime
 from fnmatch import filter as matching
+from itertools import islice
 
 from tests.support.simulated.shell.interpreter import Blocked, Shell
 from tests.support.simulated.shell.programs import for_each, joined, options, program
@@ -93,6 +95,11 @@ def _property(host, unit, name):
             return _file(host, unit) and ("enabled" if f"{_WANTS}/{unit}" in host.disk else "disabled")
         case "NeedDaemonReload":
             return "no"
+        case "NRestarts":
+            return 9 * (state == 2)
+        case "ExecMainStartTimestamp":
+            starts = (process.started for process in host.processes.values() if process.unit == unit)
+            return "".join(f"{datetime.fromtimestamp(start, UTC):%a %F %T} UTC" for start in islice(starts, 1))
         case "MainPID":
             return next((pid for pid, process in host.processes.items() if process.unit == unit), 0)
         case "ExecStart":

@@ -1,0 +1,57 @@
+"""Whether systemd units have stayed up since they were last started."""
+
+import shlex
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.units import parse_properties
+
+_PROPERTIES = "ActiveState,SubState,UnitFileState,NRestarts,ExecMainStartTimestamp"
+
+
+@dataclass(frozen=True, slots=True)
+class UnitRun:
+    """A unit's current run. Times are the host's, to the second."""
+
+    active: str
+    is_waiting: bool
+    """Whether it has exited, and systemd is about to restart it."""
+    is_enabled: bool
+    restarts: int
+    """How often systemd has restarted it since the last `systemctl restart`."""
+    started: datetime | None
+    age: float
+    """The seconds since it started."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnitRuns(CommandFact[Mapping[str, UnitRun]]):
+    """The current run of each of `units`."""
+
+    units: tuple[str, ...]
+
+    @property
+    def command(self) -> str:
+        return f"date +%s; TZ=UTC systemctl show --property={_PROPERTIES} {shlex.join(self.units)}"
+
+    def value(self, output: bytes) -> Mapping[str, UnitRun]:
+        seconds, _, shown = output.decode(errors="replace").partition("\n")
+        now = datetime.fromtimestamp(int(seconds or 0), UTC)
+        return {unit: _parse(one, now) for unit, one in zip(self.units, parse_properties(shown), strict=False) if one}
+
+
+def _parse(shown: Mapping[str, str], now: datetime) -> UnitRun:
+    started = None
+    with suppress(ValueError):  # only a service that has run has it, as in "Mon 2027-01-04 09:25:45 UTC"
+        started = datetime.fromisoformat("T".join(shown.get("ExecMainStartTimestamp", "").split()[1:3]) + "Z")
+    return UnitRun(
+        active=shown.get("ActiveState", ""),
+        is_waiting=shown.get("SubState", "").startswith("auto-restart"),
+        is_enabled=shown.get("UnitFileState", "") not in ("", "disabled", "masked"),
+        restarts=int(shown.get("NRestarts") or 0),
+        started=started,
+        age=(now - started).total_seconds() if started else 0,
+    )

@@ -1,0 +1,56 @@
+"""The smoke test of a whole run: the controllers and a few nodes, before its first change and after its last."""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+
+from kbootstrap.engine.plan import Plan
+from kbootstrap.facts.kubernetes.node_reports import NodeReports
+from kbootstrap.grouping import grouped
+from kbootstrap.rollouts.baselines import SmokeBaseline
+from kbootstrap.rollouts.terms import Terms
+from kbootstrap.smoke.controllers import check_controllers
+from kbootstrap.smoke.nodes import check_nodes, harmless_policies
+from kbootstrap.smoke.results import Item, Patience, Result, working_items
+from kbootstrap.transport.parallel import on_all
+
+SAMPLE = 3
+"""The number of nodes that are tested."""
+SLACK = 2
+"""A factor for the time that items may fail at the end. The last changes may have restarted any pod."""
+
+
+def baseline_of_cluster(terms: Terms, plan: Plan, *, is_new: bool, has_api: bool) -> SmokeBaseline:
+    """Return what works before a run. That must also work on the nodes that it adds, and all on a new cluster."""
+    reports = terms.tester.read(NodeReports()) if has_api and not is_new else None
+    if reports is None:
+        return SmokeBaseline(items=frozenset(Item if is_new else ()), nodes=_sample(terms, plan, terms.targets))
+    healthy = {name for name, node in reports.nodes.items() if node.is_healthy}
+    nodes = _sample(terms, plan, healthy & {*terms.targets}) or _sample(terms, plan, healthy)[:1]
+    items = working_items(_test(terms, nodes, Patience(terms.scale)))
+    added = _sample(terms, plan, {*terms.targets} - reports.nodes.keys())
+    return SmokeBaseline(items=items, policies=harmless_policies(terms.tester, items), nodes=(*nodes, *added))
+
+
+def require_cluster_works(terms: Terms, baseline: SmokeBaseline) -> None:
+    """Raise SmokeTestFailed unless all that worked before the run still does."""
+    nodes = [name for name in baseline.nodes if name in terms.tester.connections]
+    patience = Patience(terms.scale * SLACK, () if terms.only_warns else baseline.items)
+    terms.judge(_test(terms, nodes, patience, baseline.policies), baseline.items, None, "at the end of the run, ")
+
+
+def _sample(terms: Terms, plan: Plan, names: Collection[str]) -> tuple[str, ...]:
+    """Choose among the connected nodes with these names: each role and set of settings in turn, changed ones first."""
+    nodes = [
+        host for host in terms.tester.cluster.nodes if host.name in names and host.name in terms.tester.connections
+    ]
+    nodes.sort(key=lambda host: not any(task.changes for task in plan.tasks_on(host.name)))
+    kinds = grouped(nodes, lambda host: (host.is_control_plane, host.origins)).values()
+    turns = sorted((turn, host.is_control_plane, host.name) for kind in kinds for turn, host in enumerate(kind))
+    return tuple(name for *_, name in turns[:SAMPLE])
+
+
+def _test(terms: Terms, nodes: Sequence[str], patience: Patience, harmless: Collection[str] = ()) -> list[Result]:
+    parts: Mapping[str, Callable[[], list[Result]]] = {
+        "controllers": lambda: check_controllers(terms.tester, patience),
+        "nodes": lambda: check_nodes(terms.tester, nodes, patience, harmless) if nodes else [],
+    }
+    return [result for results in on_all(parts, lambda _name, part: part()).values() for result in results]

@@ -1,0 +1,142 @@
+"""The smoke test of one host's change: what is run before it, and what must still hold after it."""
+
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+
+from kbootstrap.components.control_plane import kube_apiserver
+from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.system.sysctls import SysctlValue
+from kbootstrap.grouping import named
+from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.model.cluster import Host
+from kbootstrap.rollouts.baselines import SmokeBaseline
+from kbootstrap.rollouts.handover import leading
+from kbootstrap.rollouts.subjects import Subject
+from kbootstrap.rollouts.terms import SmokeTestFailed, Terms
+from kbootstrap.smoke import apiserver, controllers
+from kbootstrap.smoke.api import Tester
+from kbootstrap.smoke.etcd import check_member
+from kbootstrap.smoke.nodes import NodeTest, check_runtime, harmless_policies, pods_on
+from kbootstrap.smoke.results import Item, Patience, Result, working_items
+from kbootstrap.transport.connection import Connection
+
+ELECTION_FACTOR = 1.5
+"""Lengthens the controllers' test: a new leader is elected, and fills its caches, first."""
+
+
+@dataclass(slots=True)
+class HostTest:
+    """The test of the `subjects` of one host."""
+
+    terms: Terms
+    host: Host
+    subjects: Subject
+    leaders: Sequence[str] = ()
+    """The units of the controllers that must lead once."""
+    sysctls: Sequence[str] = ()
+    busy: Collection[str] = ()
+    """The nodes that are being changed."""
+    slack: float = 1
+    """A factor for the time that items may fail."""
+    _old_pods: NodeTest | None = field(default=None, init=False)
+    _kept: ExitStack = field(default_factory=ExitStack, init=False)
+
+    @property
+    def tester(self) -> Tester:
+        return replace(self.terms.tester, avoid=self.host.name)
+
+    @property
+    def connection(self) -> Connection:
+        return self.tester.connections[self.host.name]
+
+    @contextmanager
+    def before(self) -> Iterator[SmokeBaseline]:
+        """Yield what works now. If sysctls change, its pods stay during the block: a new pod turns forwarding on."""
+        patience = Patience(self.terms.scale)
+        with self._kept:
+            results = self._test_daemons(patience)
+            if Subject.CONTROLLERS in self.subjects:
+                results += controllers.check_controllers(self.tester, patience)
+            if Subject.NODE in self.subjects:
+                self._old_pods = self._kept.enter_context(self._pods(patience))
+                results += self._old_pods.results(patience)
+            if not self.sysctls:
+                self._delete_old_pods()
+            items = working_items(results)
+            yield SmokeBaseline(items=items, policies=harmless_policies(self.tester, items))
+
+    def after(self, baseline: SmokeBaseline, look: Callable[[], object], *, is_resized: bool, hand_over: bool) -> None:
+        """Raise CheckFailed unless all that worked before still does. `look` is called while an item is retried."""
+        name, terms, expected = self.host.name, self.terms, baseline.items
+        patience = Patience(terms.scale * self.slack, () if terms.only_warns else expected, look)
+        values = self._read_sysctls()
+        try:
+            if self._old_pods:
+                terms.judge(self._old_pods.results(patience, baseline.policies), expected, name)
+        finally:
+            self._delete_old_pods()
+        terms.judge(self._test_daemons(patience), expected, name)
+        if Subject.CONTROLLERS in self.subjects:
+            terms.judge(self._test_controllers(patience, hand_over), expected, name)
+        if Subject.NODE in self.subjects:
+            with self._pods(patience, (name,) if is_resized else ()) as test:
+                terms.judge(test.results(patience, baseline.policies), expected, name)
+        if reset := [
+            f"{key}: {values[key]} -> {now}" for key, now in self._read_sysctls().items() if now != values[key]
+        ]:
+            message = "the start of a pod overwrites a kernel parameter that the inventory sets"
+            raise CheckFailed(message, host=name, output="\n".join(reset), code=SmokeTestFailed.code)
+
+    def stop_failed(self, items: Collection[Item]) -> Sequence[str]:
+        """Stop the daemons whose `items` fail, if other hosts can do their work, and return them.
+
+        An apiserver that calls itself ready stays behind the Service `kubernetes`, and a leader keeps its lease.
+        """
+        others = [host for host in self.tester.cluster.control_planes if host != self.host]
+        others = [host for host in others if host.name in self.tester.connections]
+        units: Sequence[str] = ()
+        if others and Subject.CONTROLLERS in self.subjects:
+            units = self.leaders
+        elif failed := {*items} & {*apiserver.ITEMS}:
+            patience = Patience(self.terms.scale)
+            results = (apiserver.check_apiserver(self.tester, other, patience, self.host) for other in others)
+            units = (kube_apiserver.UNIT,) * any(failed <= working_items(of_peer) for of_peer in results)
+        with suppress(KbootstrapError):
+            if units and self.connection.run(f"systemctl stop {' '.join(units)}").ok:
+                return units
+        return ()
+
+    def _pods(self, patience: Patience, resized: Collection[str] = ()) -> AbstractContextManager[NodeTest]:
+        return pods_on(self.tester, (self.host.name,), patience, resized, self.busy)
+
+    def _delete_old_pods(self) -> None:
+        self._kept.close()
+        self._old_pods = None
+
+    def _read_sysctls(self) -> dict[str, str | None]:
+        facts = read_facts(self.connection, [*map(SysctlValue, self.sysctls)])
+        return {key: facts[SysctlValue(key)] for key in self.sysctls}
+
+    def _test_daemons(self, patience: Patience) -> list[Result]:
+        results = check_member(self.connection, OWN, patience) if Subject.ETCD in self.subjects else []
+        if Subject.APISERVER in self.subjects:
+            results += apiserver.check_apiserver(self.tester, self.host, patience)
+        if Subject.RUNTIME in self.subjects:
+            results += check_runtime(self.tester, self.host.name, patience)
+        return results
+
+    def _test_controllers(self, patience: Patience, hand_over: bool) -> list[Result]:
+        """Test the controllers while those of this host lead, if the run may stop all the others."""
+        cluster, connections = self.tester.cluster, self.tester.connections
+        names = [host.name for host in cluster.control_planes if host != self.host and host.name not in cluster.away]
+        outside = [name for name in names if name not in self.terms.targets or name not in connections]
+        if hand_over and outside:
+            text = f"unknown whether this host's controllers can lead: the run does not include {named(outside)}"
+            self.terms.warn(Subject.CONTROLLERS, text, self.host.name)
+        others = {name: connections[name] for name in names if hand_over and not outside}
+        with leading(self.connection, others, self.leaders):
+            return controllers.check_controllers(
+                self.tester, replace(patience, scale=self.terms.scale * ELECTION_FACTOR)
+            )

@@ -1,0 +1,59 @@
+"""Which parts of the smoke test a task needs."""
+
+from enum import Flag, auto
+
+from kbootstrap.components.control_plane import kube_controller_manager, kube_scheduler
+from kbootstrap.components.node import containerd
+from kbootstrap.engine.plan import Task
+from kbootstrap.engine.playbook import Phase
+from kbootstrap.model.cluster import Host
+from kbootstrap.rollouts.restarts import started_units
+from kbootstrap.steps.effects import ReconfiguresDns, SetsSysctls
+
+CONTROLLERS = (kube_controller_manager.UNIT, kube_scheduler.UNIT)
+
+
+class Subject(Flag):
+    """What a change may have broken on its host."""
+
+    NONE = 0
+    NODE = auto()
+    RUNTIME = auto()
+    APISERVER = auto()
+    ETCD = auto()
+    CONTROLLERS = auto()
+
+
+_OF_COMPONENTS = {
+    **dict.fromkeys(("containerd", "kubelet", "kube-proxy", "flannel", "node-disks"), Subject.NODE),
+    **dict.fromkeys(("kube-controller-manager", "kube-scheduler"), Subject.CONTROLLERS),
+    "kube-apiserver": Subject.APISERVER,
+    "etcd": Subject.ETCD,
+    "coredns": Subject.NONE,
+}
+
+
+def subjects_of(phase: Phase, task: Task, host: Host) -> Subject:
+    """Return what a task's smoke test covers. Work that is not on one daemon, like a reboot, may break any."""
+    present = Subject.NONE
+    present |= Subject.NODE if host.is_node else Subject.NONE
+    present |= Subject.APISERVER if host.is_control_plane else Subject.NONE
+    present |= Subject.ETCD if host.is_etcd else Subject.NONE
+    if not (named := [_OF_COMPONENTS[name] for name in phase.components if name in _OF_COMPONENTS]):
+        return present
+    subjects = Subject.RUNTIME if containerd.UNIT in started_units(task) else Subject.NONE
+    for subject in named:
+        subjects |= subject
+    return subjects & (present | Subject.RUNTIME | (Subject.CONTROLLERS if host.is_control_plane else Subject.NONE))
+
+
+def changed_sysctls(task: Task) -> tuple[str, ...]:
+    """Return the kernel parameters to which a task gives a new value from the inventory."""
+    effects = (effect for change in task.changes for effect in change.effects)
+    return tuple(key for effect in effects if isinstance(effect, SetsSysctls) for key in effect.keys)
+
+
+def dns_change(task: Task) -> ReconfiguresDns | None:
+    """Return how a task changes a running CoreDNS, if it does."""
+    effects = (effect for change in task.changes for effect in change.effects)
+    return next((effect for effect in effects if isinstance(effect, ReconfiguresDns)), None)

@@ -1,0 +1,150 @@
+"""The smoke test's access to the API, and the objects that it creates there."""
+
+import json
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from typing import Any, TypeVar
+from urllib.parse import urlencode
+
+from kbootstrap.errors import KbootstrapError
+from kbootstrap.facts.fact import Fact, read_facts
+from kbootstrap.facts.kubernetes.api import items, list_path
+from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
+from kbootstrap.hosts.connected import Hosts
+from kbootstrap.smoke.results import Item, Result, Verdict
+from kbootstrap.transport.connection import Connection
+
+T = TypeVar("T")
+Object = Mapping[str, Any]
+
+NAMESPACE = "kube-system"
+TEST_ID = "kbootstrap.io/smoke-test-id"
+"""The label that the objects of one test share."""
+
+VERIFY = "verify"
+
+REQUEST_SECONDS = 10
+NO_RESPONSE = "the API does not respond"
+
+_KINDS = (
+    ("apps/v1", "Deployment"),
+    ("apps/v1", "ReplicaSet"),
+    ("v1", "Pod"),
+    ("v1", "Service"),
+    ("discovery.k8s.io/v1", "EndpointSlice"),
+    ("v1", "ConfigMap"),
+)
+"""Owners first. All are deleted explicitly, because the garbage collector may be what is broken."""
+
+
+def path_of(api_version: str, kind: str) -> str:
+    """Return the API path of a kind's objects in the test's namespace."""
+    base, _, plural = list_path(api_version, kind).rpartition("/")
+    return f"{base}/namespaces/{NAMESPACE}/{plural}"
+
+
+def get(path: str, server: str = "") -> Request:
+    """Build a GET request."""
+    return Request(path, "GET", "", server, REQUEST_SECONDS, ends_batch=True)
+
+
+def post(path: str, body: Object, server: str = "") -> Request:
+    """Build a POST request."""
+    return Request(path, "POST", json.dumps(body), server, REQUEST_SECONDS, ends_batch=True)
+
+
+def untested(item: Item, host: str, response: Response) -> Result:
+    """Return the result of an item whose object the API has not created."""
+    return Result(item, host, Verdict.EXCUSED, response.error or NO_RESPONSE)
+
+
+@dataclass(frozen=True, slots=True)
+class Tester(Hosts):
+    """The hosts that a smoke test can use. `command` is the value of the label of its objects, such as `verify`."""
+
+    command: str
+    avoid: str = ""
+    """The host to send requests from only if no other gets a response."""
+    _silent: set[str] = field(default_factory=set)
+
+    def _api_hosts(self) -> list[Connection]:
+        hosts = self.connections_to(self.cluster.control_planes)
+        return [hosts[name] for name in sorted(hosts, key=lambda name: (name in self._silent, name == self.avoid))]
+
+    def read(self, fact: Fact[T | None]) -> T | None:
+        """Read a fact of the API on the first control-plane host that gets a response."""
+        for host in self._api_hosts():
+            with suppress(KbootstrapError):
+                if (value := read_facts(host, (fact,))[fact]) is not None:
+                    return value
+            self._silent.add(host.name)
+        return None
+
+    def send(self, *requests: Request) -> list[Response]:
+        """Send requests in order, from the first control-plane host that gets a response."""
+        for host in self._api_hosts():
+            with suppress(KbootstrapError):
+                facts = read_facts(host, requests)
+                if requests[0].server or facts[requests[0]].status:
+                    return [facts[request] for request in requests]
+            self._silent.add(host.name)
+        return [Response() for _ in requests]
+
+    def delete_leftovers(self) -> bool:
+        """Delete the objects of earlier tests, and return whether that has succeeded.
+
+        `verify` holds no lock, so it leaves those of other commands alone.
+        """
+        return self._delete(f"{SMOKE_TEST}={VERIFY}" if self.command == VERIFY else SMOKE_TEST)
+
+    def _delete(self, selector: str) -> bool:
+        query = urlencode({"labelSelector": selector, "gracePeriodSeconds": 0})
+        requests = (replace(get(f"{path_of(*kind)}?{query}"), method="DELETE") for kind in _KINDS)
+        return all(response.ok for response in self.send(*requests))
+
+    @contextmanager
+    def objects(self) -> Iterator["TestObjects"]:
+        """Yield the objects of a new test, which are deleted afterward. The next run deletes what remains."""
+        objects = TestObjects(self, secrets.token_hex(4))
+        try:
+            yield objects
+        finally:
+            self._delete(f"{TEST_ID}={objects.id}")
+
+
+@dataclass(frozen=True, slots=True)
+class TestObjects:
+    """The objects of one test."""
+
+    tester: Tester
+    id: str
+
+    @property
+    def labels(self) -> dict[str, str]:
+        return {SMOKE_TEST: self.tester.command, TEST_ID: self.id}
+
+    def manifest(self, api_version: str, kind: str, suffix: str, **fields: object) -> Object:
+        """Return the manifest of an object of this test."""
+        metadata = {"name": f"kbootstrap-smoke-{self.id}-{suffix}", "labels": self.labels}
+        return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
+
+    def create(self, *manifests: Object) -> list[Response]:
+        """Create objects. One that exists is from a request that curl has repeated, and is read instead."""
+        paths = [path_of(manifest["apiVersion"], manifest["kind"]) for manifest in manifests]
+        responses = self.tester.send(*map(post, paths, manifests))
+        return [
+            self.tester.send(get(f"{path}/{manifest['metadata']['name']}"))[0]
+            if response.status == HTTPStatus.CONFLICT
+            else response
+            for path, manifest, response in zip(paths, manifests, responses, strict=True)
+        ]
+
+    def listed(self, *kinds: tuple[str, str]) -> Sequence[Sequence[Object] | None]:
+        """List this test's objects of each API version and kind; None for a list that has failed."""
+        query = urlencode({"labelSelector": f"{TEST_ID}={self.id}"})
+        responses = self.tester.send(*(get(f"{path_of(*kind)}?{query}") for kind in kinds))
+        return [items(response.body) if response.ok else None for response in responses]

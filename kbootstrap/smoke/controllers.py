@@ -1,0 +1,82 @@
+"""Test the leading controller-manager and scheduler. Each item has its own object, so that one fails alone."""
+
+from collections.abc import Iterator, Sequence
+
+from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports
+from kbootstrap.smoke.api import NO_RESPONSE, Object, Tester, TestObjects, untested
+from kbootstrap.smoke.pods import POD, pause_spec
+from kbootstrap.smoke.results import Item, Patience, Result, Verdict
+
+ENDPOINT_SLICE = ("discovery.k8s.io/v1", "EndpointSlice")
+ITEMS = (Item.DEPLOYMENT, Item.ENDPOINTS, Item.SCHEDULING)
+
+MAX_CANDIDATES = 10
+"""The nodes that the scheduler may choose. The pod tolerates every taint, also that of a dead node."""
+
+_REPLICA_SET = ("apps/v1", "ReplicaSet")
+_ROLE = "kbootstrap.io/smoke-test-role"
+_NO_IMAGE = "registry.invalid/pause:0"
+"""These pods need not start."""
+
+
+def check_controllers(tester: Tester, patience: Patience) -> list[Result]:
+    """Test that a Deployment gets its pod, a Service its EndpointSlice, and a pod a node."""
+    listed = tester.read(NodeReports())
+    if listed is None:
+        return [Result(item, "", Verdict.UNKNOWN, NO_RESPONSE) for item in ITEMS]
+    nodes = [node for node in listed.nodes.values() if node.is_healthy][:MAX_CANDIDATES]
+    with tester.objects() as objects:
+        responses = dict(zip(ITEMS, objects.create(*_manifests(objects, nodes)), strict=False))
+        excused = [untested(item, "", response) for item, response in responses.items() if not response.ok]
+        excused += [] if nodes else [Result(Item.SCHEDULING, "", Verdict.EXCUSED, "no node is healthy")]
+        created = {item for item, response in responses.items() if response.ok}
+        return excused + patience.settle(lambda: [result for result in _observe(objects) if result.item in created])
+
+
+def _manifests(objects: TestObjects, nodes: Sequence[NodeReport]) -> Iterator[Object]:
+    """Yield the object of each of ITEMS."""
+    labels = {**objects.labels, _ROLE: "replica"}
+    gated = pause_spec(_NO_IMAGE, schedulingGates=[{"name": _ROLE}])
+    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": gated}}
+    yield objects.manifest("apps/v1", "Deployment", "replica", spec=spec)
+    yield objects.manifest("v1", "Service", "replica", spec={"clusterIP": "None", "selector": labels})
+    terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node.name]}]} for node in nodes]
+    affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+    if terms:
+        yield objects.manifest(*POD, "scheduled", spec=pause_spec(_NO_IMAGE, affinity=affinity))
+
+
+def _observe(objects: TestObjects) -> Iterator[Result]:
+    pods, replica_sets, slices = objects.listed(POD, _REPLICA_SET, ENDPOINT_SLICE)
+    if pods is None or replica_sets is None or slices is None:
+        yield from (Result(item, "", Verdict.UNKNOWN, NO_RESPONSE) for item in ITEMS)
+        return
+    yield _replicated([pod for pod in pods if _ROLE in pod["metadata"]["labels"]], replica_sets)
+    yield Result.of(Item.ENDPOINTS, "", "" if slices else "no EndpointSlice is created")
+    yield _scheduled(next((pod for pod in pods if _ROLE not in pod["metadata"]["labels"]), None))
+
+
+def _condition(item: Object, name: str) -> str:
+    """Return the message of an object's condition; empty if it has none."""
+    return next(
+        (one.get("message", "") for one in item.get("status", {}).get("conditions", ()) if one["type"] == name), ""
+    )
+
+
+def _replicated(pods: Sequence[Object], replica_sets: Sequence[Object]) -> Result:
+    if pods or not replica_sets:
+        return Result.of(Item.DEPLOYMENT, "", "" if pods else "no ReplicaSet is created")
+    if denial := _condition(replica_sets[0], "ReplicaFailure"):
+        return Result(Item.DEPLOYMENT, "", Verdict.EXCUSED, denial)  # the controllers have done their part
+    return Result.of(Item.DEPLOYMENT, "", "its ReplicaSet gets no pod")
+
+
+def _scheduled(pod: Object | None) -> Result:
+    if pod is None:
+        return Result(Item.SCHEDULING, "", Verdict.EXCUSED, "its pod was deleted")
+    if pod["spec"].get("nodeName"):
+        return Result.of(Item.SCHEDULING, "", "")
+    reason = _condition(pod, "PodScheduled")
+    if "Too many pods" in reason or "Insufficient" in reason:
+        return Result(Item.SCHEDULING, "", Verdict.EXCUSED, reason)
+    return Result.of(Item.SCHEDULING, "", reason or "no scheduler has looked at a pod for default-scheduler")

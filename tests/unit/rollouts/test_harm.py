@@ -1,0 +1,64 @@
+"""Which changes of a node and its pods are blamed on a rollout."""
+
+import json
+from contextlib import nullcontext
+
+import pytest
+
+from kbootstrap.facts.kubernetes.node_reports import NodeReports
+from kbootstrap.rollouts.harm import UNREADY_SECONDS, NodeHarmed, NodeWatch
+
+RUNNING = {"phase": "Running"}
+BY_PRESSURE = {"phase": "Failed", "reason": "Evicted", "conditions": [{"reason": "TerminationByKubelet"}]}
+
+
+def reports(pod=RUNNING, conditions="Ready", pods="110"):
+    status = {
+        "conditions": [{"type": name, "status": "True"} for name in conditions.split()],
+        "allocatable": {"pods": pods},
+    }
+    metadata = {"uid": "1", "namespace": "shop", "name": "web", "ownerReferences": [{"kind": "DaemonSet", "uid": "2"}]}
+    lists = (
+        {"kind": "NodeList", "items": [{"metadata": {"name": "w1"}, "spec": {}, "status": status}]},
+        {"kind": "PodList", "items": pod and [{"metadata": metadata, "spec": {}, "status": pod}]},
+    )
+    return NodeReports("w1").value("".join(f"{json.dumps(one)}\n" for one in lists).encode(), None)
+
+
+def watch(before):
+    return NodeWatch.of(before.nodes["w1"], before, 1)
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "harm"),
+    [
+        pytest.param({}, {"pod": BY_PRESSURE}, "ended pods", id="evicted"),
+        pytest.param({}, {"pod": {"phase": "Failed", "reason": "OutOfcpu"}}, "ended pods", id="rejected"),
+        pytest.param({}, {"pod": None, "pods": "2"}, "ended pods", id="deleted by its DaemonSet"),
+        pytest.param({}, {"conditions": "Ready PIDPressure"}, "has PIDPressure", id="new pressure"),
+        pytest.param({}, {"pod": None}, "", id="deleted by its user"),
+        pytest.param({}, {"pod": {"phase": "Failed", "reason": "Evicted"}}, "", id="over its own limit"),
+        pytest.param({}, {"pod": {"phase": "Failed", "reason": "NodeAffinity"}}, "", id="node relabeled"),
+        pytest.param({"pod": BY_PRESSURE}, {"pod": BY_PRESSURE}, "", id="evicted before"),
+        pytest.param(
+            {"conditions": "Ready DiskPressure"},
+            {"pod": BY_PRESSURE, "conditions": "Ready DiskPressure"},
+            "",
+            id="old pressure",
+        ),
+    ],
+)
+def test_harm(before, after, harm):
+    with pytest.raises(NodeHarmed, match=harm) if harm else nullcontext():
+        assert watch(reports(**before)).is_unharmed(reports(**after), has_all_pods=True)
+
+
+@pytest.mark.parametrize("conditions", ["", "Ready NetworkUnavailable"])
+def test_a_node_may_be_unready_for_a_moment(monkeypatch, conditions):
+    node, now = watch(reports()), [100]
+    monkeypatch.setattr("time.monotonic", lambda: now[0])
+    assert not node.is_ready(reports(conditions=conditions))
+    now[0] += UNREADY_SECONDS
+    with pytest.raises(NodeHarmed, match="no longer Ready"):
+        node.is_ready(reports(conditions=conditions))
+    assert node.is_ready(reports())
