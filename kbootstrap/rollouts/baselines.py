@@ -25,6 +25,8 @@ class SmokeBaseline(BaseModel):
     """The items of the smoke test that worked."""
     policies: tuple[str, ...] = ()
     """The network policies that let its pods connect."""
+    sysctls: tuple[str, ...] = ()
+    """The kernel parameters that the task changes."""
     pressures: tuple[str, ...] = ()
     allocatable: Mapping[str, str] = {}
     nodes: tuple[str, ...] = ()

@@ -65,13 +65,13 @@ class HostTest:
             if not self.sysctls:
                 self._delete_old_pods()
             items = working_items(results)
-            yield SmokeBaseline(items=items, policies=harmless_policies(self.tester, items))
+            yield SmokeBaseline(items=items, policies=harmless_policies(self.tester, items), sysctls=(*self.sysctls,))
 
     def after(self, baseline: SmokeBaseline, look: Callable[[], object], *, is_resized: bool, hand_over: bool) -> None:
         """Raise CheckFailed unless all that worked before still does. `look` is called while an item is retried."""
         name, terms, expected = self.host.name, self.terms, baseline.items
         patience = Patience(terms.scale * self.slack, () if terms.only_warns else expected, look)
-        values = self._read_sysctls()
+        values = self._read_sysctls(baseline)
         try:
             if self._old_pods:
                 terms.judge(self._old_pods.results(patience, baseline.policies), expected, name)
@@ -84,7 +84,7 @@ class HostTest:
             with self._pods(patience, (name,) if is_resized else ()) as test:
                 terms.judge(test.results(patience, baseline.policies), expected, name)
         if reset := [
-            f"{key}: {values[key]} -> {now}" for key, now in self._read_sysctls().items() if now != values[key]
+            f"{key}: {values[key]} -> {now}" for key, now in self._read_sysctls(baseline).items() if now != values[key]
         ]:
             message = "the start of a pod overwrites a kernel parameter that the inventory sets"
             raise CheckFailed(message, host=name, output="\n".join(reset), code=SmokeTestFailed.code)
@@ -115,9 +115,9 @@ class HostTest:
         self._kept.close()
         self._old_pods = None
 
-    def _read_sysctls(self) -> dict[str, str | None]:
-        facts = read_facts(self.connection, [*map(SysctlValue, self.sysctls)])
-        return {key: facts[SysctlValue(key)] for key in self.sysctls}
+    def _read_sysctls(self, baseline: SmokeBaseline) -> dict[str, str | None]:
+        facts = read_facts(self.connection, [*map(SysctlValue, baseline.sysctls)])
+        return {key: facts[SysctlValue(key)] for key in baseline.sysctls}
 
     def _test_daemons(self, patience: Patience) -> list[Result]:
         results = check_member(self.connection, OWN, patience) if Subject.ETCD in self.subjects else []

@@ -17,6 +17,7 @@ from kbootstrap.guards.drain_checks import DRAINED
 from kbootstrap.rollouts import baselines
 from kbootstrap.rollouts.baselines import OF_CLUSTER
 from kbootstrap.rollouts.cluster_test import baseline_of_cluster, require_cluster_works
+from kbootstrap.rollouts.harm import NodeHarmed
 from kbootstrap.rollouts.host_test import HostTest
 from kbootstrap.rollouts.restarts import SETTLE_SECONDS, RestartedUnits, started_units
 from kbootstrap.rollouts.subjects import CONTROLLERS, Subject, changed_sysctls, dns_change, subjects_of
@@ -156,21 +157,23 @@ class Rollout:
     def _look_back(self, recent: Sequence[Trial]) -> None:
         """Add to `harmed`, without waiting for healthy hosts: any node, and the units of the `recent` trials."""
         skipped = {*self._busy, *self.harmed, *(trial.task.host for trial in self.failed)}
-        nodes = {trial.task.host: trial.node for trial in self.passed if trial.node and not self.terms.only_warns}
+        watched = {trial.task.host: trial for trial in self.passed if trial.node and not self.terms.only_warns}
 
-        def is_healthy(host: str, look: Callable[[], bool]) -> bool:
+        def is_healthy(trial: Trial, look: Callable[[], bool]) -> bool:
             try:
-                return host in skipped or host in self.harmed or look()
+                return trial.task.host in skipped or trial.task.host in self.harmed or look()
             except KbootstrapError as error:
-                self.harmed[host] = error
+                self.harmed[trial.task.host] = error
+                if isinstance(error, NodeHarmed):
+                    trial.reopen()
                 return True
 
         def are_healthy() -> bool:
             trials = {baselines.key_of(trial.task): trial for trial in recent}
-            verdicts = [*on_all(trials, lambda _key, trial: is_healthy(trial.task.host, trial.units.look)).values()]
-            if nodes and (reports := self.terms.tester.read(NodeReports(with_failed=True))):
-                looks = {host: partial(node.is_unharmed, reports, has_all_pods=False) for host, node in nodes.items()}
-                verdicts += (is_healthy(host, look) for host, look in looks.items())
+            verdicts = [*on_all(trials, lambda _key, trial: is_healthy(trial, trial.units.look)).values()]
+            if watched and (reports := self.terms.tester.read(NodeReports(with_failed=True))):
+                for trial in watched.values():
+                    verdicts.append(is_healthy(trial, partial(trial.is_unharmed, reports)))
             return all(verdicts)
 
         poll(are_healthy, (DRAINED_SLACK + 1) * SETTLE_SECONDS * self.terms.scale, PAUSE_SECONDS)

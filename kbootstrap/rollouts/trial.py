@@ -78,6 +78,10 @@ class Trial:
             self.node, self._ready_nodes = None, ()
         return is_healthy
 
+    def is_unharmed(self, reports: Reports) -> bool:
+        """Like `look` for the node alone, from a list of all nodes and their failed pods."""
+        return self.node is None or self.node.is_unharmed(reports, has_all_pods=False)
+
     @contextmanager
     def gates(self) -> Iterator[None]:
         """After the block, wait for fresh evidence that the restarted units are up, and the node is Ready."""
@@ -110,6 +114,11 @@ class Trial:
                 self._contain(error)
                 raise
         baselines.forget(memory, key)
+
+    def reopen(self) -> None:
+        """Let the next run test the host again, which has shown harm after it passed."""
+        if self._baseline:
+            baselines.remember(self.terms.memory, baselines.key_of(self.task), self._baseline)
 
     def _watch_node(self, baseline: SmokeBaseline, earlier: SmokeBaseline | None) -> SmokeBaseline:
         """Begin to watch the node, and return the baseline with its state."""

@@ -8,7 +8,7 @@ from itertools import count
 from kbootstrap.components.binaries import CRICTL
 from kbootstrap.facts.fact import read_facts, scaled
 from kbootstrap.facts.kubernetes.api import items
-from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports
+from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports, Reports
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.model.sections.runtimes import RUNC_SHIM
@@ -19,6 +19,7 @@ from kbootstrap.smoke.pods import LOGGER, POD, RunningPod, pause_image, pause_sp
 from kbootstrap.smoke.probes import NOT_ENTERED, Probe, probe_from
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 from kbootstrap.transport.parallel import on_all
+from kbootstrap.waiting import poll
 
 NETWORK_ITEMS = (Item.DNS, Item.API, Item.SERVICE, Item.PEER)
 
@@ -151,7 +152,7 @@ def pods_on(
 
     `start_pods` describes `resized`.
     """
-    listed = tester.read(NodeReports())
+    listed = _ready_nodes(tester, nodes, patience)
     if listed is None:
         yield NodeTest(
             TestObjects(tester, ""), nodes, [Result(Item.POD, n, Verdict.UNKNOWN, NO_RESPONSE) for n in nodes]
@@ -177,6 +178,16 @@ def check_nodes(
     """Test nodes with new pods. `NodeTest.results` describes `harmless`."""
     with pods_on(tester, nodes, patience) as test:
         return test.results(patience, harmless)
+
+
+def _ready_nodes(tester: Tester, names: Collection[str], patience: Patience) -> Reports | None:
+    """List all nodes. If pods are expected to start, wait for these: a restart of containerd may make one NotReady."""
+
+    def are_ready(listed: Reports | None) -> bool:
+        return listed is not None and all(listed.nodes[name].is_ready for name in names if name in listed.nodes)
+
+    seconds = patience.seconds(Item.POD) if Item.POD in patience.expected else 0
+    return poll(lambda: tester.read(NodeReports()), seconds, 1, until=are_ready)
 
 
 def _start(

@@ -140,7 +140,14 @@ def test_a_new_cluster_is_not_ready_until_a_pod_works():
     sim.ok("up")
 
 
-@pytest.mark.parametrize(("line", "point"), [(NO_SANDBOX, "nodes@cp1"), (NO_CONTROLLERS, "controllers@cp2")])
+@pytest.mark.parametrize(
+    ("line", "point"),
+    [
+        (NO_SANDBOX, "nodes@cp1"),
+        (NO_CONTROLLERS, "controllers@cp2"),
+        (MISTAKES["host.sysctls.net.ipv4.ip_forward"], "sysctls@cp1"),
+    ],
+)
 def test_the_damage_of_a_killed_run_is_not_taken_for_the_baseline(sim, line, point):
     before, good = configuration(sim), edit(sim, line)
     sim.run("up", kill=f"changes of {point}", inside=True)
@@ -180,6 +187,7 @@ def test_harm_that_comes_late_stops_the_next_host(sim, monkeypatch):
     edit(sim, GOOD)
     error = sim.run("up --json", after_phase=harm).json["error"]
     assert (error["host"], error["code"], with_setting(sim, "maxPods")) == ("cp1", "node-harmed", ["cp1", "cp2"])
+    assert (failure(sim)["host"], with_setting(sim, "maxPods")) == ("cp1", ["cp1", "cp2"])
 
 
 def test_a_change_that_needs_all_nodes_is_not_held_up(sim):

@@ -32,7 +32,8 @@ def with_trials(run: Run, cluster: Cluster, plan: Plan) -> Plan:
     """Return the plan with the work that earlier trials have left."""
     if run.request.kind not in _TESTING:
         return plan
-    plan = with_cordoned_first(plan, Tester(cluster, run.connections, run.request.kind.command))
+    if plan.changes or run.taken_over:
+        plan = with_cordoned_first(plan, Tester(cluster, run.connections, run.request.kind.command))
     return plan if SMOKE_TEST in run.skipped_guards else with_open_tests(plan, run.memory, _keys(run, cluster))
 
 
