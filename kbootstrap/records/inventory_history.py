@@ -108,7 +108,8 @@ def compare(summary: Summary, history: History, facts: Mapping[str, Facts], igno
     settings = [
         key for key in keys if any(generation.settings.get(key, "") == summary.settings.get(key) for generation in past)
     ]
-    if history.has_failed:  # going back is the repair
+    is_stopped = history.has_failed or any(operation.kind == Kind.UP for operation in unfinished_operations(facts))
+    if is_stopped:  # going back is the repair
         settings = [
             key for key in settings if not any(f"{failed}.".startswith(f"{key}.") for failed in history.pending)
         ]

@@ -151,6 +151,9 @@ def test_a_new_cluster_is_not_ready_until_a_pod_works():
 def test_the_damage_of_a_killed_run_is_not_taken_for_the_baseline(sim, line, point):
     before, good = configuration(sim), edit(sim, line)
     sim.run("up", kill=f"changes of {point}", inside=True)
+    reverting = sim.copy()
+    reverting.inventory = good
+    assert "earlier values" not in reverting.ok("up").text
     error = failure(sim)
     assert error["details"]["changed_hosts"] == [point.partition("@")[2]] and not error["details"]["put_back"]
     sim.inventory = good
