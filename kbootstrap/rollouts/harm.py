@@ -3,14 +3,17 @@
 import time
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from math import inf
 from typing import Self
 
 from kbootstrap.errors import CheckFailed
-from kbootstrap.facts.kubernetes.node_reports import NodeReport, PodReport, Reports
+from kbootstrap.facts.kubernetes.node_reports import STEADY_SECONDS, NodeReport, PodReport, Reports
 from kbootstrap.grouping import NAMED
 
 UNREADY_SECONDS = 30
 """How long a node may be unready, before scaling. A kubelet or a pod network reports that for a moment at its start."""
+CALM_SECONDS = 15
+"""How long a node must stay Ready after it was not. If it turns NotReady again, it is flapping."""
 
 _NETWORK = "NetworkUnavailable"
 
@@ -27,6 +30,7 @@ class NodeWatch:
 
     name: str
     was_ready: bool
+    was_steady: bool
     pressures: Collection[str]
     allocatable: Mapping[str, str]
     running: Mapping[str, PodReport]
@@ -35,11 +39,13 @@ class NodeWatch:
     is_resized: bool = False
     """Whether the last report had other allocatable resources."""
     _unready_since: float | None = field(default=None, init=False)
+    _transitions: dict[str, float] = field(default_factory=dict, init=False)
+    """The recent changes of its condition Ready, with the time at which each was first seen."""
 
     @classmethod
     def of(cls, node: NodeReport, reports: Reports, scale: float) -> Self:
         running = {pod.uid: pod for pod in reports.pods if pod.is_running}
-        return cls(node.name, node.is_ready, (*node.pressures,), node.allocatable, running, scale)
+        return cls(node.name, node.is_ready, node.is_steady, (*node.pressures,), node.allocatable, running, scale)
 
     def is_ready(self, reports: Reports) -> bool:
         """Whether the node is as ready as before. Raises CheckFailed once it has not been for too long."""
@@ -67,7 +73,19 @@ class NodeWatch:
             raise self._failure(f"the node has {' and '.join(new)}", [*new.values(), *lost])
         if lost:
             raise self._failure("the kubelet has ended pods that were running", lost)
-        return self.is_ready(reports)
+        is_calm = self._is_calm(node)
+        return self.is_ready(reports) and is_calm
+
+    def _is_calm(self, node: NodeReport) -> bool:
+        """Whether its readiness has not just changed. Raises CheckFailed if that goes on."""
+        now = time.monotonic()
+        if not self.was_steady:
+            return True
+        self._transitions.setdefault(node.transition, now if self._transitions else -inf)
+        recent = [seen for seen in self._transitions.values() if now - seen < STEADY_SECONDS * self.scale]
+        if len(recent) > 2:
+            raise self._failure("the node keeps turning NotReady", [node.message])
+        return all(now - seen >= CALM_SECONDS * self.scale for seen in recent)
 
     def _lost_pods(self, reports: Reports, has_all_pods: bool) -> Iterator[str]:
         for pod in reports.pods:

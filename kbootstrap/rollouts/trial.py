@@ -10,7 +10,8 @@ from kbootstrap.engine.plan import Task
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError
 from kbootstrap.events import Note
-from kbootstrap.facts.kubernetes.node_reports import NodeReports, Reports
+from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports, Reports
+from kbootstrap.grouping import named
 from kbootstrap.rollouts import baselines, undo
 from kbootstrap.rollouts.baselines import SmokeBaseline
 from kbootstrap.rollouts.harm import NodeHarmed, NodeWatch
@@ -53,7 +54,7 @@ class Trial:
     stale_pods: Sequence[str] = ()
     """After a failure: the pods that have started with the change, and may keep its effect."""
     _baseline: SmokeBaseline | None = None
-    _ready_nodes: Collection[str] = ()
+    _steady_nodes: Collection[str] = ()
     _changed_at: float = 0
 
     def look_early(self) -> None:
@@ -68,14 +69,14 @@ class Trial:
         try:
             if self.node and (reports := self._read_node()):
                 is_healthy &= self.node.is_unharmed(reports, has_all_pods=not self.is_drained)
-            if lost := self._ready_nodes and [*{*self._ready_nodes} - {*self._read_ready_nodes(self._ready_nodes)}]:
-                message = f"after the change, its controllers take {', '.join(sorted(lost))} for NotReady"
+            if lost := self._steady_nodes and self._lost_nodes():
+                message = f"after the change, its controllers take {named(lost)} for NotReady"
                 raise NodeHarmed(message, host=self.task.host)
         except CheckFailed as error:
             if not self.terms.only_warns:
                 raise
             self.terms.warn((error.code, self.task.host), error.message, self.task.host)
-            self.node, self._ready_nodes = None, ()
+            self.node, self._steady_nodes = None, ()
         return is_healthy
 
     def is_unharmed(self, reports: Reports) -> bool:
@@ -103,7 +104,7 @@ class Trial:
             earlier = baselines.recall(memory, key)
             self._baseline = baseline = self._watch_node(earlier or old_pods.enter_context(self.test.before()), earlier)
             if Subject.CONTROLLERS in self.test.subjects:
-                self._ready_nodes = self._read_ready_nodes()
+                self._steady_nodes = [node.name for node in self._read_nodes() if node.is_steady]
             if not earlier:
                 baselines.remember(memory, key, baseline)
             yield
@@ -135,7 +136,7 @@ class Trial:
         self.test.after(baseline, self.look, is_resized=bool(self.node and self.node.is_resized), hand_over=hand_over)
 
     def _watch(self) -> None:
-        is_watched = self.is_watched and (self.node or self._ready_nodes) and self.test.subjects
+        is_watched = self.is_watched and (self.node or self._steady_nodes) and self.test.subjects
         seconds = WATCH_SECONDS if is_watched and not self.terms.only_warns else 0
         deadline = seconds + SETTLE_SECONDS * self.terms.scale * self.test.slack
         poll(lambda: self.look() and time.monotonic() >= self._changed_at + seconds, deadline, PAUSE_SECONDS)
@@ -185,7 +186,7 @@ class Trial:
             return
         self.has_change, self.is_put_back = False, True
         baselines.forget(self.terms.memory, baselines.key_of(self.task))
-        self.units, self.node, self._ready_nodes = RestartedUnits(host, self.units.names), None, ()
+        self.units, self.node, self._steady_nodes = RestartedUnits(host, self.units.names), None, ()
         try:
             self.wait_for_checks()
             if isinstance(failure, SmokeTestFailed) and Item.ALARMS in failure.items:
@@ -202,6 +203,9 @@ class Trial:
     def _read_node(self) -> Reports | None:
         return self.test.tester.read(NodeReports(self.task.host))
 
-    def _read_ready_nodes(self, default: Collection[str] = ()) -> Collection[str]:
+    def _read_nodes(self) -> Collection[NodeReport]:
         reports = self.test.tester.read(NodeReports())
-        return [name for name, node in reports.nodes.items() if node.is_ready] if reports else default
+        return reports.nodes.values() if reports else ()
+
+    def _lost_nodes(self) -> list[str]:
+        return [node.name for node in self._read_nodes() if node.name in self._steady_nodes and not node.is_ready]

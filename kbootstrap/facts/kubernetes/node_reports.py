@@ -11,6 +11,8 @@ from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get
 from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT, PRESSURES
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, is_smoke_test, on_node
 
+STEADY_SECONDS = 60
+
 
 @dataclass(frozen=True, slots=True)
 class NodeReport:
@@ -20,6 +22,10 @@ class NodeReport:
     is_ready: bool
     message: str
     heartbeat: datetime | None
+    transition: str
+    """When its condition Ready last changed."""
+    is_steady: bool
+    """Whether it has been Ready for STEADY_SECONDS. One that has not may be flapping."""
     pressures: Mapping[str, str]
     """The message of each condition in PRESSURES that holds."""
     allocatable: Mapping[str, str]
@@ -72,19 +78,23 @@ class NodeReports(ApiQuery[Reports | None]):
         if "NodeList" not in lists or ("PodList" not in lists and (self.node or self.with_failed)):
             return None
         pods = [_parse_pod(pod) for pod in lists.get("PodList", ()) if not is_smoke_test(pod)]
-        return Reports({node.name: node for node in map(_parse_node, lists["NodeList"])}, pods)
+        return Reports({node["metadata"]["name"]: _parse_node(node, now) for node in lists["NodeList"]}, pods)
 
 
-def _parse_node(node: Mapping[str, Any]) -> NodeReport:
+def _parse_node(node: Mapping[str, Any], now: datetime) -> NodeReport:
     status = node["status"]
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     ready = conditions.get("Ready", {})
     holding = {name: condition for name, condition in conditions.items() if condition["status"] == "True"}
+    transition = ready.get("lastTransitionTime", "")
+    is_recent = bool(transition) and (now - datetime.fromisoformat(transition)).total_seconds() < STEADY_SECONDS
     return NodeReport(
         name=node["metadata"]["name"],
         is_ready="Ready" in holding,
         message=ready.get("message", ""),
         heartbeat=datetime.fromisoformat(time) if (time := ready.get("lastHeartbeatTime")) else None,
+        transition=transition,
+        is_steady="Ready" in holding and not is_recent,
         pressures={name: holding[name].get("message", "") for name in PRESSURES if name in holding},
         allocatable=status.get("allocatable", {}),
         images=tuple(name for image in status.get("images", ()) for name in image.get("names") or ()),

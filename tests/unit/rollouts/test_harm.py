@@ -2,19 +2,24 @@
 
 import json
 from contextlib import nullcontext
+from datetime import datetime
 
 import pytest
 
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
 from kbootstrap.rollouts.harm import UNREADY_SECONDS, NodeHarmed, NodeWatch
 
+NOW = datetime.fromisoformat("2027-01-01T00:10:00Z")
 RUNNING = {"phase": "Running"}
 BY_PRESSURE = {"phase": "Failed", "reason": "Evicted", "conditions": [{"reason": "TerminationByKubelet"}]}
 
 
-def reports(pod=RUNNING, conditions="Ready", pods="110"):
+def reports(pod=RUNNING, conditions="Ready", pods="110", since="00:00"):
     status = {
-        "conditions": [{"type": name, "status": "True"} for name in conditions.split()],
+        "conditions": [
+            {"type": name, "status": "True", "lastTransitionTime": f"2027-01-01T00:{since}Z"}
+            for name in conditions.split()
+        ],
         "allocatable": {"pods": pods},
     }
     metadata = {"uid": "1", "namespace": "shop", "name": "web", "ownerReferences": [{"kind": "DaemonSet", "uid": "2"}]}
@@ -22,7 +27,7 @@ def reports(pod=RUNNING, conditions="Ready", pods="110"):
         {"kind": "NodeList", "items": [{"metadata": {"name": "w1"}, "spec": {}, "status": status}]},
         {"kind": "PodList", "items": pod and [{"metadata": metadata, "spec": {}, "status": pod}]},
     )
-    return NodeReports("w1").value("".join(f"{json.dumps(one)}\n" for one in lists).encode(), None)
+    return NodeReports("w1").value("".join(f"{json.dumps(one)}\n" for one in lists).encode(), NOW)
 
 
 def watch(before):
@@ -62,3 +67,12 @@ def test_a_node_may_be_unready_for_a_moment(monkeypatch, conditions):
     with pytest.raises(NodeHarmed, match="no longer Ready"):
         node.is_ready(reports(conditions=conditions))
     assert node.is_ready(reports())
+
+
+@pytest.mark.parametrize(("ready_since", "is_blamed"), [("00:00", True), ("09:50", False)])
+def test_a_node_that_keeps_turning_not_ready_is_harmed_unless_it_did_before(ready_since, is_blamed):
+    node = watch(reports(since=ready_since))
+    calm = [node.is_unharmed(reports(since=since), has_all_pods=True) for since in ("10:01", "10:06", "10:11")]
+    assert calm == [True, not is_blamed, not is_blamed]
+    with pytest.raises(NodeHarmed, match="keeps turning NotReady") if is_blamed else nullcontext():
+        node.is_unharmed(reports(since="10:16"), has_all_pods=True)
