@@ -14,9 +14,11 @@ from kbootstrap.facts.fact import Fact, read_facts
 from kbootstrap.facts.kubernetes.api import items, list_path
 from kbootstrap.facts.kubernetes.api_requests import Request, Response
 from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
+from kbootstrap.facts.network.pod_network import CNI_RESULTS
 from kbootstrap.hosts.connected import Hosts
 from kbootstrap.smoke.results import Item, Result, Verdict
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.parallel import on_all
 
 T = TypeVar("T")
 Object = Mapping[str, Any]
@@ -28,6 +30,7 @@ TEST_ID = "kbootstrap.io/smoke-test-id"
 VERIFY = "verify"
 
 REQUEST_SECONDS = 10
+TEARDOWN_SECONDS = 5
 NO_RESPONSE = "the API does not respond"
 
 _KINDS = (
@@ -76,7 +79,7 @@ class Tester(Hosts):
         return [hosts[name] for name in sorted(hosts, key=lambda name: (name in self._silent, name == self.avoid))]
 
     def read(self, fact: Fact[T | None]) -> T | None:
-        """Read a fact of the API on the first control-plane host that gets a response."""
+        """Read a fact on the first control-plane host for which it is not None, as without a response from the API."""
         for host in self._api_hosts():
             with suppress(KbootstrapError):
                 if (value := read_facts(host, (fact,))[fact]) is not None:
@@ -113,7 +116,16 @@ class Tester(Hosts):
         try:
             yield objects
         finally:
-            self._delete(f"{TEST_ID}={objects.id}")
+            if self._delete(f"{TEST_ID}={objects.id}"):
+                nodes = {name: self.connections[name] for name in objects.nodes}
+                on_all(nodes, lambda _name, node: _await_teardown(node, objects.prefix))
+
+
+def _await_teardown(node: Connection, prefix: str) -> None:
+    """Wait until deleted pods have left the pod network. A restart of the kubelet would leave that half done."""
+    attached = f"grep -qsF {prefix} {CNI_RESULTS}/*"
+    with suppress(KbootstrapError):
+        node.run(f"timeout {round(TEARDOWN_SECONDS * node.scale)} sh -c 'while {attached}; do sleep 0.1; done'")
 
 
 @dataclass(frozen=True, slots=True)
@@ -122,6 +134,13 @@ class TestObjects:
 
     tester: Tester
     id: str
+    nodes: set[str] = field(default_factory=set)
+    """Those that have got a pod."""
+
+    @property
+    def prefix(self) -> str:
+        """The beginning of the objects' names."""
+        return f"kbootstrap-smoke-{self.id}"
 
     @property
     def labels(self) -> dict[str, str]:
@@ -129,7 +148,7 @@ class TestObjects:
 
     def manifest(self, api_version: str, kind: str, suffix: str, **fields: object) -> Object:
         """Return the manifest of an object of this test."""
-        metadata = {"name": f"kbootstrap-smoke-{self.id}-{suffix}", "labels": self.labels}
+        metadata = {"name": f"{self.prefix}-{suffix}", "labels": self.labels}
         return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
 
     def create(self, *manifests: Object) -> list[Response]:

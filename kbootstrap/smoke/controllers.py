@@ -1,9 +1,17 @@
 """Test the leading controller-manager and scheduler. Each item has its own object, so that one fails alone."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from typing import cast
 
+from kbootstrap.facts.fact import Fact
+from kbootstrap.facts.kubernetes.api import items
 from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports
-from kbootstrap.smoke.api import NO_RESPONSE, Object, Tester, TestObjects, untested
+from kbootstrap.facts.system.paths import PathStat, PathState
+from kbootstrap.grouping import named
+from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.pki.pem import certificates
+from kbootstrap.smoke.api import NO_RESPONSE, Object, Tester, TestObjects, get, untested
 from kbootstrap.smoke.pods import POD, pause_spec
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 
@@ -15,12 +23,13 @@ MAX_CANDIDATES = 10
 
 _REPLICA_SET = ("apps/v1", "ReplicaSet")
 _ROLE = "kbootstrap.io/smoke-test-role"
+_ROOT_CAS = "/api/v1/configmaps?fieldSelector=metadata.name%3Dkube-root-ca.crt&limit=20"
 _NO_IMAGE = "registry.invalid/pause:0"
 """These pods need not start."""
 
 
 def check_controllers(tester: Tester, patience: Patience) -> list[Result]:
-    """Test that a Deployment gets its pod, a Service its EndpointSlice, and a pod a node."""
+    """Test that a Deployment gets its pod, a Service its EndpointSlice, a pod a node, and namespaces the CA."""
     listed = tester.read(NodeReports())
     if listed is None:
         return [Result(item, "", Verdict.UNKNOWN, NO_RESPONSE) for item in ITEMS]
@@ -30,20 +39,43 @@ def check_controllers(tester: Tester, patience: Patience) -> list[Result]:
         excused = [untested(item, "", response) for item, response in responses.items() if not response.ok]
         excused += [] if nodes else [Result(Item.SCHEDULING, "", Verdict.EXCUSED, "no node is healthy")]
         created = {item for item, response in responses.items() if response.ok}
-        return excused + patience.settle(lambda: [result for result in _observe(objects) if result.item in created])
+        results = patience.settle(lambda: [result for result in _observe(objects) if result.item in created])
+    return [*excused, *results, *patience.settle(lambda: [_published_ca(tester)])]  # by now, the leader is at work
+
+
+def _published_ca(tester: Tester) -> Result:
+    """Test that the CA bundles that the leader publishes for pods have a certificate of the cluster's own bundle."""
+    [listed] = tester.send(get(_ROOT_CAS))
+    own = tester.read(cast("Fact[PathStat | None]", PathState(CA_CERTIFICATE)))
+    if not (listed.ok and own and (trusted := _certificates(own.content))):
+        return Result(Item.ROOT_CA, "", Verdict.UNKNOWN, listed.error or NO_RESPONSE)
+    bundles = {item["metadata"]["namespace"]: item.get("data", {}).get("ca.crt", "") for item in items(listed.body)}
+    wrong = [name for name, text in bundles.items() if trusted.isdisjoint(_certificates(text.encode()))]
+    return Result.of(Item.ROOT_CA, "", f"kube-root-ca.crt lacks it in {named(wrong)}" if wrong else "")
+
+
+def _certificates(bundle: bytes) -> set[object]:
+    with suppress(ValueError):
+        return {*certificates(bundle)}
+    return set()
 
 
 def _manifests(objects: TestObjects, nodes: Sequence[NodeReport]) -> Iterator[Object]:
     """Yield the object of each of ITEMS."""
     labels = {**objects.labels, _ROLE: "replica"}
     gated = pause_spec(_NO_IMAGE, schedulingGates=[{"name": _ROLE}])
-    spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": gated}}
-    yield objects.manifest("apps/v1", "Deployment", "replica", spec=spec)
+    template = {"metadata": {"labels": labels}, "spec": gated}
+    yield objects.manifest(
+        "apps/v1", "Deployment", "replica", spec={"selector": {"matchLabels": labels}, "template": template}
+    )
     yield objects.manifest("v1", "Service", "replica", spec={"clusterIP": "None", "selector": labels})
     terms = [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node.name]}]} for node in nodes]
     affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
     if terms:
-        yield objects.manifest(*POD, "scheduled", spec=pause_spec(_NO_IMAGE, affinity=affinity))
+        absent = [{"name": "absent", "configMap": {"name": objects.prefix}}]  # so that it gets no sandbox
+        spec = pause_spec(_NO_IMAGE, affinity=affinity, volumes=absent)
+        container = {**spec["containers"][0], "volumeMounts": [{"name": "absent", "mountPath": "/absent"}]}
+        yield objects.manifest(*POD, "scheduled", spec={**spec, "containers": [container]})
 
 
 def _observe(objects: TestObjects) -> Iterator[Result]:

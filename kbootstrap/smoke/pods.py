@@ -79,6 +79,7 @@ def start_pods(
     once = {"restartPolicy": "Never", "activeDeadlineSeconds": round(LIFETIME_SECONDS * patience.scale)}
     manifests = [objects.manifest(*POD, str(number), spec={**spec, **once}) for number, spec in enumerate(specs)]
     nodes = {manifest["metadata"]["name"]: manifest["spec"]["nodeName"] for manifest in manifests}
+    objects.nodes.update(nodes.values())
     created = zip(nodes, objects.create(*manifests), strict=True)
     ended: dict[str, RunningPod | Result] = {
         name: untested(item, nodes[name], response) for name, response in created if not response.ok

@@ -43,6 +43,7 @@ class Item(StrEnum):
     DEPLOYMENT = "deployment", "a Deployment gets its pod", "Deployments get no pods"
     SCHEDULING = "scheduling", "a pod is scheduled", "pods are not scheduled"
     ENDPOINTS = "endpoints", "a Service gets its EndpointSlice", "Services get no endpoints"
+    ROOT_CA = "root_ca", "pods get the cluster's CA", "pods get a CA that does not verify the API"
     COREDNS = "coredns", "CoreDNS resolves cluster names", "CoreDNS does not resolve cluster names"
     UPSTREAM = "upstream", "CoreDNS's upstream servers respond", "CoreDNS cannot forward queries"
     EXTERNAL_NAME = "external_name", "CoreDNS resolves an external name", "CoreDNS resolves no external name"

@@ -137,6 +137,7 @@ def testbed(cluster: Testbed) -> Iterator[Testbed]:
     assert {
         *cluster.on_all("ls /run/kbootstrap/undo 2>/dev/null; pgrep -fc '[p]ython3 -I -S - /proc' || :").values()
     } == {"0"}
+    assert {*cluster.on_all("grep -ls kbootstrap-smoke /var/lib/cni/results/* || :").values()} == {""}
     cluster.run("status").expect()
 
 

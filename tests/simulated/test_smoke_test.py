@@ -21,6 +21,9 @@ MISTAKES = {
     "dns.plugins.template": 'dns: {plugins: {template: "IN A {\\n rcode NXDOMAIN\\n}"}}',
     "etcd.extra_args.max-request-bytes": "etcd: {extra_args: {max-request-bytes: '1536'}}",
     "kube_controller_manager.extra_args.controllers": NO_CONTROLLERS,
+    "kube_controller_manager.extra_args.root-ca-file": (
+        "kube_controller_manager: {extra_args: {root-ca-file: /etc/kubernetes/pki/front-proxy-ca.crt}}"
+    ),
     "kube_apiserver.extra_args.kubelet-preferred-address-types": (
         "kube_apiserver: {extra_args: {kubelet-preferred-address-types: ExternalIP}}"
     ),
@@ -249,7 +252,7 @@ def test_a_playbook_gets_the_undo_only_by_naming_it(sim, guards, content):
 
 
 def test_verify_quick_names_the_node_and_leaves_nothing(sim):
-    assert sim.ok("verify --quick --json").json["counts"] == {"passed": 57, "failed": 0, "skipped": 0}
+    assert sim.ok("verify --quick --json").json["counts"] == {"passed": 58, "failed": 0, "skipped": 0}
     sim["w2"].breaks_sandboxes = True
     assert (failure_of_quick(sim), failure_of_quick(sim, "--limit w1"), leftovers(sim)) == ({"w2"}, set(), [])
     sim.lose("cp1")

@@ -36,9 +36,14 @@ def settle(api, kubelets, manager, scheduler):
     for pod in api.list("pods", "kube-system", SMOKE_TEST):
         name, spec = pod["metadata"]["name"], pod["spec"]
         if "affinity" in spec and scheduler and "config" not in scheduler.flags:
-            api.patch("pods", "kube-system", name, {"spec": {"nodeName": next(iter(kubelets), None)}})
+            bound = {"spec": {"nodeName": next(iter(kubelets), None)}, "status": {"phase": "Pending"}}
+            api.patch("pods", "kube-system", name, bound)
         elif "status" not in pod and (host := kubelets.get(spec.get("nodeName"))):
             api.patch("pods", "kube-system", name, {"status": _start(api, host, pod)})
+    if runs_controllers(manager):
+        api.patch(
+            "configmaps", "default", "kube-root-ca.crt", {"data": {"ca.crt": manager.loaded.get("root-ca-file", "")}}
+        )
     for service in api.list("services", "kube-system", SMOKE_TEST) if runs_controllers(manager) else ():
         metadata = {"labels": service["metadata"]["labels"]}
         endpoints = {"metadata": metadata, "endpoints": [{"conditions": {"ready": True}}]}
