@@ -30,6 +30,9 @@ def explain(error: KbootstrapError, rollout: Rollout, request: Request, changed:
     """Add the details of a rejected change to its error, and the next step. `changed` are the hosts that have it."""
     trials = rollout.failed
     files = (str(path) for trial in trials for change in trial.task.changes for path in change.paths)
+    for trial in trials:
+        if trial.is_put_back and trial.task.host in changed:
+            trial.outcome.append("it keeps the changes of earlier phases")
     details: dict[str, Iterable[str]] = {
         "changed_keys": rollout.terms.keys,
         "changed_files": () if rollout.terms.keys or request.kind is Kind.UPGRADE else dict.fromkeys(files),

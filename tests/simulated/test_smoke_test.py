@@ -115,6 +115,13 @@ def test_hosts_that_pass_keep_the_change_and_the_advice_is_up(sim):
     sim.ok("status")
 
 
+def test_a_host_that_is_put_back_keeps_its_earlier_phases(sim):
+    edit(sim, f"{NO_SANDBOX}\nkube_scheduler: {{extra_args: {{kube-api-qps: '80'}}}}")
+    details = failure(sim)["details"]
+    assert (details["changed_hosts"], details["put_back"]) == (["cp1", "cp2", "cp3"], ["cp1"])
+    assert details["outcome"][0].endswith("it keeps the changes of earlier phases")
+
+
 def test_an_accepted_loss_goes_through_also_when_resumed(sim):
     edit(sim, NO_SANDBOX)
     sim.run("up --no-smoke-test", kill="nodes@cp2")
