@@ -56,17 +56,17 @@ class RestartedUnits:
         self._unsteady_since = {
             name: self._unsteady_since.get(name, now)
             for name, run in self._runs.items()
-            if run.active in ("failed", "inactive") or run.is_waiting or (run.restarts and run.age < STEADY_SECONDS)
+            if run.has_exited or run.is_queued or run.is_waiting or (run.restarts and run.age < STEADY_SECONDS)
         }
         for name, since in self._unsteady_since.items():
             run, seconds = self._runs[name], now - since
             last_exit = seconds if run.is_waiting else seconds - run.age
-            if run.active in ("failed", "inactive"):
+            if run.has_exited:
                 raise self._failure(name, "has exited")
             if (
                 run.restarts >= LOOP_RESTARTS and last_exit >= LOOP_SECONDS * scale
             ) or seconds >= SETTLE_SECONDS * scale:
-                raise self._failure(name, "keeps exiting")
+                raise self._failure(name, "has not started" if run.is_queued else "keeps exiting")
         return not self._unsteady_since
 
     def wait(self, at_least: float = 0) -> None:

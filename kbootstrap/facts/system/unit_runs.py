@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.units import parse_properties
 
-_PROPERTIES = "ActiveState,SubState,UnitFileState,NRestarts,ExecMainStartTimestamp"
+_PROPERTIES = "ActiveState,SubState,UnitFileState,NRestarts,Job,ExecMainStartTimestamp"
 
 
 @dataclass(frozen=True, slots=True)
@@ -19,12 +19,19 @@ class UnitRun:
     active: str
     is_waiting: bool
     """Whether it has exited, and systemd is about to restart it."""
+    is_queued: bool
+    """Whether its start is still to come, as between the stop and the start of `systemctl restart --no-block`."""
     is_enabled: bool
     restarts: int
     """How often systemd has restarted it since the last `systemctl restart`."""
     started: datetime | None
     age: float
     """The seconds since it started."""
+
+    @property
+    def has_exited(self) -> bool:
+        """Whether it does not run, and systemd will not start it."""
+        return self.active in ("failed", "inactive") and not self.is_queued
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +57,7 @@ def _parse(shown: Mapping[str, str], now: datetime) -> UnitRun:
     return UnitRun(
         active=shown.get("ActiveState", ""),
         is_waiting=shown.get("SubState", "").startswith("auto-restart"),
+        is_queued=bool(shown.get("Job")) and shown.get("ActiveState") != "activating",
         is_enabled=shown.get("UnitFileState", "") not in ("", "disabled", "masked"),
         restarts=int(shown.get("NRestarts") or 0),
         started=started,

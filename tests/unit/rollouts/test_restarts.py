@@ -17,13 +17,14 @@ UNIT = "kubelet.service"
 
 @pytest.fixture
 def world(monkeypatch):
-    """`exits` has the seconds at which the unit exits, and systemd restarts it."""
-    world = SimpleNamespace(now=0.0, exits=(), active="active")
+    """`exits` has the seconds at which the unit exits, and systemd restarts it. It has a job until `queued`."""
+    world = SimpleNamespace(now=0.0, exits=(), active="active", queued=0)
 
     def read(_host, facts):
         past = [second for second in world.exits if second <= world.now]
         started = datetime.fromtimestamp(START + max(past, default=0), UTC)
-        shown = f"ActiveState={world.active}\nUnitFileState=enabled\nNRestarts={len(past)}"
+        state = "inactive\nJob=7" if world.now < world.queued else f"{world.active}\nJob="
+        shown = f"ActiveState={state}\nUnitFileState=enabled\nNRestarts={len(past)}"
         output = f"{START + int(world.now)}\n{shown}\nExecMainStartTimestamp={started:%a %F %T} UTC\n"
         return {fact: fact.value(output.encode()) if isinstance(fact, UnitRuns) else {} for fact in facts}
 
@@ -58,6 +59,14 @@ def test_a_unit_that_has_ended_fails_at_once(world):
     with pytest.raises(CheckFailed, match="has exited"):
         world.units.wait(3)
     assert world.now == 0
+
+
+@pytest.mark.parametrize(("queued", "seconds"), [(5, 5), (999, 60)])
+def test_a_unit_between_its_stop_and_its_start_has_not_exited(world, queued, seconds):
+    world.queued = queued
+    with pytest.raises(CheckFailed, match="has not started") if queued > seconds else nullcontext():
+        world.units.wait(3)
+    assert world.now == seconds
 
 
 def test_a_status_from_before_the_restart_does_not_count(world):
