@@ -1,12 +1,13 @@
 """The external names of internal classes: in JSON output, in stored JSON and in users' playbook templates.
 
 External names never change. Each table maps a class, by its path in this package, to a list of names. `name=attribute`
-keeps a name after its attribute was renamed. Classes are named as text, so that importing this module stays cheap.
+keeps a name after its attribute was renamed or moved. Classes are named as text, so that importing this is cheap.
 """
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import is_dataclass
 from functools import cache
+from operator import attrgetter
 from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
@@ -105,14 +106,18 @@ JSON_FIELDS = {
         "restarts unhealthy disabled faults=fault_messages dns vrrp bad_credentials drifted issuers"
     ),
     "health.status.runtime.Runtime": "hosts missing_objects diverged",
-    "health.status.status.Endpoint": "address answered=responded failed seconds",
-    "health.status.status.DaemonStatus": "host unit active health leads=is_leader",
-    "health.status.status.StoppedUnit": "host unit state",
+    "health.status.endpoint.EndpointState": "address answered=responded failed seconds",
+    "health.status.units.DaemonStatus": "host unit active health leads=is_leader",
+    "health.status.units.StoppedUnit": "host unit state",
     "health.status.status.Status": (
-        "cluster version seen_at hosts unreachable endpoint vip vip_holders passed_over=unused_apiservers forwarding "
-        "members astray=stale_member_lists disks parts=daemons stopped api missing_nodes certificates backups drills "
-        "drilled=last_drills last_run unbooted=pending_reboots lock addons charts due_certificates renewal non_members "
-        "foreign_nodes runtime maintenance updates reboot_reasons other_vips"
+        "cluster version seen_at hosts=hosts.names unreachable=hosts.unreachable endpoint vip=endpoint.vip "
+        "vip_holders=endpoint.vip_holders passed_over=endpoint.unused_apiservers forwarding=endpoint.forwarding "
+        "members=etcd.members astray=etcd.stale_member_lists disks=etcd.disks parts=units.daemons "
+        "stopped=units.stopped api missing_nodes=nodes.missing certificates=certificates.first backups "
+        "drills=runs.drills drilled=runs.last_drills last_run=runs.last unbooted=hosts.pending_reboots lock=runs.lock "
+        "addons=objects.addons charts=objects.charts due_certificates=certificates.due renewal=certificates.renewal "
+        "non_members=etcd.non_members foreign_nodes=nodes.foreign runtime maintenance=hosts.maintenance "
+        "updates=hosts.updates reboot_reasons=hosts.reboot_reasons other_vips=endpoint.other_vips"
     ),
 }
 """The keys of every class that is written as JSON, in order. Other attributes are not written."""
@@ -160,7 +165,7 @@ def json_fields(cls: type) -> Mapping[str, str]:
 def to_value(value: object) -> Any:  # noqa: ANN401 - any JSON value
     """Return `value` with each instance of a class in JSON_FIELDS as a dict. Raises TypeError for other dataclasses."""
     if is_dataclass(value) or _path(type(value)) in JSON_FIELDS:
-        return {key: to_value(getattr(value, attribute)) for key, attribute in json_fields(type(value)).items()}
+        return {key: to_value(attrgetter(attribute)(value)) for key, attribute in json_fields(type(value)).items()}
     if isinstance(value, Mapping):
         return {key: to_value(item) for key, item in value.items()}
     return [to_value(item) for item in value] if isinstance(value, list | tuple) else value

@@ -113,13 +113,13 @@ def _require_healthy(
 
     began, host = time.monotonic(), next(iter(plan_ctx.contexts))
     emit(PhaseStarted(PHASE, host))
-    if first and first.unfinished:  # the run may have taken them over since
+    if first and first.runs.unfinished:  # the run may have taken them over since
         first = _read_status(cluster, connections, {})
     # Wait long only for failures: waiting does not fix a drifted file or an expiring certificate.
     status = first or _poll_status(cluster, connections, partial(remaining, find=failures), SETTLE_SECONDS)
     cordoned = [problem.where for problem in remaining(status) if problem.code == "node-cordoned"]
-    if cordoned and status.ready_apiservers and not first:
-        _uncordon(connections[status.ready_apiservers[0]], cordoned, emit)
+    if cordoned and status.units.ready_apiservers and not first:
+        _uncordon(connections[status.units.ready_apiservers[0]], cordoned, emit)
     status = _poll_status(cluster, connections, except_backups, RETRY_SECONDS, status)
     if not is_limited and not except_backups(status) and (due := _backups_due(cluster, status)):
         is_running = [_back_up(connections[name], emit) for name in due]
@@ -165,7 +165,9 @@ def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection])
     """Return the cluster's failures that remain after several seconds of polling, except for unreachable hosts."""
 
     def broken(status: Status) -> list[Problem]:
-        return [problem for problem in failures(status, cluster.settings) if problem.where not in status.unreachable]
+        return [
+            problem for problem in failures(status, cluster.settings) if problem.where not in status.hosts.unreachable
+        ]
 
     return broken(_poll_status(cluster, connections, broken, RETRY_SECONDS))
 
@@ -218,7 +220,7 @@ def _read_status(cluster: Cluster, connections: Mapping[str, Connection], known:
     host_facts = responses.seen
     unread = {host.name: responses.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
     unread = {name: why for name, why in unread.items() if name not in host_facts}
-    return replace(build_full_status(cluster, host_facts, unread, datetime.now(UTC)), lock=None, last_run=None)
+    return build_full_status(cluster, host_facts, unread, datetime.now(UTC)).without_lock()
 
 
 def _backups_due(cluster: Cluster, status: Status) -> list[str]:

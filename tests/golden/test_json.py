@@ -10,6 +10,7 @@ import pkgutil
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass, replace
 from enum import Enum
+from functools import reduce
 from pathlib import Path
 from types import UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
@@ -59,11 +60,11 @@ def field_types(cls: type) -> dict[str, Any]:
     """Return the annotation of each JSON key of a class."""
     if issubclass(cls, BaseModel) and cls not in map(resolve, JSON_FIELDS):
         return {field.alias or name: field.annotation for name, field in cls.model_fields.items()}
-    hints = get_type_hints(cls)
-    return {
-        key: hints.get(name) or get_type_hints(getattr(cls, name).fget)["return"]
-        for key, name in json_fields(cls).items()
-    }
+    return {key: reduce(attribute_type, name.split("."), cls) for key, name in json_fields(cls).items()}
+
+
+def attribute_type(cls, name):
+    return get_type_hints(cls).get(name) or get_type_hints(getattr(cls, name).fget)["return"]
 
 
 def describe(hint: Any, formats: set[str]) -> str:

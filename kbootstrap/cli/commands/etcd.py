@@ -46,8 +46,8 @@ def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: opti
         value = {
             "healthy": not problems,
             "problems": problems_value(problems, "status"),
-            "members": status.members,
-            "disks": status.disks,
+            "members": status.etcd.members,
+            "disks": status.etcd.disks,
         }
         typer.echo(json.dumps({**to_value(value), "quota_bytes": quota}))
     else:
@@ -103,8 +103,8 @@ def show_members(status: "Status", quota: int | None, console: Output) -> None:
     """Print a line for each etcd member. `quota` is in bytes, or None if it is unknown."""
     sizes = (Column(title, right=True) for title in ("size", "unused", "of quota", "free disk"))
     table = Table("host", "role", Column("version", drop=1), Column("revision", right=True, drop=2), *sizes)
-    for host, member in status.members.items():
-        disk = status.disks.get(host)
+    for host, member in status.etcd.members.items():
+        disk = status.etcd.disks.get(host)
         free = _mib(disk.free_bytes) if disk and disk.mount else "?"
         if member is None:
             table.row(host, ("no response", "red"), "?", "?", "?", "?", "?", free)

@@ -27,7 +27,8 @@ from kbootstrap.grouping import grouped, named
 if TYPE_CHECKING:
     from kbootstrap.drills.results.result import DrillResult
     from kbootstrap.facts.system.updates import Updates
-    from kbootstrap.health.status.status import DaemonStatus, Status
+    from kbootstrap.health.status.status import Status
+    from kbootstrap.health.status.units import DaemonStatus
 
 INDENT = 15
 _WORD = re.compile(r"([✓✗?!] )?\S+")
@@ -57,7 +58,7 @@ def status(
     if json_:
         value = {
             "healthy": not problems,
-            "unfinished": to_value(report.unfinished[::-1]),
+            "unfinished": to_value(report.runs.unfinished[::-1]),
             "problems": problems_value(problems, "status"),
             "weak_points": problems_value(weak, "status"),
             "status": to_value(report),
@@ -81,7 +82,7 @@ def status(
 def _newest_drills(status: "Status") -> "Sequence[DrillResult]":
     from kbootstrap.records.local_state import own_drills_dir
 
-    directory = own_drills_dir(status.identity)
+    directory = own_drills_dir(status.runs.identity)
     if not directory.is_dir():
         return ()
     from kbootstrap.drills.results.store import load_latest
@@ -156,15 +157,15 @@ def _show_list(heading: str, mark: str, problems: list[Problem], console: Output
 
 
 def _unfinished(status: "Status") -> Iterator[str]:
-    for operation in reversed(status.unfinished):
-        mark = "[yellow]in progress[/]:" if status.lock and status.lock.run == operation.run else BAD
+    for operation in reversed(status.runs.unfinished):
+        mark = "[yellow]in progress[/]:" if status.runs.lock and status.runs.lock.run == operation.run else BAD
         yield f"{mark} {escape(operation.description)}"
 
 
 def _endpoint(status: "Status", *, brief: bool) -> Iterator[str]:
     endpoint = status.endpoint
     total = len(endpoint.responded) + len(endpoint.failed)
-    if not status.hosts_read:
+    if not status.hosts.read:
         yield f"{UNKNOWN} {escape(endpoint.address)}: no host can be queried"
     elif endpoint.seconds is None:
         yield f"{BAD} {escape(endpoint.address)} responds to none of {total} hosts"
@@ -172,29 +173,29 @@ def _endpoint(status: "Status", *, brief: bool) -> Iterator[str]:
         ratio = f"{len(endpoint.responded)} of {total} hosts"
         mark = BAD if endpoint.failed else GOOD
         yield f"{mark} {escape(endpoint.address)} responds to {ratio} in {endpoint.seconds * 1000:.0f} ms"
-    for vip, holders in {status.vip: status.vip_holders, **status.other_vips}.items() if status.vip else ():
-        mark = GOOD if len(holders) == 1 else UNKNOWN if status.unreachable and not holders else BAD
+    for vip, holders in {endpoint.vip: endpoint.vip_holders, **endpoint.other_vips}.items() if endpoint.vip else ():
+        mark = GOOD if len(holders) == 1 else UNKNOWN if status.hosts.unreachable and not holders else BAD
         yield f"{mark} VIP {escape(vip)} on {escape(', '.join(holders)) or 'none of the reachable hosts'}"
-    for director in status.forwarding:
+    for director in endpoint.forwarding:
         table = director.server
         servers = ", ".join(f"{server.address} ({server.weight})" for server in table.servers) if table else ""
         how = f"{table.scheduler}, {table.servers[0].method}" if table and table.servers else "no real server"
         line = f"{director.host} forwards {director.address} ({how}) to {servers or 'no backend'}"
         yield f"{GOOD if servers else BAD} {escape(line)}"
-    for server in status.unused_apiservers:
+    for server in endpoint.unused_apiservers:
         proxies = named(server.hosts) if brief else ", ".join(server.hosts)
         line = f"apiserver {server.server} is {server.state} for the proxies of {proxies}: {server.reason}"
         yield f"{UNKNOWN} {escape(line)}"
 
 
 def _etcd(status: "Status") -> Iterator[str]:
-    width = _width(status.members)
-    newest = max((member.raft_index for member in status.members.values() if member), default=0)
-    for host, member in status.members.items():
+    width = _width(status.etcd.members)
+    newest = max((member.raft_index for member in status.etcd.members.values() if member), default=0)
+    for host, member in status.etcd.members.items():
         if member is None:
-            unreachable = host in status.unreachable
+            unreachable = host in status.hosts.unreachable
             reason = "the host is unreachable" if unreachable else "the member does not respond"
-            mark = UNKNOWN if unreachable or host in status.late_members else BAD
+            mark = UNKNOWN if unreachable or host in status.etcd.late_members else BAD
             yield f"{mark} {escape(host):<{width}} unknown: {reason}"
             continue
         role = "leader" if member.member == member.leader else "learner" if member.learner else "member"
@@ -206,8 +207,8 @@ def _etcd(status: "Status") -> Iterator[str]:
 
 def _control_plane(status: "Status", *, brief: bool) -> Iterator[str]:
     """Yield a status line per control-plane component. With `brief`, healthy non-leaders are counted, not named."""
-    for unit in dict.fromkeys(part.unit for part in status.daemons):
-        parts = [part for part in status.daemons if part.unit == unit]
+    for unit in dict.fromkeys(part.unit for part in status.units.daemons):
+        parts = [part for part in status.units.daemons if part.unit == unit]
         shown = [part for part in parts if not brief or part.is_leader or _symbol(part) != GOOD]
         others = [f"{GOOD} {pluralize(len(parts) - len(shown), 'host')}"] if len(shown) < len(parts) else []
         listed = (f"{_symbol(part)} {escape(part.host)}{' (leader)' if part.is_leader else ''}" for part in shown)
@@ -221,14 +222,14 @@ def _symbol(part: "DaemonStatus") -> str:
 
 
 def _unreachable(status: "Status") -> Iterator[str]:
-    return (f"{BAD} {escape(host)}: {escape(unread.reason)}" for host, unread in status.unreachable.items())
+    return (f"{BAD} {escape(host)}: {escape(unread.reason)}" for host, unread in status.hosts.unreachable.items())
 
 
 def _nodes(status: "Status", *, brief: bool) -> Iterator[str]:
     if status.api is None:
         yield f"{UNKNOWN} unknown: the API returned no node list"
         return
-    width = _width([*(node.name for node in status.api.nodes), *status.missing_nodes])
+    width = _width([*(node.name for node in status.api.nodes), *status.nodes.missing])
     ready = sum(node.ready == "True" for node in status.api.nodes)
     more = " (--wide lists each node)" if brief else ""
     yield f"{GOOD if ready == len(status.api.nodes) else BAD} {ready} of {len(status.api.nodes)} Ready{more}"
@@ -240,14 +241,14 @@ def _nodes(status: "Status", *, brief: bool) -> Iterator[str]:
         mark, state = status_summary.node_state(status, node)
         more = "" if node.schedulable else ", cordoned"
         yield f"{mark} {escape(node.name):<{width}} {state:<8} {escape(node.version)}, {days} d{more}"
-    for name in status.missing_nodes:
+    for name in status.nodes.missing:
         yield f"{BAD} {escape(name):<{width}} missing"
 
 
 def _addons(status: "Status") -> Iterator[str]:
     from kbootstrap.model.sections.addons import is_service
 
-    for name, pods in status.addons.items():
+    for name, pods in status.objects.addons.items():
         if status.api is None:
             yield f"{UNKNOWN} {escape(name)}: unknown"
         elif pods is None:
@@ -259,31 +260,33 @@ def _addons(status: "Status") -> Iterator[str]:
 
 
 def _charts(status: "Status") -> Iterator[str]:
-    for name, state in status.charts.items():
+    for name, state in status.objects.charts.items():
         mark = UNKNOWN if status.api is None else GOOD if state == "deployed" else BAD
         yield f"{mark} {escape(name)}: {'unknown' if status.api is None else state or 'missing'}"
 
 
 def _certificates(status: "Status") -> Iterator[str]:
-    known = [(expiry, host) for host, expiry in status.certificates.items() if expiry is not None]
+    known = [(expiry, host) for host, expiry in status.certificates.first.items() if expiry is not None]
     if not known:
         yield f"{UNKNOWN} unknown: none could be read"
         return
-    if early := [name for name, due in status.due_certificates.items() if due.not_before > status.seen_at]:
+    if early := [name for name, due in status.certificates.due.items() if due.not_before > status.seen_at]:
         yield f"{BAD} not yet valid on {escape(', '.join(early))}"
     first, host = min(known, key=lambda pair: pair[0].not_after)
     yield escape(f"{first.days_left(status.seen_at)} days left: {first.path} on {host} is the first to expire")
-    if last := status.renewal:
+    if last := status.certificates.renewal:
         yield escape(f"renewed on a schedule ({last.who}, last seen {last.at:%Y-%m-%d %H:%M} UTC)")
-    if status.renewal_timers:
+    if status.certificates.timers:
         yield "renewed by a timer on each host"
 
 
 def _updates(status: "Status") -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
-    findings = [finding for host, updates in status.updates.items() for finding in _update_findings(host, updates)]
+    findings = [
+        finding for host, updates in status.hosts.updates.items() for finding in _update_findings(host, updates)
+    ]
     unstartable = {host for host, runtime in status.host_runtimes.items() if runtime.missing}
-    due = (host for host in status.reboot_reasons if host not in unstartable)
+    due = (host for host in status.hosts.reboot_reasons if host not in unstartable)
     findings += [("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in due]
     for what, same in grouped(findings, itemgetter(0)).items():
         yield escape(f"{what}: {named(host for _, host in same)}")
@@ -313,7 +316,7 @@ def _backups(status: "Status") -> Iterator[str]:
         return
     point = status.backups.recovery_point
     if point is None:
-        yield f"{UNKNOWN if status.unreachable else BAD} no valid backup is known"
+        yield f"{UNKNOWN if status.hosts.unreachable else BAD} no valid backup is known"
     else:
         proven = "proven" if point.proven else "unproven"
         old = format_duration((status.seen_at - point.created).total_seconds())
@@ -336,8 +339,8 @@ def _backups(status: "Status") -> Iterator[str]:
 
 
 def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
-    for host, mark in status.drills.items():
-        if status.lock is not None and status.lock.run == mark.run:
+    for host, mark in status.runs.drills.items():
+        if status.runs.lock is not None and status.runs.lock.run == mark.run:
             yield f"[yellow]in progress[/]: {escape(mark.drill)} on {escape(host)} since {escape(mark.since)}"
             continue
         reverted = (
@@ -370,7 +373,7 @@ def _remote_drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterat
 
     known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
     ours = {result.run for result in drilled}
-    for run in status.last_drills:
+    for run in status.runs.last_drills:
         if run.at <= known or run.run in ours or run.outcome == CUT_SHORT:
             continue
         old = format_duration((status.seen_at - datetime.fromisoformat(run.at)).total_seconds())
@@ -398,12 +401,12 @@ def _drill_value(result: "DrillResult") -> dict[str, object]:
 
 
 def _last_run(status: "Status") -> Iterator[str]:
-    if (lock := status.lock) is not None:
+    if (lock := status.runs.lock) is not None:
         yield f"[yellow]in progress[/]: {escape(f'{lock.command} by {lock.who} since {lock.since}')}"
-    elif (run := status.last_run) is not None:
+    elif (run := status.runs.last) is not None:
         yield escape(f"{run.command} by {run.who}, {run.at}: {run.outcome}, {pluralize(run.changes, 'change')}")
     else:
-        yield "none recorded" if status.hosts_read else f"{UNKNOWN} unknown: no host can be queried"
+        yield "none recorded" if status.hosts.read else f"{UNKNOWN} unknown: no host can be queried"
 
 
 def _width(names: Iterable[str]) -> int:

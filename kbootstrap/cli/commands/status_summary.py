@@ -24,18 +24,18 @@ def is_large(status: "Status") -> bool:
 
 def all_hosts(status: "Status") -> set[str]:
     """Return the hosts of the inventory, and the nodes that are not in it."""
-    return {*status.hosts, *status.foreign_nodes}
+    return {*status.hosts.names, *status.nodes.foreign}
 
 
 def node_state(status: "Status", node: "NodeState") -> tuple[str, str]:
     """Return a node's status symbol and its state as one word."""
     state = "Ready" if node.ready == "True" else "NotReady" if node.ready == "False" else "Unknown"
-    return UNKNOWN if node.name in status.unreachable else GOOD if node.ready == "True" else BAD, state
+    return UNKNOWN if node.name in status.hosts.unreachable else GOOD if node.ready == "True" else BAD, state
 
 
 def nodes(status: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
     """Yield one line per role and version for healthy nodes, and one line per state for the rest."""
-    control_planes = {part.host for part in status.daemons}
+    control_planes = {part.host for part in status.units.daemons}
     healthy: Counter[tuple[str, str]] = Counter()
     others: dict[tuple[str, str], list[str]] = {}
     for node in known:
@@ -46,15 +46,15 @@ def nodes(status: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
             others.setdefault((symbol, state if node.schedulable else f"{state}, cordoned"), []).append(node.name)
     for (role, version), count in healthy.items():
         yield f"{GOOD} {pluralize(count, role)} Ready, {escape(version)}"
-    if status.missing_nodes:
-        others[BAD, "missing"] = list(status.missing_nodes)
+    if status.nodes.missing:
+        others[BAD, "missing"] = list(status.nodes.missing)
     for (symbol, state), names in others.items():
         yield f"{symbol} {state}: {escape(named(names))}"
 
 
 def unreachable(status: "Status") -> Iterator[str]:
     """Yield the unreachable hosts, one line per reason."""
-    for reason, names in grouped(status.unreachable, lambda host: status.unreachable[host].reason).items():
+    for reason, names in grouped(status.hosts.unreachable, lambda host: status.hosts.unreachable[host].reason).items():
         yield f"{BAD} {escape(named(names))}: {escape(reason)}"
 
 

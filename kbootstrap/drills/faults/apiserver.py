@@ -15,7 +15,7 @@ AFTER_STOP_SECONDS = 5.0
 def _select_target(ctx: DrillContext) -> Host:
     """Select a control-plane host to disrupt, if possible not the VIP holder, whose proxy another drill covers."""
     hosts = ctx.cluster.control_planes
-    return next((host for host in hosts if host.name not in ctx.status.vip_holders), hosts[0])
+    return next((host for host in hosts if host.name not in ctx.status.endpoint.vip_holders), hosts[0])
 
 
 def _stop(ctx: DrillContext) -> Fault:

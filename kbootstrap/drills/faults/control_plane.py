@@ -28,7 +28,7 @@ def select_target(ctx: DrillContext) -> Host:
     """Select a control-plane host that the API endpoint does not depend on, preferably the etcd leader."""
     cluster = ctx.cluster
     endpoint = {host.name for host in cluster.hosts if str(host.address) == cluster.endpoint_host}
-    needed = ctx.status.vip_holders if cluster.vip_hosts else endpoint
+    needed = ctx.status.endpoint.vip_holders if cluster.vip_hosts else endpoint
     others = [host for host in cluster.control_planes if host.name not in needed]
     if not others:
         raise NotPossible("no host can be taken down: every control-plane host is needed to reach the API")

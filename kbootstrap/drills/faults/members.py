@@ -56,7 +56,7 @@ def _proxies(ctx: DrillContext) -> list[str]:
 
 def _wipe(ctx: DrillContext) -> Fault:
     """Build the fault that wipes an etcd follower's data, after draining the apiserver on the same host."""
-    spared = {ctx.etcd_leader.name, *ctx.status.vip_holders}
+    spared = {ctx.etcd_leader.name, *ctx.status.endpoint.vip_holders}
     member = next(host for host in ctx.cluster.etcd_members if host.name not in spared)
     undrain = f"{endpoint.SCRIPT} in {member.address} {UNDRAIN_SECONDS}"
     undo = {member.name: rejoin_script(ctx.cluster, member)}

@@ -64,21 +64,21 @@ class DrillContext:
     @property
     def holder(self) -> Host:
         """The host that holds the VIP. Raises NotPossible if there is none."""
-        if not self.status.vip_holders:
+        if not self.status.endpoint.vip_holders:
             raise NotPossible("the drill targets the VIP holder, but no host holds the VIP")
-        return self.cluster.host(self.status.vip_holders[0])
+        return self.cluster.host(self.status.endpoint.vip_holders[0])
 
     @property
     def etcd_leader(self) -> Host:
         """The host of the etcd leader. Raises NotPossible if there is none."""
-        for name, member in self.status.members.items():
+        for name, member in self.status.etcd.members.items():
             if member is not None and member.member == member.leader:
                 return self.cluster.host(name)
         raise NotPossible("the drill needs to know the etcd leader, but no member reports being the leader")
 
     def leader_of(self, unit: str) -> Host:
         """Return the host of the leader of a control-plane component. Raises NotPossible."""
-        for part in self.status.daemons:
+        for part in self.status.units.daemons:
             if part.unit == unit and part.is_leader:
                 return self.cluster.host(part.host)
         raise NotPossible(f"the drill targets the {unit.removesuffix('.service')} leader, but no host reports leading")

@@ -38,7 +38,9 @@ def pod_view(ctx: DrillContext, state: DrillState) -> Iterator[tuple[Condition, 
     except KbootstrapError as error:
         state.remarks.append(f"the outages of pods have no budget, and the nodes' readiness is not checked: {error}")
     if settings and state.drill.limits_pods:
-        leader = next((daemon.host for daemon in ctx.status.daemons if daemon.unit == UNIT and daemon.is_leader), "")
+        leader = next(
+            (daemon.host for daemon in ctx.status.units.daemons if daemon.unit == UNIT and daemon.is_leader), ""
+        )
         budgets |= pod_budgets(ctx.cluster, settings, ctx.targets, leader, stalls_watches=state.drill.stalls_watches)
         state.remarks += [
             f"{title}: no budget, because all pods that serve it run on {', '.join(ctx.targets)}"

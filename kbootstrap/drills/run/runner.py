@@ -153,7 +153,7 @@ class _DrillOperation:
         ctx = DrillContext(
             cluster, run.connections, run.owner, state.timeline, power_of(cluster), status, run.locks, key
         )
-        ctx.holders = frozenset(status.vip_holders)
+        ctx.holders = frozenset(status.endpoint.vip_holders)
         state.setting = describe_settings(cluster, status)
         return _measure_fault(ctx, state, self.options, run.emit)
 
@@ -252,7 +252,7 @@ def _recheck_cluster(ctx: DrillContext, drill: Drill, selected: Fault) -> None:
             hint="if `kbootstrap status` is healthy again, the hosts have no capacity to spare: stop other work on"
             " them, or try --probe-rate 2",
         )
-    ctx.status, ctx.holders = health.status, frozenset(health.status.vip_holders)
+    ctx.status, ctx.holders = health.status, frozenset(health.status.endpoint.vip_holders)
     now = drill.prepare(ctx)
     if now.hosts != selected.hosts:
         raise DrillRefused(
@@ -263,7 +263,7 @@ def _recheck_cluster(ctx: DrillContext, drill: Drill, selected: Fault) -> None:
 
 def _monitor_hosts(ctx: DrillContext, fault_seconds: float) -> AbstractContextManager[None]:
     """Record VIP moves, elections and failure detections on the timeline while the context is open."""
-    members = {f"{member.member:x}": name for name, member in ctx.status.members.items() if member is not None}
+    members = {f"{member.member:x}": name for name, member in ctx.status.etcd.members.items() if member is not None}
     names = {str(host.address): host.name for host in ctx.cluster.hosts}
     holders = {host.name for host in ctx.cluster.vip_hosts}
 

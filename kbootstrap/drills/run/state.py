@@ -164,7 +164,7 @@ def format_error(error: KbootstrapError) -> str:
 def describe_settings(cluster: Cluster, status: Status) -> dict[str, str]:
     """Return the cluster's versions, topology and failover settings for the drill report, as text by label."""
     settings = cluster.settings
-    etcd = next((member.version for member in status.members.values() if member is not None), "unknown")
+    etcd = next((member.version for member in status.etcd.members.values() if member is not None), "unknown")
     values = {
         "Kubernetes": str(cluster.kubernetes),
         "etcd": etcd,

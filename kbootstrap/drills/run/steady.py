@@ -52,7 +52,7 @@ def check_health(cluster: Cluster, connections: Mapping[str, Connection], at_onc
     problems = _problems(cluster, status) + _misplaced_vip(cluster, status)
     problems += [
         f"the apiserver {unused.server} is {unused.state} for the proxies of {', '.join(unused.hosts)}: {unused.reason}"
-        for unused in status.unused_apiservers
+        for unused in status.endpoint.unused_apiservers
     ]
     return ClusterHealth(status, tuple(problems) or _run_cluster_checks(cluster, connections, at_once), began)
 
@@ -63,9 +63,9 @@ def _misplaced_vip(cluster: Cluster, status: Status) -> list[str]:
     `kbootstrap status` already checks that exactly one host holds the VIP.
     """
     preferred = cluster.settings.load_balancer.preferred
-    if preferred is None or not status.vip_holders or preferred in status.vip_holders:
+    if preferred is None or not status.endpoint.vip_holders or preferred in status.endpoint.vip_holders:
         return []
-    return [f"the VIP is on {', '.join(status.vip_holders)}, and {preferred} is about to take it back"]
+    return [f"the VIP is on {', '.join(status.endpoint.vip_holders)}, and {preferred} is about to take it back"]
 
 
 def _run_cluster_checks(cluster: Cluster, connections: Mapping[str, Connection], at_once: int) -> tuple[str, ...]:

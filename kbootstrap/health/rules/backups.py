@@ -44,7 +44,7 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
             Advice(f"{{}}; on the etcd hosts: systemctl list-timers {backup.TIMER}", "backup run"),
         )
     scheduled = settings.backup.schedule is not None
-    if scheduled and point is None and not status.unreachable and not status.backups.runs:
+    if scheduled and point is None and not status.hosts.unreachable and not status.backups.runs:
         yield Problem.of(
             "backups", "backup-missing", "there is none yet", Advice("{}, or wait for the schedule", "backup run")
         )
@@ -100,7 +100,7 @@ def claims_without_backup(status: Status, settings: Settings) -> Iterator[Proble
     """Warn of the claims for which no node reports a backup."""
     runs = status.backups.volumes.values() if status.backups else ()
     saved = {volume.name for run in runs for volume in run.volumes if volume.last_good or volume.since}
-    lacking = (claim for claim in status.claims or () if claim.volume not in saved)
+    lacking = (claim for claim in status.objects.claims or () if claim.volume not in saved)
     for is_local_path, claims in grouped(lacking, lambda claim: claim.provisioner == LOCAL_PATH).items():
         advice: str = Advice("{} takes one", "backup run")
         if not is_local_path:

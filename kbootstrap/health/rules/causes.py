@@ -32,7 +32,7 @@ _STOP_A_NODE = _LAYERS[1] | {
 
 def is_expiry(status: Status, problem: Problem) -> bool:
     """Whether a problem is a certificate that has expired or is not yet valid, not one that is only due."""
-    due = status.due_certificates.get(problem.where) if problem.code == "certificate-expiring" else None
+    due = status.certificates.due.get(problem.where) if problem.code == "certificate-expiring" else None
     return due is not None and (due.not_after <= status.seen_at or is_premature(due.not_before, status.seen_at))
 
 
@@ -50,7 +50,7 @@ def with_explained_outcomes(status: Status, problems: Sequence[Problem]) -> list
     """Move each failing outcome that a known cause explains to the end, with that cause in place of its advice."""
     kept, explained = [], []
     by_place = grouped(problems, attrgetter("where"))
-    workers = {*status.hosts} - {*status.control_planes}
+    workers = {*status.hosts.names} - {*status.hosts.control_planes}
     general = [problem for problem in problems if problem.where not in workers]
     for problem in problems:
         candidates = (*by_place[problem.where], *general) if problem.code in _OUTCOMES else ()
@@ -68,6 +68,6 @@ def _explains(status: Status, cause: Problem, outcome: Problem) -> bool:
         return cause.code != "etcd-quota" or cause.where == "etcd"  # that of a host is only a forewarning
     if cause.code in ("webhook-failing", "writes-failing"):
         return outcome.code in _OF_LEADERS and cause.message.startswith(WRITES_FAIL)
-    candidates = [daemon for daemon in status.daemons if daemon.unit == f"{outcome.where}.service"]
+    candidates = [daemon for daemon in status.units.daemons if daemon.unit == f"{outcome.where}.service"]
     are_down = bool(candidates) and not any(daemon.active == "active" for daemon in candidates)
-    return are_down and cause.code in ("unit-stopped", "unit-crashing") and cause.where in status.control_planes
+    return are_down and cause.code in ("unit-stopped", "unit-crashing") and cause.where in status.hosts.control_planes

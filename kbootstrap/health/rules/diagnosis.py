@@ -41,7 +41,7 @@ _Source = Callable[[Status, Settings], Iterable[Problem]]
 
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
     """All problems, causes before their consequences. Empty for a healthy cluster."""
-    outdated = [problem for problem in status.inventory_problems if problem.fatal]
+    outdated = [problem for problem in status.runs.inventory_problems if problem.fatal]
     problems = [
         *failures(status, settings),
         *diagnose_fencing(status, settings),
@@ -72,7 +72,9 @@ def degraded(status: Status, settings: Settings) -> list[Problem]:
 
 def failed_requests(status: Status, settings: Settings) -> list[Problem]:
     """The failures of the API and of DNS, except on hosts that are unreachable or have a fault of their own."""
-    faulty = {one.host for one in status.stopped} | {name for name, one in status.host_runtimes.items() if one.faults}
+    faulty = {one.host for one in status.units.stopped} | {
+        name for name, one in status.host_runtimes.items() if one.faults
+    }
     replicas = status.api.dns if status.api else None
     dns = failed_queries if replicas is None or replicas.ready else unready_dns
     sources = (unreachable_endpoint,) if replicas is not None and not replicas.wanted else (unreachable_endpoint, dns)
@@ -81,18 +83,22 @@ def failed_requests(status: Status, settings: Settings) -> list[Problem]:
 
 def etcd_problems(status: Status, settings: Settings) -> list[Problem]:
     """The problems of etcd, with those of the hosts whose members do not respond."""
-    down = {host for host, member in status.members.items() if member is None}
+    down = {host for host, member in status.etcd.members.items() if member is None}
     of_hosts = (*_collect((unreachable_hosts, stopped_units), status, settings), *in_maintenance(status))
     causes = [problem for problem in of_hosts if problem.where in down]
     expired = [problem for problem in _collect((due_certificates,), status, settings) if is_expiry(status, problem)]
     own = _collect((diagnose_etcd, failed_defrags), status, settings)
-    return causes_first(status, [*(problem for problem in expired if problem.where in status.members), *own, *causes])
+    return causes_first(
+        status, [*(problem for problem in expired if problem.where in status.etcd.members), *own, *causes]
+    )
 
 
 def _collect(sources: Iterable[_Source], status: Status, settings: Settings) -> list[Problem]:
     """Return the sources' problems, except those of hosts in maintenance, where anything may be stopped."""
     problems = (problem for source in sources for problem in source(status, settings))
-    return [with_working_advice(problem, status) for problem in problems if problem.where not in status.maintenance]
+    return [
+        with_working_advice(problem, status) for problem in problems if problem.where not in status.hosts.maintenance
+    ]
 
 
 _DEGRADING = (

@@ -6,7 +6,8 @@ from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.health.advice import RESTORE_FILES
-from kbootstrap.health.status.status import Status, describe_response
+from kbootstrap.health.status.endpoint import describe_response
+from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
 
@@ -32,12 +33,13 @@ def unreachable_endpoint(status: Status, _: Settings) -> Iterator[Problem]:
 def unreachable_endpoint6(status: Status, settings: Settings) -> Iterator[Problem]:
     for host, runtime in status.host_runtimes.items():
         if runtime.endpoint6 and not runtime.endpoint6.ok:
+            holders = ", ".join(status.endpoint.vip_holders)
             yield Problem.of(
                 host,
                 "endpoint-ipv6-unreachable",
                 f"cannot reach the API at its IPv6 VIP: {describe_response(runtime.endpoint6)}",
                 Advice(
-                    f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {', '.join(status.vip_holders)};"
+                    f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {holders};"
                     " {} checks the hosts' IPv6 addresses",
                     "preflight",
                 ),
@@ -45,20 +47,22 @@ def unreachable_endpoint6(status: Status, settings: Settings) -> Iterator[Proble
 
 
 def vip_holders(status: Status, _: Settings) -> Iterator[Problem]:
-    if status.vip:
-        yield from _holder_problems(status, status.vip, status.vip_holders)
+    if status.endpoint.vip:
+        yield from _holder_problems(status, status.endpoint.vip, status.endpoint.vip_holders)
 
 
 def other_vip_holders(status: Status, _: Settings) -> Iterator[Problem]:
-    for vip, holders in status.other_vips.items():
+    for vip, holders in status.endpoint.other_vips.items():
         yield from _holder_problems(status, vip, holders)
 
 
 def _holder_problems(status: Status, vip: str, holders: Sequence[str]) -> Iterator[Problem]:
-    if not holders and not status.unreachable:
+    if not holders and not status.hosts.unreachable:
         journal = f"on the keepalived hosts: journalctl -u {keepalived.UNIT} -n 50"
         advice = (
-            journal if vip == status.vip else Advice(f"if it is new in the inventory, {{}}; otherwise, {journal}", "up")
+            journal
+            if vip == status.endpoint.vip
+            else Advice(f"if it is new in the inventory, {{}}; otherwise, {journal}", "up")
         )
         yield Problem.of(vip, "vip-unheld", "no host holds the VIP", advice)
     if len(holders) > 1:
@@ -79,8 +83,8 @@ def _split_advice(status: Status, holders: Sequence[str]) -> str:
 
 
 def empty_ipvs_tables(status: Status, _: Settings) -> Iterator[Problem]:
-    for entry in status.forwarding:
-        if entry.server is None and not any(service.host == entry.host for service in status.stopped):
+    for entry in status.endpoint.forwarding:
+        if entry.server is None and not any(service.host == entry.host for service in status.units.stopped):
             yield Problem.of(
                 entry.host,
                 "ipvs-empty",
@@ -91,12 +95,12 @@ def empty_ipvs_tables(status: Status, _: Settings) -> Iterator[Problem]:
 
 def unused_apiservers(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report ready API servers that get no connections although no run is in progress."""
-    ready = status.ready_apiservers
+    ready = status.units.ready_apiservers
     advice = {
         "out": Advice("{} puts it back into rotation", "up"),
         "unready": f"open TCP port {settings.endpoint.port} between these hosts",
     }
-    for server in status.unused_apiservers if status.lock is None else ():
+    for server in status.endpoint.unused_apiservers if status.runs.lock is None else ():
         if server.state in advice and server.reason != RECOVERING and server.server in ready:
             what = f"its apiserver is ready but gets no connections from {', '.join(server.hosts)}: {server.reason}"
             yield Problem.of(server.server, "apiserver-unused", what, advice[server.state])

@@ -28,17 +28,18 @@ def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:
     if split := [*_split(status)]:
         yield from split
         return
-    yield from _emptied(status) if status.emptied else _quorum(status)
+    yield from _emptied(status) if status.etcd.emptied else _quorum(status)
     yield from _alarms(status, settings)
     yield from _members(status, settings)
     for host, runtime in status.host_runtimes.items():
         if len(slow := runtime.slow_syncs) >= MIN_SLOW_SYNCS:
-            what = f"etcd's disk ({status.disks[host].mount}) is too slow: {len(slow)} writes took over 1 s in the last"
+            mount = status.etcd.disks[host].mount
+            what = f"etcd's disk ({mount}) is too slow: {len(slow)} writes took over 1 s in the last"
             advice = (
                 "on the host: stop what else loads that disk (iostat -x 1), or give etcd its own: `host.disks.etcd`"
             )
             yield Problem.of(host, "etcd-disk-slow", f"{what} {SLOW_SYNC_SECONDS} s, the latest {slow[-1]}", advice)
-    for host, space in status.disks.items():
+    for host, space in status.etcd.disks.items():
         if is_full(space):
             free = f"{space.free_bytes / 2**20:.0f} MiB are left on {space.mount}"
             yield Problem.of(
@@ -61,58 +62,70 @@ def failed_defrags(status: Status, _: Settings) -> Iterator[Problem]:
 
 def replacement_advice(status: Status, host: str) -> str:
     """Return the advice for repairing an etcd member that has damaged data or was removed."""
-    if host in status.non_members and status.layout.supports("node replace"):  # all at once: it needs the rest healthy
+    if host in status.etcd.non_members and status.layout.supports(
+        "node replace"
+    ):  # all at once: it needs the rest healthy
         removed = (
             name
-            for name in status.non_members
-            if name == host or status.is_crashing(name, etcd.UNIT) or status.is_removed_member(name)
+            for name in status.etcd.non_members
+            if name == host or status.is_crashing(name, etcd.UNIT) or status.etcd.is_removed_member(name)
         )
         return Advice("{}", f"node replace {' '.join(removed)} --force")
-    others = len({*status.intact_members, *status.late_members} - {host})
-    if others >= quorum(len(status.members)):
-        return status.rejoin[host]
-    if len(status.members) > 2:
+    others = len({*status.etcd.intact_members, *status.etcd.late_members} - {host})
+    if others >= quorum(len(status.etcd.members)):
+        return status.etcd.rejoin[host]
+    if len(status.etcd.members) > 2:
         return "bring the other members back first; if they are lost or damaged too, " + _recover(status)
     return "etcd has no quorum without this member: " + _recover(status)
 
 
 def _without_etcd(status: Status) -> str:
     """Return the advice if etcd is installed on none of its reachable hosts, so that there is nothing to recover."""
-    missing = [unit for unit in status.stopped if unit.state == "not installed"]
+    missing = [unit for unit in status.units.stopped if unit.state == "not installed"]
     bare = {unit.host for unit in missing if unit.unit == etcd.UNIT}
-    if not status.layout.supports("up") or not bare or bare != status.members.keys() - status.unreachable.keys():
+    if (
+        not status.layout.supports("up")
+        or not bare
+        or bare != status.etcd.members.keys() - status.hosts.unreachable.keys()
+    ):
         return ""
-    machines = "with a freshly installed machine for each lost host, " if status.unreachable else ""
-    is_new = {unit.host for unit in missing} == {*status.hosts_read}
+    machines = "with a freshly installed machine for each lost host, " if status.hosts.unreachable else ""
+    is_new = {unit.host for unit in missing} == {*status.hosts.read}
     return machines + (Advice("{} installs a new cluster; or ", "up") if is_new else "") + RESTORE
 
 
 def _recover(status: Status) -> str:
     if advice := _without_etcd(status):
         return advice
-    advice = recover_command(status.unreachable) + " rebuilds etcd from the newest data that is left"
-    return advice if not status.layout.tool or status.intact_members else advice + "; if none is, " + RESTORE
+    advice = recover_command(status.hosts.unreachable) + " rebuilds etcd from the newest data that is left"
+    return advice if not status.layout.tool or status.etcd.intact_members else advice + "; if none is, " + RESTORE
 
 
 def lost_hosts_advice(status: Status) -> str:
     """Return the advice for the unreachable hosts if they are lost permanently, given etcd's actual members."""
-    lost = [host for host in status.unreachable if host not in status.maintenance]
-    if {*lost} & {*status.non_members}:  # a recovery has left them out, and etcd has a leader
+    lost = [host for host in status.hosts.unreachable if host not in status.hosts.maintenance]
+    if {*lost} & {*status.etcd.non_members}:  # a recovery has left them out, and etcd has a leader
         text = f"provide a freshly installed machine for {', '.join(lost)}, then run {{}}"
         return Advice(text, ("node", "replace", *lost))
-    reachable = [host for host in status.members if host not in (*status.unreachable, *status.non_members)]
-    needed = quorum(len(status.members.keys() - status.non_members))
-    running = [host for host in reachable if status.members[host] or host in status.late_members]
+    reachable = [
+        host for host in status.etcd.members if host not in (*status.hosts.unreachable, *status.etcd.non_members)
+    ]
+    needed = quorum(len(status.etcd.members.keys() - status.etcd.non_members))
+    running = [host for host in reachable if status.etcd.members[host] or host in status.etcd.late_members]
     others_are_down = len(running) < needed <= len(reachable)
-    return _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.if_lost
+    return (
+        _start_members(status) + _recover(status) if others_are_down else _without_etcd(status) or status.hosts.if_lost
+    )
 
 
 def _start_members(status: Status) -> str:
     """Return the start of the advice for a lost quorum: members that were only stopped need no recovery."""
-    stopped = [unit.host for unit in status.stopped if unit.unit == etcd.UNIT and unit.state.startswith("inactive")]
-    stopped = [host for host in stopped if host not in status.leaving]  # their members were removed first
-    drained = [host for host in stopped if host in status.maintenance]
-    limit = (word for host in status.unreachable for word in ("--limit", f"!{host}"))
+    stopped = [
+        unit.host for unit in status.units.stopped if unit.unit == etcd.UNIT and unit.state.startswith("inactive")
+    ]
+    stopped = [host for host in stopped if host not in status.runs.leaving]  # their members were removed first
+    drained = [host for host in stopped if host in status.hosts.maintenance]
+    limit = (word for host in status.hosts.unreachable for word in ("--limit", f"!{host}"))
     command = ("node", "resume", drained[0]) if drained else ("up", *limit)
     return (
         Advice("{} starts stopped members; otherwise, ", command)
@@ -123,7 +136,7 @@ def _start_members(status: Status) -> str:
 
 def _split(status: Status) -> Iterator[Problem]:
     """Report leaders with the same ID, which `etcdutl snapshot restore` without `--initial-cluster` gives each host."""
-    leaders = {host: member for host, member in status.intact_members.items() if member.leader == member.member}
+    leaders = {host: member for host, member in status.etcd.intact_members.items() if member.leader == member.member}
     for hosts in grouped(leaders, lambda host: leaders[host].member).values():
         if hosts[1:]:
             what = f"the members on {named(hosts)} are separate clusters, whose data diverges with every write"
@@ -132,13 +145,15 @@ def _split(status: Status) -> Iterator[Problem]:
 
 def _emptied(status: Status) -> Iterator[Problem]:
     """Report members that run without their data. A backup is advised only if no other member is known to have it."""
-    others = status.members.keys() - status.emptied.keys()
-    if_left = f"; if {named(sorted(others))} may still have data, " + recover_command(status.unreachable) + " uses that"
-    rebuild = _recover(status) if status.intact_members else RESTORE + (if_left if others else "")
-    for host, member in status.members.items():
-        if member and (known := status.emptied.get(host)):
+    others = status.etcd.members.keys() - status.etcd.emptied.keys()
+    if_left = (
+        f"; if {named(sorted(others))} may still have data, " + recover_command(status.hosts.unreachable) + " uses that"
+    )
+    rebuild = _recover(status) if status.etcd.intact_members else RESTORE + (if_left if others else "")
+    for host, member in status.etcd.members.items():
+        if member and (known := status.etcd.emptied.get(host)):
             what = f"its etcd member has lost data: it is at revision {member.revision}, and {known.source} at"
-            advice = status.rejoin[host] if status.has_quorum else rebuild
+            advice = status.etcd.rejoin[host] if status.etcd.has_quorum else rebuild
             yield Problem.of(host, "etcd-emptied", f"{what} {known.revision}", advice)
 
 
@@ -147,12 +162,12 @@ def _quorum(status: Status) -> Iterator[Problem]:
 
     One with a leader proves a quorum, and so does an API that is ready.
     """
-    if status.endpoint.responded or status.ready_apiservers:
+    if status.endpoint.responded or status.units.ready_apiservers:
         return
-    responding = [member for member in status.members.values() if member is not None]
-    members = status.members.keys() - status.non_members
-    running = len(responding) + len(status.late_members)
-    unread = sum(host in status.unreachable for host in members)
+    responding = [member for member in status.etcd.members.values() if member is not None]
+    members = status.etcd.members.keys() - status.etcd.non_members
+    running = len(responding) + len(status.etcd.late_members)
+    unread = sum(host in status.hosts.unreachable for host in members)
     needed = quorum(len(members))
     bring_back = "bring back the hosts that cannot be read; if they are lost permanently, " + _recover(status)
     if running + unread < needed:
@@ -174,7 +189,7 @@ def _quorum(status: Status) -> Iterator[Problem]:
 
 def _alarms(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report NOSPACE and CORRUPT alarms. Every member lists the alarms of all members."""
-    members = [member for member in status.members.values() if member]
+    members = [member for member in status.etcd.members.values() if member]
     if any(member.has_alarm(AlarmKind.NOSPACE) for member in members):
         size = max(member.db_bytes for member in members)
         what = f"alarm:NOSPACE: the database has reached its quota at {size / 2**20:.0f} MiB, and rejects writes"
@@ -205,7 +220,9 @@ def _reconnect_advice(status: Status) -> str:
     A leader sends nothing to a member that is missing from its Raft configuration, whatever `member list` shows. See
     `etcd.SNAPSHOT_ENTRIES` for how that happens.
     """
-    leader = next((host for host, member in status.members.items() if member and member.leader == member.member), None)
+    leader = next(
+        (host for host, member in status.etcd.members.items() if member and member.leader == member.member), None
+    )
     if leader is None:
         return _OPEN_PEER_PORT
     return Advice(
@@ -217,10 +234,10 @@ def _reconnect_advice(status: Status) -> str:
 
 def _silent_member(status: Status, host: str) -> Iterator[Problem]:
     """Report a member that runs and has not responded, unless it serves the apiserver beside it."""
-    if host not in status.late_members:
+    if host not in status.etcd.late_members:
         what = "its etcd member does not respond"
         yield Problem.of(host, "etcd-member-down", what, status.restart_advice(host, etcd.UNIT))
-    elif status.layout.tool or host not in status.ready_apiservers:
+    elif status.layout.tool or host not in status.units.ready_apiservers:
         what = "whether its etcd member works: it runs, but has not responded"
         log = f"on the host: {log_of(status, etcd.UNIT)}"
         yield unknown(host, what, RESTORE_FILES if status.has_damaged_files(host) else log)
@@ -243,17 +260,19 @@ def lagging_members(members: Mapping[str, MemberStatus]) -> dict[str, int]:
 
 
 def _members(status: Status, settings: Settings) -> Iterator[Problem]:
-    lagging = lagging_members({host: m for host, m in status.members.items() if m and host not in status.non_members})
-    has_former_cluster = len({member.cluster for member in status.members.values() if member}) > 1
-    stopped = {service.host for service in status.stopped if service.unit == etcd.UNIT}
-    for host, member in status.members.items():
-        if host in status.emptied:
+    lagging = lagging_members(
+        {host: m for host, m in status.etcd.members.items() if m and host not in status.etcd.non_members}
+    )
+    has_former_cluster = len({member.cluster for member in status.etcd.members.values() if member}) > 1
+    stopped = {service.host for service in status.units.stopped if service.unit == etcd.UNIT}
+    for host, member in status.etcd.members.items():
+        if host in status.etcd.emptied:
             continue
         if member is None:
-            if host not in status.unreachable and host not in stopped:  # those are reported with their cause
+            if host not in status.hosts.unreachable and host not in stopped:  # those are reported with their cause
                 yield from _silent_member(status, host)
             continue
-        if has_former_cluster and host in status.non_members:
+        if has_former_cluster and host in status.etcd.non_members:
             what = "its etcd member belongs to another cluster, such as that from before a restore or recovery"
             yield Problem.of(
                 host, "etcd-former-cluster", what, Advice(f"on the host: `{SET_DATA_ASIDE}`; then {{}}", "up")
@@ -266,14 +285,14 @@ def _members(status: Status, settings: Settings) -> Iterator[Problem]:
                 "its etcd member is still a learner and cannot vote",
                 Advice("{} finishes adding it", "up"),
             )
-        if host in status.stale_member_lists and not has_former_cluster:
+        if host in status.etcd.stale_member_lists and not has_former_cluster:
             yield Problem.of(
                 host,
                 "etcd-stale-members",
                 "its etcd member still lists removed members",
-                status.rejoin[host],
+                status.etcd.rejoin[host],
             )
-        if not member.leader and status.has_quorum:
+        if not member.leader and status.etcd.has_quorum:
             yield Problem.of(
                 host, "etcd-member-isolated", "its etcd member is cut off from the leader", _reconnect_advice(status)
             )

@@ -49,7 +49,7 @@ def with_working_advice(problem: Problem, status: Status) -> Problem:
     """Return the problem with advice that works in the cluster's layout."""
     if not status.layout.tool:
         return problem
-    if status.emptied and (problem.code or "").startswith(_OF_EMPTY_ETCD):
+    if status.etcd.emptied and (problem.code or "").startswith(_OF_EMPTY_ETCD):
         return replace(problem, hint="etcd has lost data: repair that first")
     if problem.code in ("etcd-member-down", "etcd-former-cluster"):
         return replace(problem, hint=_member_advice(status, problem.where))
@@ -62,12 +62,12 @@ def with_working_advice(problem: Problem, status: Status) -> Problem:
 
 
 def _member_advice(status: Status, host: str) -> str:
-    if not status.has_quorum:
+    if not status.etcd.has_quorum:
         return _ETCD
-    if host in status.non_members:  # without a backup, a leader that came back empty looks the same
+    if host in status.etcd.non_members:  # without a backup, a leader that came back empty looks the same
         only_copy = "If the API has lost objects, start it as it is: it may have the only copy"
-        return f"the leader does not list its member. {only_copy}. Otherwise, {status.rejoin[host]}"
-    return f"{_ETCD}. If its data is lost or damaged, {status.rejoin[host]}"
+        return f"the leader does not list its member. {only_copy}. Otherwise, {status.etcd.rejoin[host]}"
+    return f"{_ETCD}. If its data is lost or damaged, {status.etcd.rejoin[host]}"
 
 
 def unit_advice(status: Status, host: str, unit: str, own: str) -> str:
@@ -130,7 +130,7 @@ def _design_flaws(checks: ForeignChecks) -> Iterator[Problem]:
 
 def foreign_design(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
     """Warn of weak points in how the other tool has built the cluster."""
-    members, add = len(status.members), f"add a member with {checks.tool}, then add its host to the inventory"
+    members, add = len(status.etcd.members), f"add a member with {checks.tool}, then add its host to the inventory"
     if members % 2 == 0:
         what = f"{members} members tolerate the loss of {members - quorum(members)}, as {members - 1} would"
         yield Problem.of("etcd", "etcd-even-members", f"an even number of members: {what}", add)
@@ -165,7 +165,7 @@ def foreign_design(status: Status, checks: ForeignChecks) -> Iterator[Problem]:
             what,
             f"finish the upgrade with {checks.tool}, and update `cluster.kubernetes`",
         )
-    if checks.in_adoption and not status.unfinished:
+    if checks.in_adoption and not status.runs.unfinished:
         advice = Advice("{} continues it, and {} reverts it", "adopt", "adopt --undo")
         yield Problem.of(
             "adoption",

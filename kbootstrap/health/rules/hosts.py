@@ -15,7 +15,7 @@ from kbootstrap.model.sections.settings import Settings
 
 def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
     """Report faults that break a host now or at the next restart, even though its units are running."""
-    stopped = grouped(status.stopped, attrgetter("host"))
+    stopped = grouped(status.units.stopped, attrgetter("host"))
     for host, runtime in status.host_runtimes.items():
         yield from (replace(fault, where=host) for fault in runtime.faults)
         is_bare = any(service.state == "not installed" for service in stopped.get(host, ()))
@@ -37,10 +37,10 @@ def broken_hosts(status: Status, _: Settings) -> Iterator[Problem]:
 
 def unfit_hosts(status: Status, _: Settings) -> Iterator[Problem]:
     """Report what `preflight` would find on the running hosts. etcd's rule for its own disk is the stricter one."""
-    yield from status.clock_problems
+    yield from status.hosts.clock_problems
     yield from status.foreign.disks if status.foreign else ()
     for host, runtime in status.host_runtimes.items():
-        full = status.disks[host].mount if host in status.disks and is_full(status.disks[host]) else None
+        full = status.etcd.disks[host].mount if host in status.etcd.disks and is_full(status.etcd.disks[host]) else None
         for finding in runtime.findings:
             if not (finding.code == "disk-full" and finding.message.startswith(f"{full} ")):
                 yield finding
@@ -60,7 +60,7 @@ def unmountable_at_boot(status: Status, _: Settings) -> Iterator[Problem]:
 
 def drifted_files(status: Status, _: Settings) -> Iterator[Problem]:
     """Report managed files that have drifted. A daemon reads them at its next restart."""
-    for host, runtime in status.host_runtimes.items() if status.lock is None else ():
+    for host, runtime in status.host_runtimes.items() if status.runs.lock is None else ():
         paths = [f"{path} ({how})" for path, how in runtime.drifted.items() if path not in runtime.bad_credentials]
         if paths:
             what = f"files changed since the last `up`: {named(paths)}"
@@ -73,19 +73,19 @@ def drifted_files(status: Status, _: Settings) -> Iterator[Problem]:
 
 
 def in_maintenance(status: Status) -> Iterator[Problem]:
-    for host, entry in status.maintenance.items():
+    for host, entry in status.hosts.maintenance.items():
         what = f"is in maintenance since {entry.since}, drained by {entry.who}"
         advice = entry.advice
-        if host in status.unreachable:
+        if host in status.hosts.unreachable:
             if_lost = Advice("; if it is lost permanently: {}", ("node", "replace", host))
             advice = "once it is reachable, " + advice + if_lost
         yield Problem.of(host, "host-drained", what, advice)
 
 
 def unreachable_hosts(status: Status, _: Settings) -> Iterator[Problem]:
-    yield from status.mismatches.values()
+    yield from status.hosts.mismatches.values()
     if_lost = lost_hosts_advice(status)
-    for host, unread in status.unreachable.items():
-        if host not in status.mismatches:
+    for host, unread in status.hosts.unreachable.items():
+        if host not in status.hosts.mismatches:
             advice = f"{unread.hint}; if it is lost permanently: " + if_lost
             yield Problem.of(host, "host-unreachable", f"cannot be read: {unread.reason}", advice)

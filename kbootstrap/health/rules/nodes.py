@@ -29,17 +29,17 @@ def unready_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
                 "on a control-plane host: kubectl get nodes",
             )
         return
-    for name in status.missing_nodes:
+    for name in status.nodes.missing:
         yield Problem.of(name, "node-missing", "is not a node of the cluster", Advice("{} joins it", "up"))
     for node in status.api.nodes:
-        if node.ready != "True" and node.name not in status.unreachable:
+        if node.ready != "True" and node.name not in status.hosts.unreachable:
             what = f"the node is not Ready: {node.message}" if node.message else "the node is not Ready"
             advice = f"on the host: {node_journal(settings)} -n 50"
             yield Problem.of(
                 node.name,
                 "node-not-ready",
                 what,
-                _removal_advice(status, node.name) if node.name in status.foreign_nodes else advice,
+                _removal_advice(status, node.name) if node.name in status.nodes.foreign else advice,
             )
 
 
@@ -48,7 +48,7 @@ def unusable_nodes(status: Status, _: Settings) -> Iterator[Problem]:
     for node in status.api.nodes if status.api else ():
         if node.ready != "True":
             continue
-        if node.name in status.foreign_nodes:
+        if node.name in status.nodes.foreign:
             yield Problem.of(
                 node.name,
                 "node-unknown",
@@ -66,7 +66,7 @@ def _pressure(status: Status, node: NodeState) -> Problem:
     """Report a node's pressure conditions, and for DiskPressure the file system that is short of something."""
     what = f"the node reports {', '.join(node.pressures)}"
     advice = f"relieve the pressure (kubectl describe node {node.name})"
-    for disk in status.file_systems.get(node.name, ()) if "DiskPressure" in node.pressures else ():
+    for disk in status.hosts.file_systems.get(node.name, ()) if "DiskPressure" in node.pressures else ():
         if disk.free_inodes is not None and disk.free_inodes < EVICTION_INODES * disk.inodes:
             what += f": {disk.mount} has {disk.free_inodes} of {disk.inodes} inodes free"
             advice = free_inodes_advice(disk.mount)
@@ -79,12 +79,12 @@ def _pressure(status: Status, node: NodeState) -> Problem:
 
 
 def _removal_advice(status: Status, node: str) -> str:
-    return role_change_hint(node) if node in status.hosts else removal_hint(node)
+    return role_change_hint(node) if node in status.hosts.names else removal_hint(node)
 
 
 def leftover_cordons(status: Status, _: Settings) -> Iterator[Problem]:
     """Report nodes that a kbootstrap run left cordoned."""
-    for node in status.api.nodes if status.api and status.lock is None else ():
+    for node in status.api.nodes if status.api and status.runs.lock is None else ():
         if node.cordoned_by:
             yield Problem.of(
                 node.name,
@@ -96,13 +96,13 @@ def leftover_cordons(status: Status, _: Settings) -> Iterator[Problem]:
 
 def diagnose_fencing(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report fenced nodes, and dead ones that run workloads. The advice works on other tools' clusters too."""
-    names = {*status.hosts} - {*status.maintenance, *status.mismatches, *status.leaving}
-    lost = status.unreachable if len(status.unreachable) <= MAX_LOST_HOSTS else ()
+    names = {*status.hosts.names} - {*status.hosts.maintenance, *status.hosts.mismatches, *status.runs.leaving}
+    lost = status.hosts.unreachable if len(status.hosts.unreachable) <= MAX_LOST_HOSTS else ()
     for node in status.api.nodes if status.api else ():
         if (name := node.name) not in names:
             continue
         resume = Advice("{} returns it to service", ("node", "resume", name))
-        if node.is_fenced and name in status.unreachable:
+        if node.is_fenced and name in status.hosts.unreachable:
             yield Problem.of(name, "node-fenced", "is fenced", "once it is repaired and powered on, " + resume)
         elif node.is_fenced:
             yield Problem.of(name, "node-fenced-back", "is back, but accepts no pods: it is still fenced", resume)

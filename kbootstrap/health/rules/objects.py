@@ -5,7 +5,8 @@ from collections.abc import Iterator
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.health.advice import REVERT_OBJECTS
-from kbootstrap.health.status.status import UNKNOWN, Status
+from kbootstrap.health.status.status import Status
+from kbootstrap.health.status.units import UNKNOWN
 from kbootstrap.model.sections.addons import PART_OF, is_service
 from kbootstrap.model.sections.settings import Settings
 
@@ -29,7 +30,7 @@ def second_kube_proxy(status: Status, settings: Settings) -> Iterator[Problem]:
 
 
 def unready_addons(status: Status, _: Settings) -> Iterator[Problem]:
-    for name, pods in status.addons.items() if status.api else ():
+    for name, pods in status.objects.addons.items() if status.api else ():
         if is_service(name):
             continue  # reported with the stopped services
         if pods is None:
@@ -47,7 +48,7 @@ def unready_addons(status: Status, _: Settings) -> Iterator[Problem]:
 
 
 def failed_charts(status: Status, _: Settings) -> Iterator[Problem]:
-    for name, state in status.charts.items() if status.api else ():
+    for name, state in status.objects.charts.items() if status.api else ():
         if not state:
             yield Problem.of(name, "chart-missing", "the chart is not installed", Advice("{} installs it", "up"))
         elif state == UNKNOWN:

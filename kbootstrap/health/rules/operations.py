@@ -17,19 +17,21 @@ _LOST_DATA = frozenset({"unit-crashing", "etcd-corrupt"})
 
 def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem]:
     """Return the unfinished operations, newest first, and then the problems, with advice that is admitted now."""
-    if not status.unfinished:
+    if not status.runs.unfinished:
         return [*problems]
     problems = [
-        problem for problem in problems if problem.where not in status.leaving or problem.where in status.unreachable
+        problem
+        for problem in problems
+        if problem.where not in status.runs.leaving or problem.where in status.hosts.unreachable
     ]
     first = next(_prerequisites(status, problems), None)
     if first is None:
-        advice: str = way_on(status.unfinished)
+        advice: str = way_on(status.runs.unfinished)
     elif any(command[0] in ("resume", "reset") for command in advised_commands(first)):  # that ends the operation
         advice = first + "; once all are back, `kbootstrap resume`"
     else:
-        advice = first + "; then " + way_on(status.unfinished)
-    stopped = () if status.lock else reversed(status.unfinished)
+        advice = first + "; then " + way_on(status.runs.unfinished)
+    stopped = () if status.runs.lock else reversed(status.runs.unfinished)
     return [
         *(Problem.of("runs", "operation-unfinished", operation.description, advice) for operation in stopped),
         *(problem if _is_admitted(status, problem) else _postponed(problem) for problem in problems),
@@ -38,8 +40,8 @@ def with_operations(status: Status, problems: Sequence[Problem]) -> list[Problem
 
 def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]:
     """Yield the repairs without which the newest operation cannot be resumed, most urgent first."""
-    newest = status.unfinished[-1]
-    for problem in (*status.mismatches.values(), *status.inventory_problems):
+    newest = status.runs.unfinished[-1]
+    for problem in (*status.hosts.mismatches.values(), *status.runs.inventory_problems):
         if problem.fatal and problem.where not in newest.hosts and _is_admitted(status, problem):
             yield f"first see to {problem.where}: " + (problem.hint or "")
     for problem in problems:
@@ -59,9 +61,9 @@ def _prerequisites(status: Status, problems: Sequence[Problem]) -> Iterator[str]
 
 
 def _for_drained_host(status: Status, drained: Problem) -> Iterator[str]:
-    newest, host = status.unfinished[-1], drained.where
+    newest, host = status.runs.unfinished[-1], drained.where
     is_subject = newest.kind in (Kind.NODE_DRAIN, Kind.NODE_RESUME) and host in newest.hosts
-    if host in status.unreachable and (is_subject or _needs_in_service(status, host)):
+    if host in status.hosts.unreachable and (is_subject or _needs_in_service(status, host)):
         yield Advice(f"first bring back {host}; if lost permanently: {{}}", drained.commands[-1])
     elif _needs_in_service(status, host):
         yield Advice(f"first end the maintenance of {host}: {{}}", drained.commands[0])
@@ -69,22 +71,24 @@ def _for_drained_host(status: Status, drained: Problem) -> Iterator[str]:
 
 def _needs_in_service(status: Status, host: str) -> bool:
     """Whether the newest operation cannot skip a drained host."""
-    newest = status.unfinished[-1]
+    newest = status.runs.unfinished[-1]
     if newest.kind.command in ("node", "reset"):
         return False
-    stops_members = newest.kind in NEED_MEMBERS and not status.members.keys().isdisjoint(newest.hosts or status.hosts)
-    return newest.kind == Kind.ROTATE or host in newest.hosts or (stops_members and host in status.members)
+    stops_members = newest.kind in NEED_MEMBERS and not status.etcd.members.keys().isdisjoint(
+        newest.hosts or status.hosts.names
+    )
+    return newest.kind == Kind.ROTATE or host in newest.hosts or (stops_members and host in status.etcd.members)
 
 
 def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[str]:
-    newest, names = status.unfinished[-1], [problem.where for problem in unreachable]
+    newest, names = status.runs.unfinished[-1], [problem.where for problem in unreachable]
     does_without = newest.kind in (*RESTORES, Kind.NODE_FENCE) or "--gone" in newest.arguments
     if not names or (does_without and {*names} <= {*newest.arguments}):
         return
     text = f"first bring back {', '.join(names)}; if lost permanently: "
     if newest.kind == Kind.RECOVER:
         yield text + recover_command(names)
-    elif newest.kind in RESTORES and status.members.keys() - {*names}:
+    elif newest.kind in RESTORES and status.etcd.members.keys() - {*names}:
         yield text + Advice("{}", ("resume", *(word for name in names for word in ("--without", name))))
     elif newest.kind == Kind.RESET:
         yield text + Advice("{}", (*newest.arguments, *(word for name in names for word in ("--limit", f"!{name}"))))
@@ -97,7 +101,7 @@ def _for_lost_hosts(status: Status, unreachable: Sequence[Problem]) -> Iterator[
 
 
 def _is_admitted(status: Status, problem: Problem) -> bool:
-    return are_admitted(status.unfinished, problem.commands)
+    return are_admitted(status.runs.unfinished, problem.commands)
 
 
 def _postponed(problem: Problem) -> Problem:
@@ -106,6 +110,6 @@ def _postponed(problem: Problem) -> Problem:
 
 def interrupted_drill(status: Status, _: Settings) -> Iterator[Problem]:
     """Report a drill that has not ended. It is not an unfinished operation, because the hosts revert its fault."""
-    if (run := status.last_run) and run.drill and run.outcome == CUT_SHORT and status.lock is None:
+    if (run := status.runs.last) and run.drill and run.outcome == CUT_SHORT and status.runs.lock is None:
         what = f"the last run (`{run.command}` by {run.who}, {run.at}) was interrupted"
         yield Problem.of("runs", "drill-interrupted", what, "the next drill cleans up after it")

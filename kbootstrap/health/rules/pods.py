@@ -77,9 +77,9 @@ def stuck_pods(status: Status, settings: Settings) -> Iterator[Problem]:
 
 def closed_nodes(status: Status, _: Settings) -> Iterator[Problem]:
     """Report pods that wait while cordons or taints from outside the inventory keep ordinary pods off every node."""
-    stuck = status.outcomes.stuck if status.outcomes and status.lock is None else None
+    stuck = status.outcomes.stuck if status.outcomes and status.runs.lock is None else None
     waiting = [pod for pod in stuck or () if not pod.node and pod.is_noticed]
-    nodes = [node for node in status.api.nodes if node.name in status.open_nodes] if status.api else []
+    nodes = [node for node in status.api.nodes if node.name in status.nodes.open] if status.api else []
     if not (waiting and nodes and all(map(_barrier, nodes)) and {node.name for node in nodes} <= status.working_nodes):
         return
     name, barrier = nodes[0].name, _barrier(nodes[0])

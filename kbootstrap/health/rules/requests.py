@@ -16,7 +16,8 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.health.advice import MAX_EVIDENCE, unknown
 from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.status.outcomes import Outcomes
-from kbootstrap.health.status.status import LEASE_NAMES, Status
+from kbootstrap.health.status.status import Status
+from kbootstrap.health.status.units import LEASE_NAMES
 from kbootstrap.model.reference.ports import KUBELET
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.pki import paths
@@ -33,7 +34,7 @@ def failed_writes(status: Status, _: Settings) -> Iterator[Problem]:
     yield from admission_failures(outcomes)
     if silent := [
         host
-        for host in status.ready_apiservers
+        for host in status.units.ready_apiservers
         if None in (outcomes.writes[host], outcomes.pods[host], outcomes.secrets[host])
     ]:
         what = f"whether requests succeed: a dry run or a list got no response on {named(silent)}"
@@ -71,7 +72,7 @@ def failed_reads(status: Status, _: Settings) -> Iterator[Problem]:
     """Report ready apiservers that cannot read the Secrets, or reach a kubelet that works."""
     if (outcomes := status.outcomes) is None:
         return
-    if hosts := [host for host in status.ready_apiservers if outcomes.secrets[host]]:
+    if hosts := [host for host in status.units.ready_apiservers if outcomes.secrets[host]]:
         error = outcomes.secrets[hosts[0]] or ""
         what = f"Secrets cannot be listed through {named(hosts)}: {error[:MAX_EVIDENCE]}"
         advice = f"on {hosts[0]}: {log_of(status, kube_apiserver.UNIT)}"
@@ -84,7 +85,7 @@ def failed_reads(status: Status, _: Settings) -> Iterator[Problem]:
     working = status.working_nodes
     errors = {
         host: failed
-        for host in status.ready_apiservers
+        for host in status.units.ready_apiservers
         if (failed := {node: why for node, why in outcomes.kubelets.get(host, {}).items() if why and node in working})
     }
     if errors:

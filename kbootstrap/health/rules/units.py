@@ -17,7 +17,8 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.health.advice import RESTORE_FILES, unknown
 from kbootstrap.health.rules.etcd import replacement_advice
 from kbootstrap.health.rules.foreign import unit_advice
-from kbootstrap.health.status.status import Status, describe_response
+from kbootstrap.health.status.endpoint import describe_response
+from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
 _DAMAGED_DATA = re.compile(
@@ -51,13 +52,13 @@ def stopped_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report units that are not running or keep crashing."""
     crashing = dict(_crashing(status))
     yield from crashing.values()
-    stopped = (service for service in status.stopped if (service.host, service.unit) not in crashing)
+    stopped = (service for service in status.units.stopped if (service.host, service.unit) not in crashing)
     for (host, state), services in grouped(stopped, attrgetter("host", "state")).items():
         names = ", ".join(service.unit.removesuffix(".service") for service in services)
         unit = services[0].unit
         own = Advice(f"{{}} installs and starts missing services; on the host: journalctl -u {unit} -n 50", "up")
         advice = unit_advice(status, host, unit, own)
-        if status.is_removed_member(host):
+        if status.etcd.is_removed_member(host):
             advice = "its member was removed from etcd: " + replacement_advice(status, host)  # `up` refuses its data
         yield Problem.of(host, "unit-stopped", f"{state}: {names}", advice)
 
@@ -70,7 +71,7 @@ def _crashing(status: Status) -> Iterator[tuple[tuple[str, str], Problem]]:
             what = (
                 f"{unit.removesuffix('.service')} keeps crashing ({len(restarts.ages)} times in {WINDOW_MINUTES} min)"
             )
-            is_removed = unit == etcd.UNIT and host in status.non_members
+            is_removed = unit == etcd.UNIT and host in status.etcd.non_members
             cause = "its member was removed from etcd" if is_removed else restarts.error or restarts.complaint
             what += f": {cause}" if cause else ""
             yield (
@@ -92,7 +93,7 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
         if damage.search(error):
             return repair
     is_damaged = _DAMAGED_DATA.search(error) and not _OTHER_CAUSE.search(error)
-    if unit == etcd.UNIT and (is_damaged or host in status.non_members):
+    if unit == etcd.UNIT and (is_damaged or host in status.etcd.non_members):
         return replacement_advice(status, host)
     if unit == kubelet.UNIT and status.is_down(host, containerd.UNIT):
         return "it needs containerd: repair that first"
@@ -102,7 +103,7 @@ def _crash_advice(status: Status, host: str, unit: str, error: str) -> str:
 
 def _etcd_is_down_for(status: Status, host: str) -> bool:
     """Whether etcd is down for a host's API server, which uses the local member if there is one."""
-    members = [status.members[host]] if host in status.members else status.members.values()
+    members = [status.etcd.members[host]] if host in status.etcd.members else status.etcd.members.values()
     return not any(member and member.leader and not member.active_alarms for member in members)
 
 
@@ -120,7 +121,7 @@ def _apiserver_cause(status: Status, host: str) -> str:
 
 def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report running units whose health endpoint fails."""
-    responses = [(part.host, part.unit, part.health) for part in status.daemons if part.active == "active"]
+    responses = [(part.host, part.unit, part.health) for part in status.units.daemons if part.active == "active"]
     responses += [
         (host, *entry) for host, runtime in status.host_runtimes.items() for entry in runtime.unhealthy.items()
     ]

@@ -19,7 +19,7 @@ def weak_points(status: Status, settings: Settings) -> list[Problem]:
     if (checks := status.foreign) is not None:
         expiries = foreign_expiries(status, checks)
         return [*expiries, *_backups(status, settings), *foreign_design(status, checks)]
-    warnings = (problem for problem in status.inventory_problems if problem.warning)
+    warnings = (problem for problem in status.runs.inventory_problems if problem.warning)
     return [*warnings, *past_hangs(status), *_local_dns(status), *unprotected(status, settings)]
 
 
@@ -36,7 +36,7 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
         advice = Advice("`age-keygen -o backup.key`; put its public key into `backup.recipients`; {}", start)
         yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
         return
-    if point is None and not status.unreachable:
+    if point is None and not status.hosts.unreachable:
         yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
     elif point and not any(backup.rehearsed and backup.rehearsed.ok for backup in status.backups.backups):
         yield Problem.of(
@@ -56,11 +56,11 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
 
 
 def _single_hosts(status: Status) -> Iterator[Problem]:
-    if len(status.control_planes) == 1:
-        what = f"without {status.control_planes[0]}, the API is down"
+    if len(status.hosts.control_planes) == 1:
+        what = f"without {status.hosts.control_planes[0]}, the API is down"
         advice = Advice("add two control-plane hosts to the inventory, then run {}", "up")
         yield Problem.of("control plane", "control-plane-single", what, advice)
-    if len(status.members) == 1 and [*status.members] != [*status.control_planes]:
+    if len(status.etcd.members) == 1 and [*status.etcd.members] != [*status.hosts.control_planes]:
         advice = Advice("add two etcd hosts to the inventory, then run {}", "up")
         yield Problem.of("etcd", "etcd-single-member", "it has one member", advice)
 
@@ -68,14 +68,16 @@ def _single_hosts(status: Status) -> Iterator[Problem]:
 def _expiry(status: Status, settings: Settings) -> Iterator[Problem]:
     lifetimes = settings.certificates
     expiries = {
-        host: expiry for host, expiry in status.certificates.items() if expiry and host not in status.renewal_timers
+        host: expiry
+        for host, expiry in status.certificates.first.items()
+        if expiry and host not in status.certificates.timers
     }
-    if expiries and status.renewal is None:
+    if expiries and status.certificates.renewal is None:
         first = min(expiry.not_after for expiry in expiries.values())
         what = f"nothing renews those of {named(expiries)}; the first expires on {first:%Y-%m-%d}"
         enable = "" if lifetimes.auto_renew else "remove `certificates.auto_renew: false`; then "
         yield Problem.of("certificates", "renewal-disabled", what, enable + Advice("{} installs the timers", "up"))
-    ca = status.first_ca
+    ca = status.certificates.first_ca
     if ca and ca.not_after - status.seen_at < timedelta(days=365 + lifetimes.ca_warning_days):
         what = f"the CA {ca.path} expires on {ca.not_after:%Y-%m-%d}, and no renewal reaches beyond that"
         yield Problem.of("certificates", "ca-short-lived", what, renewal_advice(ca.path))

@@ -4,14 +4,18 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from types import MappingProxyType
+from typing import Any
 
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.moments import History
 from kbootstrap.agent.storage.names import LOCAL, owns
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder, Segment, from_milliseconds
 from kbootstrap.facts.installed.etcd import MemberStatus
-from kbootstrap.facts.installed.volume_backups import VolumeRun
+from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
+from kbootstrap.hosts.backup_program import BACKUPS, CHANGES
+from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 
 OVERDUE = 1.5
 """Multiple of the backup interval: if the newest backup is older, a scheduled one was missed."""
@@ -216,3 +220,26 @@ def _describe_damage(copy: BackupCopy) -> str:
     if not copy.complete:
         return "its file is missing" if copy.bytes == 0 else "its file has the wrong size"
     return copy.verified.error if copy.verified else ""
+
+
+def backup_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts that `status` reads from a host."""
+    if backs_up_volumes(cluster, host):
+        yield LastVolumeRun()
+    if host.is_etcd and cluster.settings.backup.on:
+        yield BACKUPS
+    if host.is_etcd and cluster.settings.backup.continuous:
+        yield CHANGES
+
+
+def backups_on_hosts(
+    cluster: Cluster, facts: Mapping[str, Facts], members: Iterable[MemberStatus | None], now: datetime
+) -> Overview | None:
+    """Return the backups that the hosts know of, without querying the targets; None if backups are not enabled."""
+    if not cluster.settings.backup.on:
+        return None
+    read = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
+    listings = {name: of_host[BACKUPS] for name, of_host in read.items()}
+    changes = {name: of_host[CHANGES] for name, of_host in read.items() if cluster.settings.backup.continuous}
+    volumes = {name: run for name, of_host in facts.items() if (run := of_host.get(LastVolumeRun(), None))}
+    return replace(summarize(listings, None, members, now, changes), volumes=volumes)

@@ -77,7 +77,7 @@ def require_before_last_step(run: Run) -> None:
 
 
 def _require_quorum_without(run: Run, host: str) -> None:
-    members = read_basic_status(run.cluster, run.connections).members
+    members = read_basic_status(run.cluster, run.connections).etcd.members
     others = sum(bool(member and member.leader) for name, member in members.items() if name != host)
     if members.get(host) and others < min(quorum(len(members)), len(members) - 1):
         hint = Advice("first bring the other members back: see {}", "status")

@@ -25,10 +25,10 @@ def require_no_quorum(status: Status, *, unfinished: bool) -> None:
 
     Members that have restarted empty do not count, nor does the API that they serve.
     """
-    served = () if status.emptied else status.endpoint.responded
+    served = () if status.etcd.emptied else status.endpoint.responded
     problems = [Problem(f"{host}: the API is ready at {status.endpoint.address}") for host in served]
     if not unfinished:
-        led = (host for host, member in status.intact_members.items() if member.leader)
+        led = (host for host, member in status.etcd.intact_members.items() if member.leader)
         problems = [*(Problem(f"{host}: its etcd member has a leader") for host in led), *problems[:1]]
     if problems:
         raise PreflightFailed(
@@ -65,7 +65,7 @@ def _open_ports(
     cluster: Cluster, lost: Collection[Host], connections: Mapping[str, Connection], status: Status
 ) -> Iterator[Problem]:
     tls = {PeerPort(host.address, port): host.name for host in lost for port in _tls_ports(cluster, host)}
-    if (vip := cluster.settings.endpoint.vip) and not status.vip_holders:
+    if (vip := cluster.settings.endpoint.vip) and not status.endpoint.vip_holders:
         tls[PeerPort(vip, cluster.settings.endpoint.port)] = "the VIP, which no reachable host holds"
     owners = {PeerPort(host.address, host.ssh.port): host.name for host in lost} | tls
     if not owners:

@@ -95,7 +95,7 @@ class Recover:
         with reported_phase(run.emit, "quorum"):
             status = read_basic_status(run.cluster, run.connections, run.unreachable)
             run = abandoning(run, self.without)
-            members = (member for name, member in status.members.items() if name in run.connections)
+            members = (member for name, member in status.etcd.members.items() if name in run.connections)
             observed = observe(run, has_leader=any(member and member.leader for member in members))
         earlier, inventory = observed.earlier, everyone.cluster
         if earlier and next_action(observed, RecoveryWanted(self.survivor)).action == Action.COMPLETE:
@@ -107,7 +107,10 @@ class Recover:
             installation.current_keys(run, facts),
             run.resources.enter_context(private_dir()) / survivors.SNAPSHOT,
         )
-        with _examining(run, facts, self._sources(run, facts, status.emptied, earlier), earlier) as (candidates, fetch):
+        with _examining(run, facts, self._sources(run, facts, status.etcd.emptied, earlier), earlier) as (
+            candidates,
+            fetch,
+        ):
             chosen = survivors.choose_survivor(candidates, self.survivor)
             require_free_space(chosen.db_bytes, facts, run.cluster, installation.data_space)
             fetch(chosen, snapshot)

@@ -206,7 +206,7 @@ def _advising_like_status(cluster: Cluster, unfinished: Sequence[Unfinished]) ->
     except KbootstrapError as error:
         commands = advised_commands(error.hint)
         if unfinished and (commands == way_on(unfinished).commands or not are_admitted(unfinished, commands[:1])):
-            status = replace(read_status(cluster), lock=None)  # the lock is this run's
+            status = read_status(cluster).without_lock()
             problems = diagnose(status, cluster.settings)
             repair = next((problem.hint for problem in problems if problem.code == "operation-unfinished"), None)
             if advised_commands(repair) not in ((), commands):

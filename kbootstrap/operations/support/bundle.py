@@ -71,7 +71,8 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
         # A host whose facts cannot be read stays in: its logs matter most.
         foreign = facts.mismatches
         failures |= {name: as_failure(problem) for name, problem in foreign.items()}
-        status = replace(build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC)), mismatches=foreign)
+        status = build_full_status(cluster, facts.seen, facts.unread, datetime.now(UTC))
+        status = replace(status, hosts=replace(status.hosts, mismatches=foreign))
         own = {name: connection for name, connection in connections.items() if name not in foreign}
         results = on_all(own, lambda name, to: collect_host(to, cluster.host(name), seconds, size))
     errors = {name: mask(failure.message) for name, failure in failures.items()}

@@ -34,15 +34,10 @@ HEAL = re.compile(r"set -u\n\[ -e /var/lib/kbootstrap/drill/undo.sh \].*", re.DO
 def status(cluster: Cluster = VIP) -> Status:
     """A steady cluster: cp1 leads everything, and it or lb1 holds the VIP."""
     members = {host.name: number + 1 for number, host in enumerate(cluster.etcd_members)}
-    parts = [
-        SimpleNamespace(host=host.name, unit=unit, leads=host.name == "cp1")
-        for unit in ("kube-apiserver.service", "kube-controller-manager.service", "kube-scheduler.service")
-        for host in cluster.control_planes
-    ]
+    statuses = {name: SimpleNamespace(member=one, leader=1, version="3.6.6") for name, one in members.items()}
     found = SimpleNamespace(
-        vip_holders=tuple(host.name for host in cluster.vip_hosts[:1]),
-        members={name: SimpleNamespace(member=one, leader=1, version="3.6.6") for name, one in members.items()},
-        parts=tuple(parts),
+        endpoint=SimpleNamespace(vip_holders=tuple(host.name for host in cluster.vip_hosts[:1])),
+        etcd=SimpleNamespace(members=statuses),
     )
     return cast(Status, found)
 
@@ -62,7 +57,7 @@ class Stage:
         self.ctx = DrillContext(
             self.cluster, connections, OWNER, self.timeline, self.power, status(self.cluster), ExitStack()
         )
-        self.ctx.holders = frozenset(self.ctx.status.vip_holders)
+        self.ctx.holders = frozenset(self.ctx.status.endpoint.vip_holders)
         self.ctx.recording = Recording(("api-new",))
 
     def arms(self, *hosts: str) -> None:

@@ -52,7 +52,7 @@ from kbootstrap.steps.step import Change
 from tests.support import preflight_facts, rollouts
 from tests.support.access_world import EXAMPLE
 from tests.support.drills.examples import suite
-from tests.support.status.basic import CLUSTER, MEMBERS, node
+from tests.support.status.basic import CLUSTER, MEMBERS, amended, node
 from tests.support.status.basic import NOW as STATUS_NOW
 from tests.support.status.basic import status as cluster_status
 from tests.support.status.certificates import OTHER_CA, SERVING, check_hosts, leaf
@@ -234,23 +234,21 @@ def _status_of_many(console: Output) -> None:
     changed |= {"w7": {"ready": "False", "message": "container runtime is down"}, "w8": {"schedulable": False}}
     names = [*MEMBERS, *workers]
     nodes = tuple(node(name, **changed.get(name, {})) for name in names if name != "w9")
-    found = replace(
+    found = amended(
         found,
-        hosts=tuple(names),
-        unreachable=gone,
-        if_lost=lost_host_advice(CLUSTER, [*gone]),
-        endpoint=replace(found.endpoint, responded=tuple(name for name in names if name not in gone)),
-        api=replace(found.api, nodes=nodes),
-        missing_nodes=("w9",),
+        hosts={"names": tuple(names), "unreachable": gone, "if_lost": lost_host_advice(CLUSTER, [*gone])},
+        endpoint={"responded": tuple(name for name in names if name not in gone)},
+        api={"nodes": nodes},
+        nodes={"missing": ("w9",)},
     )
     found = long(found)
     status.show_status(found, console)
-    status.show_problems(status_summary.merge_problems(diagnose(found, CLUSTER.settings), found.hosts), console)
+    status.show_problems(status_summary.merge_problems(diagnose(found, CLUSTER.settings), found.hosts.names), console)
 
 
 def _etcd_status(console: Output) -> None:
     found = cluster_status()
-    etcd.show_members(long(replace(found, members={**found.members, "cp3": None})), 8 * 2**30, console)
+    etcd.show_members(long(amended(found, etcd={"members": {**found.etcd.members, "cp3": None}})), 8 * 2**30, console)
 
 
 def _timings(console: Output) -> None:

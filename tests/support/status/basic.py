@@ -28,7 +28,8 @@ from kbootstrap.facts.system.identity import Identity, Interface
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import UnitState, UnitStatus
 from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.status.status import LEASE_NAMES, Status, build_status, status_facts
+from kbootstrap.health.status.status import Status, build_status, status_facts
+from kbootstrap.health.status.units import LEASE_NAMES
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.model.cluster import Host
 from kbootstrap.pki import paths
@@ -170,3 +171,8 @@ def leases(**ages):
     """Fresh leases, except for those with these ages."""
     leaders = {name: LeaseAge(ages.get(name.replace("-", "_"), 2), 12) for name in LEASE_NAMES.values()}
     return Leases(leaders, {name: LeaseAge(ages.get(name, 5), 40) for name in (host.name for host in CLUSTER.hosts)})
+
+
+def amended(found, **subjects):
+    """The status with other values in some of its subjects: `amended(found, runs={"lock": None})`."""
+    return replace(found, **{name: replace(getattr(found, name), **values) for name, values in subjects.items()})

@@ -16,13 +16,14 @@ from kbootstrap.health.status.status import Status, build_status
 from kbootstrap.records.history import PastRun
 from tests.support.drills.examples import BEGAN, refused, result
 from tests.support.preflight_facts import cluster
+from tests.support.status.basic import amended
 
 MARK = DrillMarker("r7", "vip-power-off", "ada@ops", "2026-11-21T10:00:00+00:00")
 
 
 def status(*marked: str, mark: DrillMarker = MARK) -> Status:
     nothing = build_status(cluster(), {}, {}, BEGAN + timedelta(hours=3))
-    return replace(nothing, drills=dict.fromkeys(marked, mark))
+    return amended(nothing, runs={"drills": dict.fromkeys(marked, mark)})
 
 
 def shown(found: Status, drilled: Sequence[DrillResult] = ()) -> str:
@@ -39,9 +40,9 @@ def test_an_interrupted_drill() -> None:
 
 def test_a_drill_in_progress() -> None:
     owner = LockOwner("ada@ops", "r7", "drill run vip-power-off", "2026-11-21T10:00:00+00:00")
-    going_on = replace(status("cp1"), lock=owner)
+    going_on = amended(status("cp1"), runs={"lock": owner})
     assert "in progress: vip-power-off on cp1" in shown(going_on)
-    assert "cut short" in shown(replace(going_on, lock=replace(owner, run="another")))
+    assert "cut short" in shown(amended(going_on, runs={"lock": replace(owner, run="another")}))
 
 
 def test_the_newest_drills_of_this_machine() -> None:
@@ -58,7 +59,7 @@ def test_newer_drills_from_another_machine() -> None:
         "r9", "2026-11-21T12:00:00+00:00", "timer@ops1", "drill run partition", "failed", 1, 40.0, "reads: 4 s"
     )
     passed = replace(lost, run="r8", command="drill run nginx-stop", outcome="ok", error="")
-    found = replace(status(), last_drills=(passed, lost))
+    found = amended(status(), runs={"last_drills": (passed, lost)})
     expected = [
         "✓ nginx-stop passed, 60 min ago by timer@ops1",
         "✗ partition failed, 60 min ago by timer@ops1: reads: 4 s",
@@ -66,15 +67,15 @@ def test_newer_drills_from_another_machine() -> None:
     assert all(line in shown(found) for line in expected)
     assert "no results" not in shown(found)
     ours = replace(lost, run=result().run)
-    assert "timer@ops1" not in shown(replace(found, last_drills=(ours,)), [result()])
+    assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (ours,)}), [result()])
     old = replace(lost, at="2026-11-21T09:00:00+00:00")
-    assert "timer@ops1" not in shown(replace(found, last_drills=(old,)), [result()])
-    assert "timer@ops1" not in shown(replace(found, last_drills=(replace(lost, outcome="cut short"),)))
+    assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (old,)}), [result()])
+    assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (replace(lost, outcome="cut short"),)}))
 
 
 def test_many_nodes_outside_of_the_inventory_are_one_problem() -> None:
-    found = replace(status(), foreign_nodes=tuple(f"n{number}" for number in range(30)))
-    problems = [Problem.of(name, "unhealthy", "is unknown", f"remove {name}") for name in found.foreign_nodes]
+    found = amended(status(), nodes={"foreign": tuple(f"n{number}" for number in range(30))})
+    problems = [Problem.of(name, "unhealthy", "is unknown", f"remove {name}") for name in found.nodes.foreign]
     assert status_summary.is_large(found) and not status_summary.is_large(status())
     [merged] = status_summary.merge_problems(problems, status_summary.all_hosts(found))
     assert (merged.where.endswith("n9 and 20 more"), merged.hint) == (True, "remove HOST")

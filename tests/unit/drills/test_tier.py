@@ -282,7 +282,7 @@ def test_a_vip_that_is_about_to_move_is_not_steady(
     section = NGINX.settings.load_balancer.model_copy(update={"preferred": preferred})
     cluster = replace(NGINX, settings=NGINX.settings.model_copy(update={"load_balancer": section}))
     seen = status(cluster)
-    seen.vip_holders, seen.unused_apiservers = tuple(holders), ()  # type: ignore[misc]
+    seen.endpoint.vip_holders, seen.endpoint.unused_apiservers = tuple(holders), ()
 
     def read(*_: object, **__: object) -> Status:
         return seen

@@ -70,7 +70,7 @@ def test_settings_are_those_of_the_running_process():
 def test_a_partial_outage_lasts_from_the_first_failure_to_the_last(last, changed, within, monkeypatch):
     stage, zero = Stage(), int(time.monotonic()) - 40
     ctx, state = stage.ctx, stage.state(drill(print, limits_pods=True))
-    ctx.targets, ctx.status, ctx.recording.began = ("w1",), SimpleNamespace(daemons=()), zero
+    ctx.targets, ctx.status, ctx.recording.began = ("w1",), SimpleNamespace(units=SimpleNamespace(daemons=())), zero
     sent, failed = range(zero, zero + 40), range(zero, zero + last + 1, 3)
     tracks = [track("pod-relay", sent), track("pod-service", {*sent} - {*failed}, failed), track("pod-dns", sent[:5])]
     ctx.recording.from_pods.append(Recording((), _samples=Samples(tracks)))

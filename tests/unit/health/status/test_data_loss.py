@@ -122,5 +122,5 @@ def test_an_unfinished_restore_is_resumed():
 
 def test_a_peer_url_on_localhost_is_only_a_weak_point():
     found = status({EtcdMembers: (replace(LISTED[0], peer_urls=("http://localhost:2380",)), *LISTED[1:])})
-    assert (found.non_members, diagnose(found, CLUSTER.settings)) == ((), [])
+    assert (found.etcd.non_members, diagnose(found, CLUSTER.settings)) == ((), [])
     assert weak_points(found, CLUSTER.settings)[-1].code == "etcd-peer-loopback"

@@ -12,7 +12,7 @@ from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.rules.units import hung_units
 from kbootstrap.health.rules.weak_points import weak_points
 from kbootstrap.health.status.status import build_full_status
-from tests.support.status.basic import CLUSTER, NOW
+from tests.support.status.basic import CLUSTER, NOW, amended
 from tests.support.status.runtime import reported, seen
 
 JOURNAL = b"""\
@@ -42,7 +42,9 @@ def test_a_hung_nginx_is_not_said_to_recover():
     ],
 )
 def test_the_cause_of_a_split_vip(facts, advice):
-    status = replace(build_full_status(CLUSTER, seen({"cp2": facts}), {}, NOW), vip_holders=("cp1", "cp2"))
+    status = amended(
+        build_full_status(CLUSTER, seen({"cp2": facts}), {}, NOW), endpoint={"vip_holders": ("cp1", "cp2")}
+    )
     [split] = (one for one in diagnose(status, CLUSTER.settings) if one.code == "vip-split")
     assert split.hint.startswith(advice)
 

@@ -1,14 +1,12 @@
 """`status` reports hosts in maintenance and nodes that an upgrade has skipped."""
 
-from dataclasses import replace
-
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.maintenance import MAINTENANCE, Maintenance, MaintenanceRecord
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.health.rules.diagnosis import degraded, etcd_problems
 from kbootstrap.records.record import Unfinished
 from kbootstrap.records.request import Kind
-from tests.support.status.basic import CLUSTER, everywhere, node, problems, status, view
+from tests.support.status.basic import CLUSTER, amended, everywhere, node, problems, status, view
 
 DRAINED = MaintenanceRecord(1, (Maintenance("cp3", "me@here", "today"),))
 
@@ -42,4 +40,4 @@ def test_a_lagging_node_is_named_with_the_command() -> None:
     advice = "`kbootstrap upgrade --to 1.36.4` lets it catch up"
     assert problems(found) == [Problem.of("w1", "node-outdated", "runs Kubernetes 1.35.8, other nodes 1.36.4", advice)]
     rollback = Unfinished(kind=Kind.UPGRADE, arguments=("upgrade", "--rollback"))
-    assert [problem.where for problem in problems(replace(found, unfinished=(rollback,)))] == ["runs"]
+    assert [problem.where for problem in problems(amended(found, runs={"unfinished": (rollback,)}))] == ["runs"]

@@ -16,7 +16,7 @@ from kbootstrap.health.status.status import build_full_status
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.records.admission import admit
 from kbootstrap.records.request import Kind, request_of
-from tests.support.status.basic import CLUSTER, NOW, RUNNING, member, problems, without_api
+from tests.support.status.basic import CLUSTER, NOW, RUNNING, amended, member, problems, without_api
 from tests.support.status.operations import MIXED, recorded
 from tests.support.status.runtime import crashing, fact, seen
 
@@ -86,9 +86,10 @@ def test_every_advised_command_is_admitted(kind):
     for found in (status(kind, **MIXED, **drift), status(kind, "w1", cp2=DAMAGED), status(kind, "cp3", cp2=NO_ETCD)):
         for command in (command for problem in problems(found) for command in problem.commands):
             if advised := request_of(command):
-                admit(found.unfinished, advised)
+                admit(found.runs.unfinished, advised)
 
 
 def test_a_host_of_another_cluster_is_not_replaced_and_an_older_inventory_comes_first():
     other, older = Problem.of("w1", "wrong-cluster", "", None), Problem.of("inventory", "older", "", None)
-    assert problems(replace(status(lost="w1"), mismatches={"w1": other}, inventory_problems=(older,))) == [older, other]
+    found = amended(status(lost="w1"), hosts={"mismatches": {"w1": other}}, runs={"inventory_problems": (older,)})
+    assert problems(found) == [older, other]

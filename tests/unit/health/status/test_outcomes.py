@@ -69,7 +69,7 @@ def test_a_dead_webhook_is_the_cause_of_stale_leases():
     assert cause.hint.endswith("kubectl delete validatingwebhookconfiguration/all`")
     assert [problem.code for problem in consequences] == ["leader-missing", "leader-missing", "node-lease-stale"]
     assert {problem.hint for problem in consequences} == {"first repair webhook all.example.com [webhook-failing]"}
-    assert not any(daemon.is_leader for daemon in report.daemons)
+    assert not any(daemon.is_leader for daemon in report.units.daemons)
 
 
 def test_a_denial_is_only_evidence():

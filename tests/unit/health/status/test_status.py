@@ -51,14 +51,14 @@ from tests.support.status.basic import (
 def test_healthy_cluster_has_no_problems() -> None:
     found = status()
     assert problems(found) == []
-    assert found.vip_holders == ("cp1",)
+    assert found.endpoint.vip_holders == ("cp1",)
     assert found.endpoint.responded == ("cp1", "cp2", "cp3", "w1")
-    assert [(part.host, part.unit) for part in found.daemons if part.is_leader] == [
+    assert [(part.host, part.unit) for part in found.units.daemons if part.is_leader] == [
         ("cp1", "kube-controller-manager.service"),
         ("cp3", "kube-scheduler.service"),
     ]
-    assert found.last_run is not None
-    assert (found.last_run.outcome, found.last_run.seconds) == ("ok", 35.1)
+    assert found.runs.last is not None
+    assert (found.runs.last.outcome, found.runs.last.seconds) == ("ok", 35.1)
 
 
 def test_full_etcd_disk() -> None:
@@ -80,31 +80,31 @@ def test_apiservers_that_proxies_do_not_use() -> None:
     assert isinstance(fact, ProxyUpstreams)
     seen: dict[Fact[Any], object] = {fact: fact.value(reported.encode())}
     found = status({"cp1": seen, "cp3": seen})
-    assert [(over.server, over.state, over.hosts) for over in found.unused_apiservers] == [
+    assert [(over.server, over.state, over.hosts) for over in found.endpoint.unused_apiservers] == [
         ("cp2", "out", ("cp1", "cp3")),
         ("cp3", "unready", ("cp1", "cp3")),
     ]
-    assert found.unused_apiservers[1].reason == "/readyz says 500"
-    assert status().unused_apiservers == ()
+    assert found.endpoint.unused_apiservers[1].reason == "/readyz says 500"
+    assert status().endpoint.unused_apiservers == ()
     assert fact.value(b"") == ()
 
 
 def test_nothing_can_be_read() -> None:
     found = status(unreachable=("cp1", "cp2", "cp3", "w1"))
-    assert (found.api, found.last_run, found.endpoint.seconds) == (None, None, None)
+    assert (found.api, found.runs.last, found.endpoint.seconds) == (None, None, None)
     assert [problem.where for problem in problems(found)] == ["cp1", "cp2", "cp3", "w1"]
 
 
 def test_one_host_is_gone() -> None:
     found = status(unreachable=("cp3",))
     assert [problem.where for problem in problems(found)] == ["cp3"]
-    assert [part.health for part in found.daemons if part.host == "cp3"] == [None, None, None]
-    assert found.members["cp3"] is None
+    assert [part.health for part in found.units.daemons if part.host == "cp3"] == [None, None, None]
+    assert found.etcd.members["cp3"] is None
 
 
 def test_a_missing_host_may_hold_the_vip() -> None:
     found = status({"cp1": {Identity(): identity(CLUSTER.host("cp1"))}}, unreachable=("cp3",))
-    assert found.vip_holders == ()
+    assert found.endpoint.vip_holders == ()
     assert [problem.where for problem in problems(found)] == ["cp3"]
 
 
@@ -131,9 +131,9 @@ def test_each_further_vip_needs_one_holder(holders, expected) -> None:
         own = seen[name][Identity()]
         seen[name] = facts(CLUSTER.host(name), {Identity(): replace(own, interfaces=(*own.interfaces, link))})
     found = build_status(cluster(Settings(endpoint=endpoint)), seen, {}, NOW)
-    assert found.other_vips == {"198.18.0.99": holders, "2001:2::100": holders}
+    assert found.endpoint.other_vips == {"198.18.0.99": holders, "2001:2::100": holders}
     assert [(one.where, one.message) for one in problems(found)] == [
-        (vip, what) for vip in found.other_vips for what in expected
+        (vip, what) for vip in found.endpoint.other_vips for what in expected
     ]
 
 
@@ -270,7 +270,7 @@ def test_expiring_ca_is_reported_instead_of_its_leaves() -> None:
         CertificateFile(paths.KUBERNETES / "admin.conf", leaf + CA.certificate),
         CertificateFile(paths.CA_CERTIFICATE, CA.certificate),
     )
-    assert status({"w1": {CertificateFiles(): files}}).certificates["w1"].path == paths.CA_CERTIFICATE
+    assert status({"w1": {CertificateFiles(): files}}).certificates.first["w1"].path == paths.CA_CERTIFICATE
 
 
 def test_the_newest_scheduled_renewal_counts() -> None:
@@ -292,8 +292,8 @@ def test_interrupted_drill_is_not_resumed() -> None:
 def test_a_drill_that_did_not_pass_was_undone(outcome: str) -> None:
     ended = STARTED.replace('"up"', '"drill run nginx-stop"').replace('"started"', f'"{outcome}"')
     found = status(everywhere(LastLines, ended))
-    assert found.last_run is not None
-    assert (found.last_run.outcome, problems(found)) == (outcome, [])
+    assert found.runs.last is not None
+    assert (found.runs.last.outcome, problems(found)) == (outcome, [])
 
 
 def test_the_newest_run_of_each_drill_is_known_whoever_ran_it() -> None:
@@ -301,14 +301,16 @@ def test_the_newest_run_of_each_drill_is_known_whoever_ran_it() -> None:
     failed = began.replace('"started"', '"failed"')
     later = failed.replace('"failed"', '"ok"').replace('"r1"', '"r2"').replace("T03", "T04")
     found = status(everywhere(LastLines, began + failed + later + STARTED.replace('"r1"', '"r3"')))
-    assert [(run.run, run.command, run.outcome) for run in found.last_drills] == [("r2", "drill run nginx-stop", "ok")]
+    assert [(run.run, run.command, run.outcome) for run in found.runs.last_drills] == [
+        ("r2", "drill run nginx-stop", "ok")
+    ]
 
 
 def test_run_in_progress_is_not_a_problem() -> None:
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     found = status({**everywhere(LastLines, STARTED), "cp1": {fact_of("cp1", LockOwnerFile): note}})
-    assert found.lock is not None
-    assert found.lock.who == "root@vm"
+    assert found.runs.lock is not None
+    assert found.runs.lock.who == "root@vm"
 
 
 def proxied(state: str, reason: str) -> dict[str, dict[Fact[Any], object]]:
@@ -405,10 +407,10 @@ def test_coredns_without_all_its_pods(ready: int, says: list[str]) -> None:
 def test_damaged_marker_files_are_ignored() -> None:
     lines, notes = everywhere(LastLines, "{half a li"), everywhere(LockOwnerFile, "garbage")
     found = status({name: lines[name] | notes[name] for name in lines})
-    assert (found.last_run, found.lock) == (None, None)
+    assert (found.runs.last, found.runs.lock) == (None, None)
 
 
 def test_drill_markers_are_reported() -> None:
     mark = DrillMarker("r7", "vip-power-off", "ada@ops", "2026-11-21T03:50:00+00:00")
-    assert status({"cp2": {DrillMarkerFile(): mark}}).drills == {"cp2": mark}
-    assert status().drills == {}
+    assert status({"cp2": {DrillMarkerFile(): mark}}).runs.drills == {"cp2": mark}
+    assert status().runs.drills == {}

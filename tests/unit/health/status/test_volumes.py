@@ -9,7 +9,7 @@ from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volu
 from kbootstrap.health.status.backups import Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.backup import Backup
-from tests.support.status.basic import CLUSTER, status
+from tests.support.status.basic import CLUSTER, amended, status
 
 SETTINGS = CLUSTER.settings.model_copy(update={"backup": Backup.model_construct(volumes=True, continuous=True)})
 
@@ -27,7 +27,8 @@ def backed_up(days_ago: int) -> Status:
 
 def test_claims_without_a_backup_are_only_weak_points() -> None:
     items = [claim("saved"), claim("new"), claim("ceph", "rbd"), claim("cache", backup="false")]
-    found = replace(backed_up(0), claims=ClaimsToBackUp().from_items([*items, claim("pending") | {"spec": {}}]))
+    claims = ClaimsToBackUp().from_items([*items, claim("pending") | {"spec": {}}])
+    found = amended(backed_up(0), objects={"claims": claims})
     new, other = claims_without_backup(found, SETTINGS)
     assert (new.message, new.commands) == ("no backup is known of shop/new", (("backup", "run"),))
     assert (other.message, other.commands) == ("no backup is known of shop/ceph", ())

@@ -13,7 +13,7 @@ from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.health.rules.weak_points import unprotected, weak_points
 from kbootstrap.health.status.status import build_full_status
 from kbootstrap.pki import paths
-from tests.support.status.basic import CLUSTER, NOW, view
+from tests.support.status.basic import CLUSTER, NOW, amended, view
 from tests.support.status.basic import status as status_of
 from tests.support.status.runtime import NODES, seen
 
@@ -45,14 +45,14 @@ def ca(days):
     ("changed", "codes"),
     [
         ({}, []),
-        ({"renewal_timers": {"cp1": ""}}, ["renewal-disabled"]),
-        ({"renewal_timers": {}, "renewal": Renewal(NOW, "root@ops")}, []),
-        ({"first_ca": ca(200)}, ["ca-short-lived"]),
-        ({"first_ca": ca(3650)}, []),
-        ({"control_planes": ("cp1",), "members": {"cp1": None}}, ["control-plane-single"]),
-        ({"members": {"etcd1": None}}, ["etcd-single-member"]),
+        ({"certificates": {"timers": {"cp1": ""}}}, ["renewal-disabled"]),
+        ({"certificates": {"timers": {}, "renewal": Renewal(NOW, "root@ops")}}, []),
+        ({"certificates": {"first_ca": ca(200)}}, ["ca-short-lived"]),
+        ({"certificates": {"first_ca": ca(3650)}}, []),
+        ({"hosts": {"control_planes": ("cp1",)}, "etcd": {"members": {"cp1": None}}}, ["control-plane-single"]),
+        ({"etcd": {"members": {"etcd1": None}}}, ["etcd-single-member"]),
     ],
 )
 def test_what_is_unprotected(changed, codes):
-    found = unprotected(replace(status_of(), **changed), CLUSTER.settings)
+    found = unprotected(amended(status_of(), **changed), CLUSTER.settings)
     assert [one.code for one in found] == ["backup-disabled", *codes]

@@ -2,7 +2,6 @@
 
 import secrets
 import socket
-from dataclasses import replace
 from datetime import timedelta
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -30,7 +29,7 @@ from tests.support.backup_files import manifest
 from tests.support.etcd_members import listed
 from tests.support.fakes import FakeConnection
 from tests.support.guards.stage import BOUNDARY, expect_facts
-from tests.support.status.basic import CLUSTER, NOW, fact_of, member, problems, status, without_api
+from tests.support.status.basic import CLUSTER, NOW, amended, fact_of, member, problems, status, without_api
 
 LOST = ("cp2", "cp3")
 
@@ -89,15 +88,15 @@ def test_the_end_of_a_log() -> None:
     assert read_log_end("notes.wal", head).cluster == read_log_end(name, b"\xff" * 99).cluster == 0
 
 
-def alone(**changed: Any) -> Status:
+def alone(**subjects: Any) -> Status:
     """The status after the loss of cp2 and cp3."""
     down = without_api({"cp1": {STATUS: member("cp1", leader=0)}})
-    return replace(status(down, unreachable=LOST), **changed)
+    return amended(status(down, unreachable=LOST), **subjects)
 
 
 def test_a_quorum_is_refused() -> None:
     require_no_quorum(alone(), unfinished=False)
-    led = alone(members={"cp1": member("cp1")})
+    led = alone(etcd={"members": {"cp1": member("cp1")}})
     require_no_quorum(led, unfinished=True)
     for serving, unfinished in ((led, False), (alone(endpoint=status().endpoint), False), (status(), True)):
         with pytest.raises(PreflightFailed, match="etcd has a quorum"):
@@ -124,10 +123,10 @@ def test_lost_hosts_must_not_respond(
     worker = FakeConnection("w1")
     expect_facts(worker, {PeerPorts((*peers, PeerPort(IPv4Address("198.18.0.100"), 6443))): from_worker.encode()})
     if not evidence:
-        require_lost(CLUSTER, LOST, {"w1": worker}, alone(vip_holders=()))
+        require_lost(CLUSTER, LOST, {"w1": worker}, alone(endpoint={"vip_holders": ()}))
         return
     with pytest.raises(PreflightFailed, match="may still be running") as error:
-        require_lost(CLUSTER, LOST, {"w1": worker}, alone(vip_holders=()))
+        require_lost(CLUSTER, LOST, {"w1": worker}, alone(endpoint={"vip_holders": ()}))
     assert [problem.message.startswith(evidence) for problem in error.value.problems] == [True]
 
 
@@ -188,7 +187,7 @@ def test_restore_points_to_recover(state: dict[str, int] | None, has_data: bool,
 
 @pytest.mark.parametrize("responds", [True, False])
 def test_status_names_the_command(responds: bool) -> None:
-    found = alone() if responds else alone(members=dict.fromkeys(("cp1", *LOST)))
+    found = alone() if responds else alone(etcd={"members": dict.fromkeys(("cp1", *LOST))})
     [advice] = (problem.hint for problem in problems(found) if problem.where == "etcd")
     assert "`kbootstrap recover --without cp2 --without cp3`" in advice
 

@@ -25,7 +25,7 @@ from kbootstrap.steps.reboot import RebootIfNeeded
 from kbootstrap.transport.connection import Result
 from tests.support.local_host import LocalConnection
 from tests.support.rollouts import ctx
-from tests.support.status.basic import status
+from tests.support.status.basic import amended, status
 from tests.support.updated_host import Host
 
 CLUSTER = ctx(3, 2)
@@ -105,7 +105,8 @@ def test_an_air_gapped_host_gets_updates_from_a_bundle(tmp_path: Path, monkeypat
 )
 def test_status_says_what_is_pending_or_unknown(found: Updates, lines: Sequence[str]) -> None:
     text = io.StringIO()
-    show_status(replace(status(), updates={"w1": found}, reboot_reasons={"cp1": ("new kernel",)}), Output(text))
+    hosts = {"updates": {"w1": found}, "reboot_reasons": {"cp1": ("new kernel",)}}
+    show_status(amended(status(), hosts=hosts), Output(text))
     shown = " ".join(text.getvalue().split())
     assert all(line in shown for line in lines), shown
     assert "reboot needed (`kbootstrap patch`, or `reboot --only-needed`): cp1" in shown
