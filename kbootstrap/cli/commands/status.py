@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from kbootstrap.facts.system.updates import Updates
     from kbootstrap.health.status.status import Status
     from kbootstrap.health.status.units import DaemonStatus
+    from kbootstrap.records.history import PastRun
 
 INDENT = 15
 _WORD = re.compile(r"([✓✗?!] )?\S+")
@@ -75,6 +76,10 @@ def status(
             else status_summary.merge_problems(problems, status_summary.all_hosts(report)),
             console,
         )
+        if not problems:
+            console.print(
+                "[dim]A quiet cluster gives no evidence: `kbootstrap verify --quick` tests it with new pods.[/]"
+            )
         show_weak_points("weak points:", weak, console)
     return CheckFailed.exit_code if problems else 0
 
@@ -349,8 +354,9 @@ def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]
             else "the fault is not reverted yet"
         )
         yield f"{BAD} {escape(host):<10} {escape(mark.drill)} by {escape(mark.who)} was cut short: {escape(reverted)}"
-    elsewhere = [*_remote_drills(status, drilled)]
-    yield from elsewhere
+    elsewhere = _remote_drills(status, drilled)
+    yield from (_describe_drill(status, run) for run in elsewhere)
+    drilled = [result for result in drilled if result.drill not in {run.drill for run in elsewhere}]
     if not drilled:
         if not elsewhere:
             yield "no results"
@@ -358,29 +364,31 @@ def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]
     old = format_duration((status.seen_at - drilled[-1].began).total_seconds())
     failed = [result for result in drilled if result.verdict != "passed"]
     passed = len(drilled) - len(failed)
-    yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(drilled[0].run)}"
+    newest = drilled[-1].series or drilled[-1].run
+    yield f"{BAD if failed else GOOD} {passed} of {len(drilled)} passed, {old} ago: run {escape(newest)}"
     for result in failed:
         reason = next(iter(result.problems), "").partition("\n")[0]
         yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if reason else '')}"
 
 
-def _remote_drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
-    """Yield a line for each drill in the hosts' journals that is newer than the results stored on this machine.
+def _remote_drills(status: "Status", drilled: "Sequence[DrillResult]") -> "list[PastRun]":
+    """Return the runs in the hosts' journals that are newer than the result of that drill on this machine.
 
     Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
     """
     from kbootstrap.records.history import CUT_SHORT
 
-    known = drilled[-1].began.isoformat(timespec="seconds") if drilled else ""
+    known = {result.drill: result.began.isoformat(timespec="seconds") for result in drilled}
     ours = {result.run for result in drilled}
-    for run in status.runs.last_drills:
-        if run.at <= known or run.run in ours or run.outcome == CUT_SHORT:
-            continue
-        old = format_duration((status.seen_at - datetime.fromisoformat(run.at)).total_seconds())
-        passed = run.outcome == "ok"
-        ended = "passed" if passed else run.outcome
-        what = f"{run.drill} {ended}, {old} ago by {run.who}"
-        yield f"{GOOD if passed else BAD} {escape(': '.join(filter(None, (what, run.error))))}"
+    finished = (run for run in status.runs.last_drills if run.outcome != CUT_SHORT)
+    return [run for run in finished if run.at > known.get(run.drill, "") and run.run not in ours]
+
+
+def _describe_drill(status: "Status", run: "PastRun") -> str:
+    old = format_duration((status.seen_at - datetime.fromisoformat(run.at)).total_seconds())
+    passed = run.outcome == "ok"
+    what = f"{run.drill} {'passed' if passed else run.outcome}, {old} ago by {run.who}"
+    return f"{GOOD if passed else BAD} {escape(': '.join(filter(None, (what, run.error))))}"
 
 
 def _recovery_point(status: "Status") -> dict[str, object] | None:

@@ -62,14 +62,13 @@ def load_all(directory: Path) -> list[DrillResult]:
 
 
 def load_latest(directory: Path) -> list[DrillResult]:
-    """Load the results of the most recent drill or suite, without request samples. Empty if there are none."""
-    results: list[DrillResult] = []
+    """Load each drill's latest result, oldest first, without request samples. Only those files are read."""
+    latest: dict[str, DrillResult] = {}
     for file in reversed(_files(directory)):
-        result = _read(file)
-        if result is not None and results and _series(result) != _series(results[0]):
-            break
-        results += [result] if result else []
-    return results[::-1]
+        drill = file.stem.split("-", 2)[-1]  # after the date and the time
+        if drill not in latest and (result := _read(file)):
+            latest[drill] = result
+    return [*latest.values()][::-1]
 
 
 def load_run(directory: Path, run: str) -> list[DrillResult]:

@@ -69,7 +69,10 @@ def test_newer_drills_from_another_machine() -> None:
     ours = replace(lost, run=result().run)
     assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (ours,)}), [result()])
     old = replace(lost, at="2026-11-21T09:00:00+00:00")
-    assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (old,)}), [result()])
+    assert "✗ partition failed, 4 h ago" in shown(amended(found, runs={"last_drills": (old,)}), [result()])
+    same = replace(old, command=f"drill run {result().drill}")
+    assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (same,)}), [result()])
+    assert "1 of 1" not in shown(amended(found, runs={"last_drills": (replace(same, at=lost.at),)}), [result()])
     assert "timer@ops1" not in shown(amended(found, runs={"last_drills": (replace(lost, outcome="cut short"),)}))
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import fields, replace
+from datetime import timedelta
 from pathlib import Path
 
 import pytest
@@ -58,6 +59,13 @@ def test_a_series_is_loaded_as_a_whole(tmp_path: Path) -> None:
         == drills(load_run(tmp_path, "latest"))
         == ["vip-power-off", "scheduler-leader-kill"]
     )
+
+
+def test_a_failed_drill_is_the_latest_of_its_kind_until_it_runs_again(tmp_path):
+    failed = result(reads=3.4)
+    for minutes, made in enumerate((failed, leader(), leader())):
+        save_result(replace(made, run=f"r{minutes}", began=failed.began + timedelta(minutes=2 * minutes)), tmp_path)
+    assert [(one.run, one.verdict) for one in load_latest(tmp_path)] == [("r0", "failed"), ("r2", "passed")]
 
 
 def drills(results: Sequence[DrillResult]) -> list[str]:
