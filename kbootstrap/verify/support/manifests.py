@@ -3,7 +3,7 @@
 import os
 import secrets
 import socket
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from copy import deepcopy
 from datetime import datetime, timedelta
 
@@ -15,6 +15,7 @@ LABEL = "kbootstrap.io/verify"
 OWNER = "kbootstrap.io/owner"
 
 APP = "web"
+REPLICA = "replica"
 PORT = 8080
 SERVICE_PORT = 80
 CLUSTER_SERVICE = "web"
@@ -81,6 +82,17 @@ def web(image: str, name: str = APP, host_port: int | None = None) -> Object:
     return _daemon_set(name, {"containers": [server | more]})
 
 
+def replica(image: str) -> Object:
+    """A Deployment with one pod, which passes through two controllers and the scheduler."""
+    body = _daemon_set(REPLICA, {"containers": [_container(REPLICA, image, "pause")]})
+    return {**body, "kind": "Deployment"}
+
+
+def on_nodes(nodes: Collection[str], body: Object) -> Object:
+    """Return a workload whose pods run only on `nodes`."""
+    return _with_affinity(body, [{"matchFields": [_node_name("In", node)]} for node in nodes])
+
+
 def isolation(name: str) -> Object:
     """A NetworkPolicy that denies all traffic to and from the pods of the app `name`, except from their own node."""
     spec = {"podSelector": {"matchLabels": {"app": name}}, "policyTypes": ["Ingress", "Egress"]}
@@ -133,11 +145,18 @@ def avoiding(nodes: Collection[str], body: Object) -> Object:
     """Return a DaemonSet that has no pods on `nodes`. Any other object is returned unchanged."""
     if not nodes or body["kind"] != "DaemonSet":
         return body
-    # A requirement on a field takes exactly one value.
-    term = {"matchFields": [{"key": "metadata.name", "operator": "NotIn", "values": [node]} for node in nodes]}
+    return _with_affinity(body, [{"matchFields": [_node_name("NotIn", node) for node in nodes]}])
+
+
+def _node_name(operator: str, node: str) -> Object:
+    """A requirement on a field takes exactly one value."""
+    return {"key": "metadata.name", "operator": operator, "values": [node]}
+
+
+def _with_affinity(body: Object, terms: Sequence[Object]) -> Object:
     restricted = deepcopy(body)
     restricted["spec"]["template"]["spec"]["affinity"] = {
-        "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}
+        "nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}
     }
     return restricted
 

@@ -2,11 +2,12 @@
 
 import secrets
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from functools import partial
 
 from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.facts.kubernetes.api import NODES
@@ -192,6 +193,19 @@ def wait_for_pods(api: Kube, namespace: str, nodes: Collection[str], scale: floa
         if set(missing) <= unready_nodes or time.monotonic() > deadline:
             return Pods(ready, {node: _problem(api, namespace, pods.get(node)) for node in missing})
         time.sleep(scale_for_nodes(INTERVAL, len(nodes)))
+
+
+def start_replica(stage: Sandbox, image: str, nodes: Sequence[str], scale: float) -> str:
+    """Create a Deployment whose pod may run on some of `nodes`, and wait. Return "ready", or else what is missing."""
+    api, namespace, selector = stage.api, stage.namespace, f"app={manifests.REPLICA}"
+    stage.create(manifests.on_nodes(nodes[:MAX_CONCURRENT], manifests.replica(image)))
+    list_pods = partial(api.items, f"{NAMESPACES}/{namespace}/pods", labelSelector=selector)
+    if pods := poll(list_pods, PODS_SECONDS * scale, INTERVAL, until=lambda pods: any(map(is_ready, pods))):
+        return "ready" if any(map(is_ready, pods)) else _problem(api, namespace, pods[0])
+    for item in api.items(f"/apis/apps/v1/namespaces/{namespace}/replicasets", labelSelector=selector):
+        stated = (f": {condition['message']}" for condition in item["status"].get("conditions", ()))
+        return "its ReplicaSet has no pod" + "".join(stated)
+    return "it has no ReplicaSet"
 
 
 def _parse_pod(pod: Object) -> Pod:

@@ -1,12 +1,12 @@
-"""Pods: they run on every node, and logs and exec work through the API."""
+"""Pods: they run on every node and through a Deployment, and logs and exec work through the API."""
 
 from collections.abc import Mapping
 
 import pytest
 
-from kbootstrap.model.cluster import Host
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.runner.session import SessionSpec
-from kbootstrap.verify.support.sandbox import Pods
+from kbootstrap.verify.support.sandbox import Pods, Sandbox, start_replica
 
 
 def test_image(node: Host, spec: SessionSpec) -> None:
@@ -17,6 +17,14 @@ def test_image(node: Host, spec: SessionSpec) -> None:
 def test_runs(pods: Pods, node: Host) -> None:
     """A pod runs on the node."""
     assert pods.problems.get(node.name, "ready") == "ready", f"on {node.name}: journalctl -u kubelet -u containerd"
+
+
+def test_deployment(stage: Sandbox, pods: Pods, cluster: Cluster, spec: SessionSpec) -> None:
+    """A Deployment gets a running pod."""
+    if not pods.ready:
+        pytest.skip("no node runs a pod; another test reports it")
+    state = start_replica(stage, spec.image, [*pods.ready], cluster.settings.timeouts.scale)
+    assert state == "ready", "on the control-plane hosts: journalctl -u kube-controller-manager -u kube-scheduler"
 
 
 def test_logs(logs: Mapping[str, str], node: Host) -> None:
