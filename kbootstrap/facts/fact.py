@@ -47,6 +47,11 @@ def scaled(seconds: int) -> str:
     return f"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))"
 
 
+def pause(seconds: int) -> str:
+    """Return a line that waits for about `seconds`, times the timeout scale, in a script that is read patiently."""
+    return f"sleep {scaled(-(-seconds // PATIENCE))}\n" if seconds else ""
+
+
 def scale_assignment(scale: float) -> str:
     """Return the shell line that sets the timeout scale. It must precede any `scaled` expression."""
     return f"{_SCALE}={round(scale * 100)}\n"

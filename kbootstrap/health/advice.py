@@ -1,5 +1,7 @@
 """Advice that several rules share."""
 
+from collections.abc import Sequence
+
 from kbootstrap.errors import Advice, Problem
 
 SHOW_DNS_ENDPOINTS = (
@@ -17,3 +19,8 @@ MAX_EVIDENCE = 400
 def unknown(where: str, question: str, advice: str) -> Problem:
     """Return the problem for an answer that stayed late. `advice` must not lose data: the part may well be working."""
     return Problem.of(where, "state-unknown", f"unknown {question}", "ask again in a minute; if it stays so, " + advice)
+
+
+def guess(advice: str, ruled_out: Sequence[str] = ()) -> str:
+    """Return advice whose cause was not checked. It begins with the likeliest cause."""
+    return (f"ruled out: {', '.join(ruled_out)}; " if ruled_out else "") + "a guess: " + advice

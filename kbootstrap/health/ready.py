@@ -15,7 +15,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.facts.installed.renewal import RecordedCredentials
 from kbootstrap.health.rules.backups import diagnose_backups
-from kbootstrap.health.rules.diagnosis import diagnose, failed_requests, failures
+from kbootstrap.health.rules.diagnosis import NOT_OF_RUNS, diagnose, failed_requests, failures
 from kbootstrap.health.status.new_service import new_service_check
 from kbootstrap.health.status.runtime import without_drift
 from kbootstrap.health.status.status import Status, all_facts, build_full_status, second_facts
@@ -40,7 +40,7 @@ PAUSE_SECONDS = 1
 
 _WARNINGS = frozenset(
     {"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable", "node-fenced-back"}
-    | {"nodes-closed", "boot-mount-missing"}
+    | {"nodes-closed", "boot-mount-missing", *NOT_OF_RUNS}
 )
 """The problems that `up` reports without failing, since it cannot repair them."""
 _IGNORED = frozenset(
@@ -161,13 +161,14 @@ def _await_first_changes(cluster: Cluster, connections: Mapping[str, Connection]
     return bool(hosts)
 
 
-def persistent_failures(cluster: Cluster, connections: Mapping[str, Connection]) -> list[Problem]:
+def persistent_failures(
+    cluster: Cluster, connections: Mapping[str, Connection], *, ends_run: bool = False
+) -> list[Problem]:
     """Return the cluster's failures that remain after several seconds of polling, except for unreachable hosts."""
 
     def broken(status: Status) -> list[Problem]:
-        return [
-            problem for problem in failures(status, cluster.settings) if problem.where not in status.hosts.unreachable
-        ]
+        problems = (one for one in failures(status, cluster.settings) if not (ends_run and one.code in NOT_OF_RUNS))
+        return [problem for problem in problems if problem.where not in status.hosts.unreachable]
 
     return broken(_poll_status(cluster, connections, broken, RETRY_SECONDS))
 

@@ -23,6 +23,7 @@ from kbootstrap.transport.parallel import on_all
 T = TypeVar("T")
 Object = Mapping[str, Any]
 
+NAME_PREFIX = "kbootstrap-smoke-"
 NAMESPACE = "kube-system"
 TEST_ID = "kbootstrap.io/smoke-test-id"
 """The label that the objects of one test share."""
@@ -140,7 +141,7 @@ class TestObjects:
     @property
     def prefix(self) -> str:
         """The beginning of the objects' names."""
-        return f"kbootstrap-smoke-{self.id}"
+        return f"{NAME_PREFIX}{self.id}"
 
     @property
     def labels(self) -> dict[str, str]:

@@ -17,6 +17,7 @@ from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 
 ENDPOINT_SLICE = ("discovery.k8s.io/v1", "EndpointSlice")
 ITEMS = (Item.DEPLOYMENT, Item.ENDPOINTS, Item.SCHEDULING)
+NO_REPLICA_SET = "no ReplicaSet is created"
 
 MAX_CANDIDATES = 10
 """The nodes that the scheduler may choose. The pod tolerates every taint, also that of a dead node."""
@@ -97,7 +98,7 @@ def _condition(item: Object, name: str) -> str:
 
 def _replicated(pods: Sequence[Object], replica_sets: Sequence[Object]) -> Result:
     if pods or not replica_sets:
-        return Result.of(Item.DEPLOYMENT, "", "" if pods else "no ReplicaSet is created")
+        return Result.of(Item.DEPLOYMENT, "", "" if pods else NO_REPLICA_SET)
     if denial := _condition(replica_sets[0], "ReplicaFailure"):
         return Result(Item.DEPLOYMENT, "", Verdict.EXCUSED, denial)  # the controllers have done their part
     return Result.of(Item.DEPLOYMENT, "", "its ReplicaSet gets no pod")

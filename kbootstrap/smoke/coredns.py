@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator, Sequence
 
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
-from kbootstrap.facts.network.dns import api_service_name
+from kbootstrap.facts.network.dns import EXTERNAL_NAME, api_service_name
 from kbootstrap.smoke.api import Object, Tester, untested
 from kbootstrap.smoke.in_pod import NO_ADDRESS, NXDOMAIN
 from kbootstrap.smoke.pods import RunningPod, last_log_line, start_pods
@@ -12,7 +12,6 @@ from kbootstrap.smoke.probes import NOT_ENTERED, probe_from
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 from kbootstrap.steps.effects import DnsSetup
 
-EXTERNAL_NAME = "registry.k8s.io"
 QUERY_SECONDS = 2
 
 _OF_SERVING_PODS = ("priorityClassName", "priority", "topologySpreadConstraints", "nodeSelector", "tolerations")

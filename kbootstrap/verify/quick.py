@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from math import ceil
 
-from kbootstrap.checks.catalogue import node_journal
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import Advice, InvalidInput
+from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Progress, Sink
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
+from kbootstrap.health.rules.pods import start_advice
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
@@ -20,12 +20,11 @@ from kbootstrap.smoke.etcd import check_member
 from kbootstrap.smoke.nodes import check_nodes
 from kbootstrap.smoke.results import Item, Patience, Result
 from kbootstrap.transport.parallel import on_all
+from kbootstrap.verify.causes import with_causes
 from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason, Report, failed
 
 NODES_AT_ONCE = 50
 SUITE = "smoke"
-
-_STATUS = Advice("{} may name the cause", "status")
 
 Part = Callable[[], list[Result]]
 
@@ -42,10 +41,11 @@ def verify_quickly(cluster: Cluster, limit: Sequence[str], emit: Sink) -> Report
             failed(host.name, "ssh", login, Reason.of(failures[host.name])) for host in hosts if host.name in failures
         ]
         if tester.read(NodeReports()) is None:
-            outcomes.append(failed(CLUSTER, "api", "the API responds", Reason(NO_RESPONSE, hint=_STATUS)))
+            outcomes.append(failed(CLUSTER, "api", "the API responds", Reason(NO_RESPONSE)))
         else:
             tester.delete_leftovers()
             outcomes += _run(tester, [host for host in hosts if host.name in connections], emit, is_whole=not limit)
+    outcomes = with_causes(cluster, outcomes)
     places = {name: place for place, name in enumerate([*(host.name for host in cluster.hosts), CLUSTER])}
     outcomes.sort(key=lambda outcome: places[outcome.subject])
     unknown = {
@@ -85,7 +85,7 @@ def _outcomes(tester: Tester, _name: str, part: Part) -> list[Outcome]:
 def _outcome(cluster: Cluster, result: Result, seconds: float) -> Outcome:
     item, verdict, reason = result.item, OutcomeStatus.PASSED, None
     if result.fails:
-        hint = _STATUS + (f"; on the host: {node_journal(cluster.settings)}" if item is Item.POD else "")
+        hint = start_advice(result.evidence, layout_of(cluster), cluster.settings) if item is Item.POD else None
         verdict, reason = OutcomeStatus.FAILED, Reason(item.failure, found=result.evidence, hint=hint).masked()
     elif not result.works:
         verdict, reason = OutcomeStatus.SKIPPED, Reason(result.evidence).masked()

@@ -51,8 +51,8 @@ class Scope:
     minimum_days: int = MINIMUM_DAYS
     left_out: tuple[str, ...] = ()
     """Sentences that explain what is not verified."""
-    needs_image: bool = True
-    """Whether it is a failure, and not a skip, if no source has the image of the live checks."""
+    ends_run: bool = False
+    """Whether it ends an operation, which needs no source for the live checks' image, and ignores NOT_OF_RUNS."""
     host_suites: bool = True
     """Whether the built-in suites run on `hosts`. The user's tests always do."""
 
@@ -88,7 +88,7 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
     progress = _ProgressReporter(emit)
     with connect_reachable(cluster, None if needs_all_hosts else scope.hosts) as (connections, failures):
         # Check health first, because the tests load the cluster and create and delete pods.
-        health = _health(cluster, connections) if scope.cluster else ()
+        health = _health(cluster, connections, scope) if scope.cluster else ()
         for outcome in health:
             progress(outcome)
         report = verify(
@@ -98,10 +98,11 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
     return replace(report, outcomes=_sort_outcomes(cluster, (*health, *report.outcomes)), seconds=seconds)
 
 
-def _health(cluster: Cluster, connections: Mapping[str, Connection]) -> tuple[Outcome, ...]:
+def _health(cluster: Cluster, connections: Mapping[str, Connection], scope: Scope) -> tuple[Outcome, ...]:
     """Run the health checks of `status`. Return a failed outcome per problem, with its advice, or one that passed."""
     began = time.monotonic()
-    findings = [Reason(issue.text, hint=issue.hint) for issue in persistent_failures(cluster, connections)]
+    problems = persistent_failures(cluster, connections, ends_run=scope.ends_run)
+    findings = [Reason(problem.text, hint=problem.hint) for problem in problems]
     passed = Outcome(
         CLUSTER, "health", "test_health", "`status` finds no failure", OutcomeStatus.PASSED, time.monotonic() - began
     )
@@ -221,7 +222,7 @@ def _run_live_checks(
             problems = _deliver_image(image, {node.name: connections.get(node.name) for node in spec.cluster.nodes})
     except KbootstrapError as error:
         outcome = failed(LIVE, "image", "the image of the live checks is available", Reason.of(error))
-        is_failure = scope.needs_image or not isinstance(error, ArtifactError)
+        is_failure = not (scope.ends_run and isinstance(error, ArtifactError))
         on_outcome(outcome if is_failure else replace(outcome, verdict=OutcomeStatus.SKIPPED))
         return
     pool.run(replace(spec, image=image.reference, image_problems=problems), connections, on_outcome)

@@ -101,7 +101,7 @@ def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
 
     verification.prepare()
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
-        scope = replace(verification.scope(cluster, ()), needs_image=False)  # the operation needed no network
+        scope = replace(verification.scope(cluster, ()), ends_run=True)
         report = verification.verify_cluster(cluster, scope, emit)
     _show(report, json_=json_, verbose=False)
     return report.ok

@@ -13,7 +13,7 @@ import yaml
 from kbootstrap.components.cluster.corefile import METRICS_PORT, corefile
 from kbootstrap.components.cluster.kubeadm_objects import RELEASE_COREDNS, remove_kube_proxy
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
-from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, digest_of
+from kbootstrap.components.cluster.manifests import DIRECTORY, ManagedObjects, Manifests, digest_of
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_USER
 from kbootstrap.components.node import network_policies
@@ -34,6 +34,8 @@ from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 DNS_REPLICAS = 2
 DNS_WORKLOADS = "deployment,daemonset --selector=k8s-app=kube-dns"
 """kubectl's arguments for all of CoreDNS in kube-system."""
+CORE_MANIFESTS = (DIRECTORY / "rbac.yaml", DIRECTORY / "coredns.yaml")
+"""Where the first control-plane host keeps the core objects as they were last applied."""
 
 
 _NAME = "extension-apiserver-authentication"

@@ -36,6 +36,16 @@ def is_intact(wanted: Object, live: Object, manager: str) -> bool:
     return _is_intact(wanted, live, _owned(live, manager))
 
 
+def changed_fields(wanted: Object, live: Object, manager: str) -> list[str]:
+    """The top-level fields in which somebody has changed what `manager` applied, other than as their controller."""
+    owned = _owned(live, manager)
+    return [
+        key
+        for key, value in without_foreign_fields(wanted, live, manager).items()
+        if not (_contains(live.get(key), value) or _is_intact(value, live.get(key), owned.get(f"f:{key}")))
+    ]
+
+
 def _owned(live: Object, manager: str) -> Fields:
     entries = live["metadata"].get("managedFields") or ()
     applied = (entry for entry in entries if (entry.get("manager"), entry.get("operation")) == (manager, "Apply"))

@@ -30,11 +30,12 @@ PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:
 
 DAMAGED_DATABASE = re.compile(r"^(panic|fatal error):|bolt|meta(data)?\.db|invalid database|freelist|page \d+")
 """Matches the errors with which containerd exits when one of its databases is damaged, as after a power loss."""
-DAMAGE_ADVICE = Advice(
-    "if its database is damaged, as after a power loss, set its images and containers aside; on the host: `systemctl"
-    " stop kubelet containerd && cd /var/lib/containerd && mv io.containerd.* $(mktemp -d damaged.XXXX)`; then {}",
+RESET_ADVICE = Advice(
+    "set its images and containers aside; on the host: `systemctl stop kubelet containerd &&"
+    " cd /var/lib/containerd && mv io.containerd.* $(mktemp -d damaged.XXXX)`; then {}",
     "up",
 )
+DAMAGE_ADVICE = "if its database is damaged, as after a power loss, " + RESET_ADVICE
 
 
 def containerd(ctx: HostContext) -> list[Step]:

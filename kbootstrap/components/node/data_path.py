@@ -49,10 +49,15 @@ def data_path_faults(
     by_name = {node.name: node for node in nodes or ()}
     leased = (node for node in nodes or () if node.has_flannel_lease)
     routable = {str(cidr): node.name for node in leased for cidr in (node.pod_cidr, node.pod_cidr6) if cidr}
+    tunnels = {str(node.pod_cidr): f"{node.pod_cidr} {node.tunnel}" for node in nodes or () if node.tunnel}
     return {
         host.name: (
             *_host_faults(cluster, host, facts),
-            *(() if nodes is None else _node_faults(cluster, NodeView(facts, by_name.get(host.name), routable))),
+            *(
+                ()
+                if nodes is None
+                else _node_faults(cluster, NodeView(facts, by_name.get(host.name), routable, tunnels))
+            ),
         )
         for host in cluster.nodes
         if (facts := facts_by_host.get(host.name)) is not None

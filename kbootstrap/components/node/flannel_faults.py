@@ -9,6 +9,7 @@ from kbootstrap.components.node.other_networks import BRIDGE
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
 from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT, STOP_SECONDS, stop_pods
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState, has_ipv6
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
@@ -92,12 +93,27 @@ def node_faults(view: NodeView) -> Iterator[RepairableProblem]:
         )
     else:
         yield from _route_faults(state, view.routable, node.name)
+        yield from _tunnel_faults(state, view, node)
+
+
+def _tunnel_faults(state: FlannelState, view: NodeView, node: NodeState) -> Iterator[RepairableProblem]:
+    """Yield the differences between the node's VXLAN interface and entries, and what the nodes have announced."""
+    announced = node.tunnel.partition(" ")[0]
+    if state.mac and announced and state.mac != announced:
+        what = f"{flannel.LINK} has the MAC address {state.mac}, and the other nodes send to {announced}"
+        yield RepairableProblem(what, restarts=(flannel.UNIT,))
+    sent = ((tunnel.partition(" ")[0], tunnel) for tunnel in state.tunnels)
+    outdated = {cidr for cidr, tunnel in sent if view.tunnels.get(cidr, tunnel) != tunnel}
+    for how, cidrs in (("lack their neighbor or FDB entries", state.unresolved), ("have outdated entries", outdated)):
+        if owners := sorted({view.routable.get(cidr, node.name) for cidr in cidrs} - {node.name}):
+            what = f"the routes to the pods of {named(owners)} {how} on flannel's interface"
+            yield RepairableProblem(what, restarts=(flannel.UNIT,))
 
 
 def _route_faults(state: FlannelState, owners: Mapping[str, str], own: str) -> Iterator[RepairableProblem]:
     """Yield the faults in the routes of the node `own`. `owners` maps all pod CIDRs to their nodes."""
     encrypted = {cidr for cidr in state.behind_wireguard(owners) if owners[cidr] != own}
-    if missing := {cidr for cidr in owners.keys() - state.routes - encrypted if owners[cidr] != own}:
+    if missing := {cidr for cidr in owners.keys() - state.routes - state.unresolved - encrypted if owners[cidr] != own}:
         route = "IPv6 route" if all(":" in cidr for cidr in missing) else "route"
         lost = dict.fromkeys(name for cidr, name in owners.items() if cidr in missing)
         yield RepairableProblem(f"no {route} to the pods of {named(lost)}", restarts=(flannel.UNIT,))

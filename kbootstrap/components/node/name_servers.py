@@ -9,8 +9,16 @@ from typing import Any
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.pods import CRICTL_TIMEOUT
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.network.resolver import MAX_NAMESERVERS, RESOLV_CONF, RESOLVED, Resolver, ResolverLists
+from kbootstrap.facts.network.resolver import (
+    DNS_POD_LISTS,
+    MAX_NAMESERVERS,
+    RESOLV_CONF,
+    RESOLVED,
+    Resolver,
+    ResolverLists,
+)
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link
@@ -18,10 +26,9 @@ from kbootstrap.steps.step import Change, Paths, Step
 
 POD_RESOLV_CONF = paths.KUBERNETES / "resolv.conf"
 
-_WITHOUT_SERVERS = """\
+_WITHOUT_SERVERS = f"""\
 without=
-for pod in $(crictl pods --quiet --state ready --namespace kube-system --label k8s-app=kube-dns); do
-  list=/var/lib/containerd/io.containerd.grpc.v1.cri/sandboxes/$pod/resolv.conf
+{DNS_POD_LISTS}\
   [ ! -e "$list" ] || grep '^nameserver' "$list" | grep -qv ' 127\\.' || without="$without $pod"
 done
 """
@@ -71,6 +78,11 @@ class PodNameServers:
         servers = known_servers(lists) or (str(self.host),)
         lines = (*(f"nameserver {server}" for server in servers[:MAX_NAMESERVERS]), *lists.resolv_conf.other_lines)
         return File(self.path, "".join(f"{line}\n" for line in lines).encode())
+
+
+def resolv_conf_of(cluster: Cluster, host: Host) -> str:
+    """The file from which a node's new pods get their upstream name servers."""
+    return str(cluster.settings_for(host).kubelet.config.get("resolvConf", POD_RESOLV_CONF))
 
 
 def known_servers(lists: ResolverLists) -> tuple[str, ...]:

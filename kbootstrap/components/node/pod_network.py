@@ -25,6 +25,8 @@ class NodeView:
     facts: Facts
     node: NodeState | None
     routable: Mapping[str, str]
+    tunnels: Mapping[str, str]
+    """What `FlannelState.tunnels` should have, by pod CIDR."""
 
 
 def record_name(ctx: HostContext) -> list[Step]:

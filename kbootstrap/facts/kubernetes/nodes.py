@@ -1,5 +1,6 @@
 """Nodes, controller leader leases and unavailable cluster services, as the API reports them."""
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -59,6 +60,10 @@ class NodeState:
     """The conditions in PRESSURES that the node reports."""
     pod_cidr6: IPv6Network | None = None
     taints: tuple[Taint, ...] = ()
+    tunnel: str = ""
+    """The end of flannel's VXLAN tunnel to the node, as "MAC ADDRESS"; empty with another backend."""
+    network_message: str = ""
+    """The reason and the message of the condition NetworkUnavailable."""
 
     @property
     def is_fenced(self) -> bool:
@@ -145,6 +150,7 @@ def parse_node(node: Mapping[str, Any]) -> NodeState:
     status = node["status"]
     conditions = {condition["type"]: condition for condition in status.get("conditions", ())}
     ready: Mapping[str, str] = conditions.get("Ready", {})
+    network: Mapping[str, str] = conditions.get("NetworkUnavailable", {})
     return NodeState(
         name=node["metadata"]["name"],
         created=_parse_time(node["metadata"]["creationTimestamp"]) or datetime.fromtimestamp(0, UTC),
@@ -160,7 +166,14 @@ def parse_node(node: Mapping[str, Any]) -> NodeState:
         taints=tuple(
             Taint(taint["key"], taint.get("value", ""), taint["effect"]) for taint in node["spec"].get("taints", ())
         ),
+        tunnel=_tunnel(node["metadata"].get("annotations", {})),
+        network_message=": ".join(filter(None, (network.get("reason"), network.get("message")))),
     )
+
+
+def _tunnel(annotations: Mapping[str, str]) -> str:
+    mac = re.search(r'"VtepMAC":"([0-9a-f:]+)"', annotations.get(FLANNEL_LEASE, ""))
+    return f"{mac[1]} {annotations.get('flannel.alpha.coreos.com/public-ip', '')}" if mac else ""
 
 
 def node_ips(node: Mapping[str, Any]) -> list[str]:

@@ -1,13 +1,13 @@
-"""API objects read from a control-plane host: which expected objects are missing, and all Ingresses."""
+"""API objects read from a control-plane host: expected objects, and all Ingresses."""
 
 import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from kbootstrap.facts.kubernetes.api import list_path
+from kbootstrap.facts.kubernetes.api import list_path, parse_responses
 from kbootstrap.facts.kubernetes.api_query import ApiList, ApiQuery, Get, Items, quick
 
 
@@ -20,8 +20,16 @@ def object_path(manifest: Mapping[str, Any]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class MissingObjects(ApiQuery[tuple[str, ...]]):
-    """The objects among the API `paths` that do not exist, as RESOURCE/NAME. Read on a control-plane host."""
+class ObjectStates:
+    """Objects that exist, and those that are known not to, as RESOURCE/NAME. One without a response is in neither."""
+
+    present: Items = field(default=(), repr=False)
+    missing: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ExpectedObjects(ApiQuery[ObjectStates]):
+    """The objects at the API `paths`. Read on a control-plane host."""
 
     is_probe = True
 
@@ -31,8 +39,8 @@ class MissingObjects(ApiQuery[tuple[str, ...]]):
     def requests(self) -> Sequence[Get]:
         return quick(*self.paths)
 
-    def value(self, output: bytes, now: datetime) -> tuple[str, ...]:
-        return not_found(output)
+    def value(self, output: bytes, now: datetime) -> ObjectStates:
+        return ObjectStates(tuple(parse_responses(output)), not_found(output))
 
 
 def not_found(output: bytes) -> tuple[str, ...]:

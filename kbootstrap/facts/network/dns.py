@@ -15,8 +15,10 @@ from kbootstrap.model.sections.dns import FORMER_PORT, PORT
 from kbootstrap.model.values.families import IpAddress
 
 TIMEOUT_SECONDS = 2
-NOERROR, NXDOMAIN = 0, 3
-FULL_SIZE = "full-size"
+NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
+FULL_SIZE, UPSTREAM, OUTSIDE = "full-size", "upstream", "outside"
+EXTERNAL_NAME = "registry.k8s.io"
+"""Any response for it shows that queries are forwarded, even NXDOMAIN."""
 SETTLED_SECONDS = 15
 """The age from which every DNS pod must know a Service."""
 
@@ -88,6 +90,7 @@ class DnsResponse:
 
     `source` is "host", or "pod" for the network namespace of a DNS pod on this node. `node` is where the queried pod
     runs, None for the Service. `rcode` is None after a timeout, or if the sender has no route to the address.
+    The host's further queries have the sources FULL_SIZE, and OUTSIDE for EXTERNAL_NAME.
     """
 
     source: str
@@ -96,9 +99,17 @@ class DnsResponse:
     rcode: int | None
     unroutable: bool = False
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether there was no response, or the server could not get one itself."""
+        return self.rcode in (None, SERVFAIL)
 
-def _query_script(service: IpAddress) -> str:
-    """Return a script that queries the Service, and `$pods` at `$port`, for `$name`: from the host and its DNS pods."""
+
+def _query_script(service: IpAddress, more: str = "") -> str:
+    """Return a script that queries the Service, and `$pods` at `$port`, for `$name`: from the host and its DNS pods.
+
+    The shell in `more` runs at the same time.
+    """
     arguments = f'"$name" {scaled(TIMEOUT_SECONDS)} {service} {PORT} $servers'
     return f"""\
 servers=$(printf "%s $port " $pods)
@@ -108,14 +119,14 @@ for pod in $pods; do
   netns=$(sed -n "\\|\\"address\\":\\"$pod/|s|.*\\"netns\\":\\"\\([^\\"]*\\).*|\\1|p" {CNI_RESULTS}/*)
   [ ! -e "$netns" ] || nsenter --net="$netns" perl -e "$query" pod {arguments} &
 done
-wait"""
+{more}wait"""
 
 
 def _responses(output: bytes, nodes: Mapping[str, str]) -> tuple[DnsResponse, ...]:
     rows = (line.split() for line in output.decode(errors="replace").splitlines())
     return tuple(
         DnsResponse(source, to, nodes.get(to), int(code) if code.isdigit() else None, code == "unroutable")
-        for source, to, code in (row for row in rows if len(row) == 3)
+        for source, to, code in (row for row in rows if len(row) == 3 and row[0] != UPSTREAM)
     )
 
 
@@ -131,10 +142,24 @@ class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
     name: str
     service: IpAddress
     kubeconfig: PurePosixPath
+    upstream: str = ""
+    """Shell words with the IPv4 address and the port of each server that CoreDNS should forward to.
+
+    If one of them resolves EXTERNAL_NAME for the host, or denies it, CoreDNS is queried for that too.
+    """
 
     @property
     def command(self) -> str:
         return f"name={shlex.quote(self.name)}\n{self._script}"
+
+    @property
+    def _more(self) -> str:
+        if not self.upstream:
+            return ""
+        upstream = f'perl -e "$query" {UPSTREAM} {EXTERNAL_NAME} {scaled(1)} {self.upstream}'
+        servers = f"{self.service} {PORT} $servers"
+        outside = f'perl -e "$query" {OUTSIDE} {EXTERNAL_NAME} {scaled(TIMEOUT_SECONDS)} {servers}'
+        return f"{upstream} | grep -vE ' (-|unroutable|{SERVFAIL})$' && {outside} &\n"
 
     @property
     def _script(self) -> str:
@@ -148,7 +173,7 @@ pods=$(printf '%s\\n' "$slices" | sed 's/"addresses"/\\n&/g' | grep -v '"name":"
   grep -o '"addresses":."{address}".,"conditions":{{"ready":true' | cut -d'"' -f4)
 [ -n "$pods" ] || exit 0
 case $slices in *'"port":{FORMER_PORT}'*) port={FORMER_PORT} ;; *) port={PORT} ;; esac
-{_query_script(self.service)}"""
+{_query_script(self.service, self._more)}"""
 
     def value(self, output: bytes) -> tuple[DnsResponse, ...]:
         first, _, rest = output.partition(b"\n")
@@ -161,9 +186,9 @@ class FullSizeDns(ClusterDns):
     """`ClusterDns`, with a further query to each pod that is as large as the route allows. Only for IPv4."""
 
     @property
-    def command(self) -> str:
+    def _more(self) -> str:
         queries = f'perl -e "$query" {FULL_SIZE} "$name" {scaled(TIMEOUT_SECONDS)} $servers'
-        return f"name={shlex.quote(self.name)}\n{self._script.removesuffix('wait')}{queries}\nwait"
+        return f"{super(FullSizeDns, self)._more}{queries}\n"
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import sys
 from collections.abc import Collection
 from dataclasses import dataclass
 from enum import StrEnum
@@ -15,9 +16,10 @@ CNI_RESULTS = PurePosixPath("/var/lib/cni/results")
 """libcni's cache: one line of JSON for each pod sandbox, with the arguments and the result of its network setup."""
 
 _WORKING_ROUTES = """\
-$2 == "dst" { forwarded[$1] }
-$2 == "lladdr" && ($3 in forwarded) { resolved[$1] }
-$2 == "via" && (($5 != vxlan && $5 != vxlan6) || ($3 in resolved)) { print "route", $1 }
+$2 == "dst" { forwarded[$1] = $3 }
+$2 == "lladdr" && ($3 in forwarded) { resolved[$1] = $3 " " forwarded[$3] }
+$2 == "via" { print (($5 != vxlan && $5 != vxlan6) || ($3 in resolved) ? "route" : "unresolved"), $1 }
+$2 == "via" && $5 == vxlan && ($3 in resolved) { print "tunnel", $1, resolved[$3] }
 $2 == "dev" && $3 ~ /^flannel-wg/ && $1 ~ "/" && $1 !~ /^fe80/ { print "wireguard", $1 }
 """
 """awk: a route over VXLAN works only with a neighbor entry for its gateway, and an FDB entry for that neighbor."""
@@ -36,6 +38,12 @@ class FlannelState:
     routes: frozenset[str]
     wireguard: frozenset[str] = frozenset()
     """The CIDRs that are routed into WireGuard: one for all nodes, in each IP family."""
+    unresolved: frozenset[str] = frozenset()
+    """The pod CIDRs whose routes lack their neighbor or FDB entry."""
+    tunnels: frozenset[str] = frozenset()
+    """Where VXLAN sends the packets for each IPv4 pod CIDR, as "CIDR MAC ADDRESS"."""
+    mac: str = ""
+    """The MAC address of its VXLAN interface."""
 
     def behind_wireguard(self, cidrs: Collection[str]) -> set[str]:
         """Return those of the nodes' pod CIDRs that WireGuard's routes cover."""
@@ -59,20 +67,41 @@ class Flannel(CommandFact[FlannelState]):
     def command(self) -> str:
         return f"""\
 sed -n 's|^FLANNEL_SUBNET=|subnet |p' {self.subnet_file}
+read -r mac </sys/class/net/{self.vxlan_link}/address && echo "mac $mac"
 tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }}
 {{ tables -4 {self.vxlan_link}; ! {has_ipv6(self.subnet_file)} || tables -6 {self.vxlan_link6}; }} |
   awk -v vxlan={self.vxlan_link} -v vxlan6={self.vxlan_link6} {shlex.quote(_WORKING_ROUTES)}"""
 
     def value(self, output: bytes) -> FlannelState:
         text = output.decode(errors="replace")
-        subnets, routes, wireguard = (
-            re.findall(f"(?m)^{kind} (.*)", text) for kind in ("subnet", "route", "wireguard")
+        subnets, macs, *sets = (
+            re.findall(f"(?m)^{kind} (.*)", text)
+            for kind in ("subnet", "mac", "route", "wireguard", "unresolved", "tunnel")
         )
         try:
             subnet = IPv4Network(subnets[-1], strict=False)
         except (IndexError, ValueError):
             subnet = None
-        return FlannelState(subnet, frozenset(routes), frozenset(wireguard))
+        routes, wireguard, unresolved, tunnels = (frozenset(map(sys.intern, lines)) for lines in sets)
+        return FlannelState(subnet, routes, wireguard, unresolved, tunnels, "".join(macs))
+
+
+@dataclass(frozen=True, slots=True)
+class FirstCniConfig(CommandFact[tuple[str, str]]):
+    """The name and the content of the CNI configuration that containerd uses: the first in `directory` by name."""
+
+    directory: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        return f"""\
+cd {self.directory} && for file in *.conf *.conflist *.json; do
+  [ ! -f "$file" ] || {{ printf '\\0%s\\0' "$file"; head -c 16384 "./$file" | tr -d '\\0\\036'; }}
+done"""
+
+    def value(self, output: bytes) -> tuple[str, str]:
+        parts = output.decode(errors="replace").split("\0")
+        return min(zip(parts[1::2], parts[2::2], strict=False), default=("", ""))
 
 
 class Detachment(StrEnum):

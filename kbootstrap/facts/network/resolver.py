@@ -1,5 +1,7 @@
 """The DNS servers that a host uses."""
 
+import re
+import shlex
 from dataclasses import dataclass
 from ipaddress import AddressValueError, IPv4Address
 
@@ -8,6 +10,12 @@ from kbootstrap.facts.fact import CommandFact
 RESOLV_CONF = "/etc/resolv.conf"
 RESOLVED = "/run/systemd/resolve/resolv.conf"
 """The list of systemd-resolved's upstream servers."""
+
+DNS_POD_LISTS = """\
+for pod in $(crictl pods --quiet --state ready --namespace kube-system --label k8s-app=kube-dns); do
+  list=/var/lib/containerd/io.containerd.grpc.v1.cri/sandboxes/$pod/resolv.conf
+"""
+"""The head of a shell loop over the node's CoreDNS pods. `$list` is the resolv.conf that `$pod` started with."""
 
 MAX_NAMESERVERS = 3
 """The maximum number of name servers that the resolver and the kubelet use (resolv.conf(5))."""
@@ -78,6 +86,22 @@ class Resolver(CommandFact[ResolverLists]):
             lists[name] = NameServers(tuple(dict.fromkeys(servers)), tuple(rest))
         own, resolved = lists.pop("own", NameServers()), lists.pop("resolved", NameServers())
         return ResolverLists(own, resolved, next((entry.reachable for entry in lists.values() if entry.reachable), ()))
+
+
+@dataclass(frozen=True, slots=True)
+class DnsPodServers(CommandFact[tuple[str, ...]]):
+    """The name servers that the node's CoreDNS pods have, and that new pods would no longer get from `resolv_conf`."""
+
+    resolv_conf: str
+
+    @property
+    def command(self) -> str:
+        return f"cat {shlex.quote(self.resolv_conf)}; printf '\\0'\n{DNS_POD_LISTS}  cat $list\ndone"
+
+    def value(self, output: bytes) -> tuple[str, ...]:
+        current, _, copies = output.decode(errors="replace").partition("\0")
+        new, old = (re.findall(r"(?m)^nameserver\s+(\S+)", text) for text in (current, copies))
+        return tuple(server for server in dict.fromkeys(old) if server not in new)
 
 
 def is_loopback(server: str) -> bool:

@@ -83,13 +83,16 @@ done"""
 
 @dataclass(frozen=True, slots=True)
 class LastError(CommandFact[str]):
-    """The last complaint in a running unit's log of the last minute, without klog's prefix; empty if there is none."""
+    """The last complaint that mentions `about` in a running unit's recent log, without klog's prefix; or empty."""
 
     unit: str
+    minutes: int = 1
+    about: str = ""
 
     @property
     def command(self) -> str:
-        journal = f"journalctl --quiet --no-pager --since=-1min --output=cat _SYSTEMD_UNIT={self.unit}"
+        journal = f"journalctl --quiet --no-pager --since=-{self.minutes}min --output=cat _SYSTEMD_UNIT={self.unit}"
+        journal += f" | grep -F -e {shlex.quote(self.about)}" if self.about else ""
         return f"{journal} | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1"
 
     def value(self, output: bytes) -> str:

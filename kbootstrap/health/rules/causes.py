@@ -15,15 +15,19 @@ _LAYERS = (
     {"network-address", "clock-skew", "disk-read-only", "disk-full", "disk-inodes", "disk-noexec", "disk-not-mounted"},
     {"credentials-missing", "etcd-disk-full", "etcd-disk-slow", "unit-unstartable"},
     {"etcd-emptied", "etcd-split"},
-    {"webhook-failing"},
+    {"webhook-failing", "route-overridden", "pod-network-overridden"},
 )
 """The codes of faults on which daemons fail, deepest first."""
 
 _STOP_ALL_WRITES = frozenset(
     {"etcd-no-quorum", "etcd-no-leader", "etcd-quota", "etcd-corrupt", "etcd-emptied", "etcd-split", "endpoint-down"}
 )
-_OF_LEADERS = frozenset({"leader-missing", "node-lease-stale", "pods-unscheduled", "controllers-idle"})
-_OUTCOMES = _OF_LEADERS | {"writes-failing", "pods-not-starting", "kubelet-unreachable"}
+_OF_LEADERS = frozenset(
+    {"leader-missing", "node-lease-stale", "pods-unscheduled", "controllers-idle", "controller-lagging"}
+)
+_OUTCOMES = _OF_LEADERS | {
+    *("writes-failing", "pods-not-starting", "pods-not-stopping", "kubelet-unreachable", "service-rules-stale")
+}
 _STOP_A_NODE = _LAYERS[1] | {
     *("credentials-missing", "data-path-broken", "endpoint-unreachable", "files-drifted", "node-pressure"),
     *("unit-crashing", "unit-hung", "unit-stopped", "unit-unhealthy"),
@@ -62,6 +66,8 @@ def with_explained_outcomes(status: Status, problems: Sequence[Problem]) -> list
 
 
 def _explains(status: Status, cause: Problem, outcome: Problem) -> bool:
+    if cause.where == outcome.where and cause.code == "pod-network-overridden":
+        return outcome.code == "pods-not-starting" and "failed to setup network" in outcome.message
     if cause.where == outcome.where:
         return cause.code in _STOP_A_NODE or (cause.code == "leader-missing" and cause != outcome)
     if cause.code in _STOP_ALL_WRITES:

@@ -7,7 +7,7 @@ from kbootstrap.health.rules.backups import diagnose_backups, diagnose_volume_ba
 from kbootstrap.health.rules.causes import causes_first, is_expiry, with_explained_outcomes
 from kbootstrap.health.rules.certificates import due_certificates, failed_renewal_timers
 from kbootstrap.health.rules.control_plane import diagnose_issuers, diagnose_kms
-from kbootstrap.health.rules.dns import failed_queries, lost_large_packets, unready_dns
+from kbootstrap.health.rules.dns import failed_queries, lost_large_packets, outside_names, unready_dns
 from kbootstrap.health.rules.endpoint import (
     empty_ipvs_tables,
     other_vip_holders,
@@ -26,17 +26,25 @@ from kbootstrap.health.rules.hosts import (
     unmountable_at_boot,
     unreachable_hosts,
 )
+from kbootstrap.health.rules.in_effect import changed_objects, detours, other_networks
 from kbootstrap.health.rules.nodes import diagnose_fencing, leftover_cordons, unready_nodes, unusable_nodes
 from kbootstrap.health.rules.objects import failed_charts, second_kube_proxy, unavailable_api_services, unready_addons
 from kbootstrap.health.rules.operations import interrupted_drill, with_operations
 from kbootstrap.health.rules.pods import closed_nodes, stuck_pods
 from kbootstrap.health.rules.requests import failed_reads, failed_writes, stale_leases
+from kbootstrap.health.rules.stalls import stalled_followers
 from kbootstrap.health.rules.units import hung_units, stopped_units, unhealthy_units, unstartable_units
 from kbootstrap.health.rules.versions import mixed_versions, older_version
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
 _Source = Callable[[Status, Settings], Iterable[Problem]]
+
+NOT_OF_RUNS = frozenset(
+    {"controller-lagging", "scheduler-failing", "pods-not-stopping", "service-rules-stale", "objects-unlisted"}
+    | {"pod-network-overridden", "route-overridden", "core-objects-changed", "dns-not-forwarding"}
+)
+"""The codes that fail no operation. They do not show when a fault began; the smoke test finds what a run breaks."""
 
 
 def diagnose(status: Status, settings: Settings) -> list[Problem]:
@@ -59,7 +67,7 @@ def failures(status: Status, settings: Settings) -> list[Problem]:
     causes = _collect((*_DEGRADING, other_vip_holders, broken_hosts, unready_dns), status, settings)
     return [
         *(causes or _collect((unreachable_endpoint6, failed_queries, lost_large_packets), status, settings)),
-        *_collect((unfit_hosts, unstartable_units, *_OUTCOMES), status, settings),
+        *_collect((unfit_hosts, unstartable_units, other_networks, detours, *_OUTCOMES), status, settings),
         *_collect((unavailable_api_services, unready_addons, failed_charts, unready_daemon_sets), status, settings),
         *in_maintenance(status),
     ]
@@ -115,11 +123,12 @@ _DEGRADING = (
 )
 """Sources of problems that impair the cluster's service or reduce its redundancy, causes before symptoms."""
 
-_OUTCOMES = (failed_writes, failed_reads, stale_leases, stuck_pods)
+_OUTCOMES = (failed_writes, failed_reads, stale_leases, stuck_pods, stalled_followers, outside_names)
 """Sources of what the cluster fails to do, whatever the cause."""
 
 _MAINTENANCE = (
     drifted_files,
+    changed_objects,
     unmountable_at_boot,
     closed_nodes,
     unusable_nodes,

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.health.advice import RESTORE_FILES
+from kbootstrap.health.advice import RESTORE_FILES, guess
 from kbootstrap.health.status.endpoint import describe_response
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
@@ -39,7 +39,8 @@ def unreachable_endpoint6(status: Status, settings: Settings) -> Iterator[Proble
                 "endpoint-ipv6-unreachable",
                 f"cannot reach the API at its IPv6 VIP: {describe_response(runtime.endpoint6)}",
                 Advice(
-                    f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {holders};"
+                    guess("a firewall; ")
+                    + f"allow ICMPv6 and TCP port {settings.endpoint.port} over IPv6 on {holders};"
                     " {} checks the hosts' IPv6 addresses",
                     "preflight",
                 ),
@@ -76,7 +77,7 @@ def _split_advice(status: Status, holders: Sequence[str]) -> str:
         runtime = status.host_runtimes.get(host)
         if runtime and (runtime.vrrp is None or status.is_hung(host, keepalived.UNIT)):
             return f"keepalived does not respond on {host}; there: systemctl restart {keepalived.UNIT}"
-    return (
+    return guess(
         "VRRP (IP protocol 112) is blocked between them: check firewalls, and that no other cluster in this"
         " network has the same keepalived: {router_id: …}. If it was added by hand: `ip address delete`"
     )
@@ -98,7 +99,7 @@ def unused_apiservers(status: Status, settings: Settings) -> Iterator[Problem]:
     ready = status.units.ready_apiservers
     advice = {
         "out": Advice("{} puts it back into rotation", "up"),
-        "unready": f"open TCP port {settings.endpoint.port} between these hosts",
+        "unready": guess(f"a firewall; open TCP port {settings.endpoint.port} between these hosts"),
     }
     for server in status.endpoint.unused_apiservers if status.runs.lock is None else ():
         if server.state in advice and server.reason != RECOVERING and server.server in ready:

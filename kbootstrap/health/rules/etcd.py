@@ -9,7 +9,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.etcd import SLOW_SYNC_SECONDS, AlarmKind, MemberStatus
 from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.advice import RESTORE_FILES, unknown
+from kbootstrap.health.advice import RESTORE_FILES, guess, unknown
 from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.policy.membership import quorum
@@ -20,7 +20,7 @@ MIN_SLOW_SYNCS = 3
 """Fewer are a hiccup, as when a snapshot is written."""
 
 RESTORE = Advice("restore a backup ({})", "restore")
-_OPEN_PEER_PORT = f"open TCP port {etcd.PEER_PORT} between the etcd hosts"
+_OPEN_PEER_PORT = guess(f"a firewall; open TCP port {etcd.PEER_PORT} between the etcd hosts")
 
 
 def diagnose_etcd(status: Status, settings: Settings) -> Iterator[Problem]:

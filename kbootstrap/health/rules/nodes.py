@@ -43,7 +43,7 @@ def unready_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
             )
 
 
-def unusable_nodes(status: Status, _: Settings) -> Iterator[Problem]:
+def unusable_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
     """Report Ready nodes that accept no pods, or are not nodes in the inventory."""
     for node in status.api.nodes if status.api else ():
         if node.ready != "True":
@@ -58,8 +58,22 @@ def unusable_nodes(status: Status, _: Settings) -> Iterator[Problem]:
         elif any(taint.key == UNINITIALIZED for taint in node.taints):
             advice = "install the cloud controller, or see its log: it must know the node by its name and `address`"
             yield Problem.of(node.name, "node-uninitialized", "no cloud controller has initialized the node", advice)
+        elif node.pressures == ("NetworkUnavailable",):
+            yield _without_network(status, settings, node)
         elif node.pressures:
             yield _pressure(status, node)
+
+
+def _without_network(status: Status, settings: Settings, node: NodeState) -> Problem:
+    """Only a pod network or a cloud controller clears this condition, and flanneld does so when it starts."""
+    what = f"the node reports NetworkUnavailable ({node.network_message or 'no reason'}), and accepts no new pods"
+    advice = (
+        "restart the agent of the pod network on the node; if a former one has left the condition, delete that with"
+        f" kubectl edit node {node.name} --subresource=status"
+    )
+    if settings.network.has_flannel and not status.layout.tool:
+        advice = "on the host: `systemctl restart flanneld`, which clears the condition unless something sets it again"
+    return Problem.of(node.name, "node-pressure", what, advice)
 
 
 def _pressure(status: Status, node: NodeState) -> Problem:

@@ -1,4 +1,4 @@
-"""Report pods that the cluster fails to create, schedule or start, with the evidence.
+"""Report pods that the cluster fails to start, with the evidence.
 
 An application's own trouble is no outcome of the cluster: a pod that lacks an image, a volume or room is not reported.
 """
@@ -9,16 +9,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter
 
 from kbootstrap.checks.catalogue import node_journal
-from kbootstrap.components.control_plane import kube_controller_manager, kube_scheduler
-from kbootstrap.components.node.containerd import CNI_CONFIG
+from kbootstrap.components.node.containerd import RESET_ADVICE
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.kubernetes.pending import StuckPod
 from kbootstrap.grouping import grouped, named
 from kbootstrap.health.advice import MAX_EVIDENCE
-from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.status.outcomes import Outcomes
 from kbootstrap.health.status.status import Status
+from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.sections.settings import Settings
 
 _OF_NODE = re.compile(
@@ -35,44 +34,34 @@ _CORDON = "a cordon"
 _AUTOMATIC_TAINT = re.compile(r"node\.(cloudprovider\.)?kubernetes\.io/")
 _SANDBOX_ID = re.compile(r'rpc error: code = \w+ desc = | "[0-9a-f]{64}"')
 _SANDBOX_CAUSES = {
+    r"/snapshots/\d+\S*: no such file|snapshot \S+ does not exist|parent snapshot": (
+        "containerd has lost the files of an image layer, and does not unpack it again: " + RESET_ADVICE
+    ),
     **dict.fromkeys(("sandbox image", "failed to pull image"), Advice("{} imports the sandbox image again", "up")),
     "no IP addresses available": (
         "unless the node has that many pods, release the addresses of deleted ones; on the host:"
         """ `pods=$(crictl pods --quiet) && grep -LF "$pods" /var/lib/cni/networks/*/[0-9]* | xargs -r rm`"""
     ),
-    "failed to setup network": (
-        f"on the host: containerd uses the first file in {CNI_CONFIG}, so move away those of another pod network;"
-        " otherwise: journalctl -u containerd -n 50"
-    ),
 }
-"""Advice by a part of the warning."""
+"""Advice by a pattern of the warning."""
 
 
 def stuck_pods(status: Status, settings: Settings) -> Iterator[Problem]:
-    """Report what the controllers and the scheduler ignore, and nodes on which pods fail before their containers."""
+    """Report nodes on which pods fail before their containers."""
     if (outcomes := status.outcomes) is None:
         return
-    if ignored := outcomes.ignored_deployments:
-        what = f"has not acted on changes of the Deployments {named(ignored)}"
-        advice = (
-            f"on the host of its leader: {log_of(status, kube_controller_manager.UNIT)}; if its requests are forbidden,"
-            " restart one apiserver, which recreates the default RBAC objects"
-        )
-        yield Problem.of("kube-controller-manager", "controllers-idle", what, advice)
     working = status.working_nodes
     for node, pods in grouped(outcomes.stuck or (), attrgetter("node")).items():
-        if not node and (unseen := [pod for pod in pods if not pod.is_noticed]):
-            advice = f"on the host of its leader: {log_of(status, kube_scheduler.UNIT)}"
-            yield Problem.of("kube-scheduler", "pods-unscheduled", f"has not looked at {_names(unseen)}", advice)
-        elif node in working and (failures := _node_failures(outcomes, pods)):
+        if node in working and (failures := _node_failures(outcomes, pods)):
             evidence = next(iter(failures.values()))
             what = f"pods do not start ({_names([*failures])}): {_SANDBOX_ID.sub('', evidence)[:MAX_EVIDENCE]}"
-            known = (
-                advice for cause, advice in _SANDBOX_CAUSES.items() if cause in evidence and not status.layout.tool
-            )
-            yield Problem.of(
-                node, "pods-not-starting", what, next(known, f"on the host: {node_journal(settings)} -n 50")
-            )
+            yield Problem.of(node, "pods-not-starting", what, start_advice(evidence, status.layout, settings))
+
+
+def start_advice(warning: str, layout: Layout, settings: Settings) -> str:
+    """Return the advice for a node on which new pods fail with a warning."""
+    known = (advice for cause, advice in _SANDBOX_CAUSES.items() if re.search(cause, warning) and not layout.tool)
+    return next(known, f"the cause is not known; on the host: {node_journal(settings)} -n 50")
 
 
 def closed_nodes(status: Status, _: Settings) -> Iterator[Problem]:

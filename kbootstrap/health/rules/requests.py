@@ -13,8 +13,9 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.kubernetes.admission import Admission
 from kbootstrap.facts.kubernetes.leases import LeaseAge
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.advice import MAX_EVIDENCE, unknown
+from kbootstrap.health.advice import MAX_EVIDENCE, guess, unknown
 from kbootstrap.health.rules.foreign import log_of
+from kbootstrap.health.rules.in_effect import suspect_filters
 from kbootstrap.health.status.outcomes import Outcomes
 from kbootstrap.health.status.status import Status
 from kbootstrap.health.status.units import LEASE_NAMES
@@ -25,6 +26,7 @@ from kbootstrap.pki import paths
 WRITES_FAIL = "writes fail"
 
 _UNDECRYPTABLE = re.compile(r'unable to transform key \\?"(/registry/[^"\\]+)')
+_REFUSED = re.compile(r"x509|tls:|Forbidden|Unauthorized|provide credentials|HTTP 40[13]|Authorization error")
 
 
 def failed_writes(status: Status, _: Settings) -> Iterator[Problem]:
@@ -92,7 +94,12 @@ def failed_reads(status: Status, _: Settings) -> Iterator[Problem]:
         nodes, first = [*dict.fromkeys(node for failed in errors.values() for node in failed)], next(iter(errors))
         error = next(iter(errors[first].values()))
         what = f"logs and exec fail: the apiservers on {named(errors)} cannot reach the kubelets of {named(nodes)}"
-        advice = f"allow TCP port {KUBELET} from the control plane to the nodes"
+        filters = suspect_filters(status, (*nodes, *errors))
+        advice = guess(f"a firewall{filters}; allow TCP port {KUBELET} from the control plane to the nodes")
+        if _REFUSED.search(error):
+            advice = (
+                f"the connection works, so correct what the error names; on {nodes[0]}: {log_of(status, kubelet.UNIT)}"
+            )
         if "proxyconnect" in error or "proxy error" in error:
             advice = (
                 f"on {named(errors)}: remove HTTPS_PROXY from the apiserver's environment, or add the nodes to"

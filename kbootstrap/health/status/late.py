@@ -12,7 +12,7 @@ from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.kubernetes.nodes import ApiState
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import ExpectedObjects
 from kbootstrap.facts.kubernetes.reach import NO_RESPONSE, KubeletAccess, SecretsError
 from kbootstrap.facts.network.dns import ClusterDns, DnsServers
 from kbootstrap.facts.system.hangs import Hangs
@@ -37,8 +37,8 @@ def late_facts(cluster: Cluster, facts: Mapping[str, Facts], shared: Sequence[Fa
 
 
 def _is_answered(fact: Fact[Any], facts: Facts) -> bool:
-    """MissingObjects and WorkloadReplicas are empty after a failed request."""
-    if isinstance(fact, MissingObjects):
+    """ExpectedObjects and WorkloadReplicas are empty after a failed request."""
+    if isinstance(fact, ExpectedObjects):
         return fact in facts and facts.get(ApiState(), None) is not None
     return facts.get(fact, None) not in (None, {})
 
@@ -57,7 +57,7 @@ def _empty_dns_lookups(facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact
 
 def _lost_queries(facts: Facts) -> Iterator[Fact[Any]]:
     for fact in (fact for fact in facts if isinstance(fact, ClusterDns)):
-        if any(response.rcode is None and not response.unroutable for response in facts[fact]):
+        if any(response.has_failed and not response.unroutable for response in facts[fact]):
             yield fact
 
 

@@ -11,7 +11,6 @@ from kbootstrap.facts.kubernetes.admission import NEW_LEASE, NEW_POD, Admission,
 from kbootstrap.facts.kubernetes.leases import LeaseAges, Leases
 from kbootstrap.facts.kubernetes.pending import NewestSandboxes, PodWarnings, StuckPod, StuckPods
 from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
-from kbootstrap.facts.kubernetes.reconciling import IgnoredDeployments, IncompleteDeployments
 from kbootstrap.model.cluster import Cluster, Host
 
 T = TypeVar("T")
@@ -36,7 +35,6 @@ class Outcomes:
     """Why an apiserver cannot list the Secrets, by control-plane host; empty if it can."""
     kubelets: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Why an apiserver cannot reach a kubelet, by control-plane host and node; empty if it can."""
-    ignored_deployments: tuple[str, ...] = ()
     warnings: Mapping[str, str] = field(default_factory=dict)
     newest_sandboxes: Mapping[str, datetime] = field(default_factory=dict)
 
@@ -50,7 +48,7 @@ def outcome_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield KubeletAccess(
             tuple(node.name for node in cluster.nodes[cluster.control_planes.index(host) % step :: step])
         )
-        yield from (LeaseAges(), StuckPods(), IncompleteDeployments())
+        yield from (LeaseAges(), StuckPods())
 
 
 def evidence_facts(facts: Facts) -> Iterator[Fact[Any]]:
@@ -58,8 +56,6 @@ def evidence_facts(facts: Facts) -> Iterator[Fact[Any]]:
     if any((response := facts.get(fact, None)) and response.webhook for fact in DRY_RUNS):
         yield WebhookOrigins()
     yield from _pod_evidence(facts)
-    if incomplete := facts.get(IncompleteDeployments(), None):
-        yield IgnoredDeployments(incomplete[:MAX_EXAMINED])
 
 
 def _of_kind(facts: Facts, kind: type[Fact[T]]) -> list[T]:
@@ -84,7 +80,6 @@ def outcomes(facts: Mapping[str, Facts]) -> Outcomes:
         webhooks={name: at for of_host in asked.values() for name, at in of_host.get(WebhookOrigins(), {}).items()},
         secrets={name: of_host.get(SecretsError(), None) for name, of_host in asked.items()},
         kubelets={name: access for name, of_host in asked.items() for access in _of_kind(of_host, KubeletAccess)},
-        ignored_deployments=next((v for of_host in asked.values() for v in _of_kind(of_host, IgnoredDeployments)), ()),
         warnings=next(iter(_of_kind(lister, PodWarnings)), {}),
         newest_sandboxes=next(iter(_of_kind(lister, NewestSandboxes)), {}),
     )

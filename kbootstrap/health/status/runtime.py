@@ -3,6 +3,7 @@
 Commands that poll the cluster while they work on it, such as drills, skip these checks.
 """
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -19,6 +20,7 @@ from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
+from kbootstrap.components.node.name_servers import resolv_conf_of
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
@@ -27,10 +29,12 @@ from kbootstrap.facts.installed.etcd import AlarmKind, SlowSyncs, diverged_hosts
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.installed.kms import NOT_V2, KmsFailures
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.kubernetes.pods import LastLogLine, PodState, PodStates, with_labels
 from kbootstrap.facts.network.dns import (
+    EXTERNAL_NAME,
     FULL_SIZE,
+    OUTSIDE,
     ClusterDns,
     DnsResponse,
     FullSizeDns,
@@ -47,6 +51,7 @@ from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.health.preflight.running import check_running, running_facts
 from kbootstrap.health.status.certificates import unusable_credentials
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.dns import PORT, server_address
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.planning.versions import VERSIONS
@@ -96,6 +101,8 @@ class HostRuntime:
     """What its units would lack at their next start, by unit."""
     full_size: tuple[DnsResponse, ...] = ()
     """The responses to DNS queries in packets of the full size."""
+    outside: tuple[DnsResponse, ...] = ()
+    """CoreDNS's responses for an outside name; empty unless the upstream servers have responded to the host."""
     missing_mounts: Mapping[str, str] = field(default_factory=dict)
     errors: Mapping[str, str] = field(default_factory=dict)
     """The last error in the log of each unit that runs and is not healthy."""
@@ -133,9 +140,9 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
     if host.is_node:
-        yield from _dns(cluster)
+        yield from _dns(cluster, host)
     if host.is_control_plane:
-        yield MissingObjects(core_objects(cluster))
+        yield ExpectedObjects(core_objects(cluster))
         yield from issuer_checks(cluster).values()
         yield _KMS
         yield VERSIONS
@@ -185,7 +192,7 @@ def _dns_error(facts_by_host: Mapping[str, Facts]) -> str:
 def without_drift(cluster: Cluster, planned: Facts) -> Facts:
     """Add what follows if the `planned` facts need no change: no drifted file, no missing object, a working Python."""
     python: dict[Fact[Any], object] = {AGENT_CAN_RUN: True} if planned.get(HAS_PYTHON, False) else {}
-    return planned.merged(Facts({_DRIFTED: {}, MissingObjects(core_objects(cluster)): (), **python}))
+    return planned.merged(Facts({_DRIFTED: {}, ExpectedObjects(core_objects(cluster)): ObjectStates(), **python}))
 
 
 def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Runtime:
@@ -198,13 +205,14 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
         running = {unit for unit, state in states.items() if state.active == "active"}
         health = {unit: facts[fact] for unit, fact in _node_health_checks(cluster, host).items() if unit in running}
         certificates = facts[CertificateFiles()]
-        responses = [response for fact in _dns(cluster) for response in facts.get(fact, ())]
+        responses = [response for fact in _dns(cluster, host) for response in facts.get(fact, ())]
         hosts[name] = HostRuntime(
             restarts=facts[RecentRestarts(expected_units(cluster, host))],
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
             faults=tuple(fault for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
-            dns=tuple(response for response in responses if response.source != FULL_SIZE),
+            dns=tuple(response for response in responses if response.source not in (FULL_SIZE, OUTSIDE)),
+            outside=tuple(response for response in responses if response.source == OUTSIDE),
             full_size=tuple(response for response in responses if response.source == FULL_SIZE),
             vrrp=facts.get(VRRP_STATES, None),
             bad_credentials=tuple(map(str, unusable_credentials(cluster, host, certificates))),
@@ -213,7 +221,7 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             findings=tuple(check_running(cluster, host, facts)),
             missing=facts[start_fact(cluster, host)],
             missing_mounts=facts[MissingMounts()],
-            errors={fact.unit: facts[fact] for fact in facts if isinstance(fact, LastError)},
+            errors={fact.unit: facts[fact] for fact in facts if isinstance(fact, LastError) and fact.minutes == 1},
             slow_syncs=facts.get(SlowSyncs(), ()),
             lacks_python=not facts[AGENT_CAN_RUN],
             newest_service=facts.get(_newest_service(cluster), ()),
@@ -223,8 +231,10 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             kms={socket: why for socket, why in facts.get(_KMS, {}).items() if why != NOT_V2},
             endpoint6=next((facts[fact] for fact in _endpoint6(cluster) if fact in facts), None),
         )
-    objects = MissingObjects(core_objects(cluster))
-    missing = dict.fromkeys(name for facts in facts_by_host.values() for name in facts.get(objects, ()))
+    objects = ExpectedObjects(core_objects(cluster))
+    missing = dict.fromkeys(
+        name for facts in facts_by_host.values() for name in facts.get(objects, ObjectStates()).missing
+    )
     marked = {facts[_FAST].exists for facts in facts_by_host.values() if _FAST in facts}
     diverged = _diverged(cluster.etcd_members, facts_by_host)
     return Runtime(hosts, tuple(missing), diverged, marked == {True}, _dns_error(facts_by_host))
@@ -238,12 +248,26 @@ def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
     }
 
 
-def _dns(cluster: Cluster) -> list[ClusterDns]:
+def _dns(cluster: Cluster, host: Host) -> list[ClusterDns]:
     name = api_service_name(cluster.settings.network.domain)
     services = (cluster.dns_addresses[0], cluster.dns_address6)
     ipv4 = FullSizeDns if cluster.settings.network.has_flannel else ClusterDns  # Cilium's routes have larger MTUs
-    kinds = zip((ipv4, ClusterDns), services, strict=True)
-    return [kind(name, service, kube_proxy.KUBECONFIG) for kind, service in kinds if service]
+    kinds = zip((ipv4, ClusterDns), services, (_upstream_servers(cluster, host), ""), strict=True)
+    return [kind(name, service, kube_proxy.KUBECONFIG, upstream) for kind, service, upstream in kinds if service]
+
+
+def _upstream_servers(cluster: Cluster, host: Host) -> str:
+    """Return `ClusterDns.upstream`; empty if the inventory has its own way of forwarding."""
+    dns = cluster.settings.dns
+    if not {"forward", "grpc"}.isdisjoint(dns.plugins) or any(
+        f".{EXTERNAL_NAME}".endswith(f".{zone}") for zone in dns.stub_zones
+    ):
+        return ""
+    if dns.upstream_servers:
+        ipv4 = (server.partition(":") for server in dns.upstream_servers if server_address(server).version == 4)
+        return " ".join(f"{address} {port or PORT}" for address, _, port in ipv4)
+    file = shlex.quote(resolv_conf_of(cluster, host))
+    return f"$(sed -n 's/^nameserver[[:space:]]*\\([0-9.]*\\)[[:space:]]*$/\\1 {PORT}/p' {file})"
 
 
 def _newest_service(cluster: Cluster) -> NewestServiceDns:

@@ -15,10 +15,10 @@ from kbootstrap.components.node import kubelet
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.leases import LeaseAges
+from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import ExpectedObjects
 from kbootstrap.facts.kubernetes.pending import StuckPods
-from kbootstrap.facts.kubernetes.reconciling import IncompleteDeployments
 from kbootstrap.facts.kubernetes.releases import StatusReleases
 from kbootstrap.facts.kubernetes.workloads import WorkloadReplicas
 from kbootstrap.facts.network.dns import DnsResponse
@@ -30,12 +30,14 @@ from kbootstrap.health.status.etcd import EtcdState, etcd_facts, etcd_state
 from kbootstrap.health.status.expiries import Expiries, expiries, expiry_facts
 from kbootstrap.health.status.foreign import ForeignChecks, foreign_checks, foreign_facts, further_facts
 from kbootstrap.health.status.hosts import UPDATES, HostsState, host_facts, hosts_state, skewed_clocks
+from kbootstrap.health.status.in_effect import InEffect, effect_facts, further_effect_facts, in_effect
 from kbootstrap.health.status.late import late_facts
 from kbootstrap.health.status.nodes import NodesState, nodes_state
 from kbootstrap.health.status.objects import CLAIMS, ObjectsState, object_facts, objects_state
 from kbootstrap.health.status.operations import RUN_FACTS, RunsState, runs_state
 from kbootstrap.health.status.outcomes import Outcomes, evidence_facts, outcome_facts, outcomes
 from kbootstrap.health.status.runtime import HostRuntime, Runtime, cause_facts, runtime, runtime_facts
+from kbootstrap.health.status.stalls import Following, following, snapshot_facts, stall_facts
 from kbootstrap.health.status.units import UnitsState, unit_facts, units_state
 from kbootstrap.hosts.gather import ReadFailure, follow_up, gather_facts, gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
@@ -47,7 +49,7 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import MAX_PARALLEL
 
 _API = ApiState()
-_SHARED = (ApiState, WorkloadReplicas, StatusReleases, MissingObjects, LeaseAges, StuckPods, IncompleteDeployments)
+_SHARED = (ApiState, WorkloadReplicas, StatusReleases, ExpectedObjects, LeaseAges, StuckPods, ObjectList)
 """The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 
 
@@ -75,7 +77,9 @@ class Status:
     foreign: ForeignChecks | None = None
     """What replaces the runtime checks in a cluster that another tool manages."""
     outcomes: Outcomes | None = None
-    """None if the runtime checks were skipped."""
+    """None if the runtime checks were skipped, as are the next two."""
+    following: Following | None = None
+    in_effect: InEffect | None = None
 
     @property
     def host_runtimes(self) -> Mapping[str, HostRuntime]:
@@ -126,7 +130,7 @@ class Status:
             return RESTORE_FILES
         if host in self.host_runtimes and unit in self.host_runtimes[host].missing:
             return "do not restart it yet: it could not start again"
-        return f"on the host: `systemctl restart {unit}`; the cause is in journalctl -u {unit}"
+        return f"on the host: `systemctl restart {unit}`; journalctl -u {unit} may show the cause"
 
 
 def read_status(cluster: Cluster) -> Status:
@@ -174,7 +178,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host at first."""
-    own = _reader(cluster).runtime_facts(cluster, host)
+    own = (*_reader(cluster).runtime_facts(cluster, host), *snapshot_facts(cluster, host))
     facts = (*status_facts(cluster, host), *own, *outcome_facts(cluster, host), *operation_facts(host))
     return facts if host == cluster.first_control_plane else [fact for fact in facts if not isinstance(fact, _SHARED)]
 
@@ -188,8 +192,13 @@ def _late_facts(
 
 def second_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
     """The facts that it needs in view of those, by host: late answers again, and the evidence for failures."""
-    late, further = _late_facts(cluster, all_facts, facts), _reader(cluster).further_facts(cluster, facts)
-    return {name: (*late[name], *evidence_facts(of_host), *further.get(name, ())) for name, of_host in facts.items()}
+    rounds = (
+        _late_facts(cluster, all_facts, facts),
+        {name: [*evidence_facts(of_host)] for name, of_host in facts.items()},
+        _reader(cluster).further_facts(cluster, facts),
+        stall_facts(cluster, facts),
+    )
+    return {name: tuple(fact for wanted in rounds for fact in wanted.get(name, ())) for name in facts}
 
 
 def build_status(
@@ -222,24 +231,26 @@ def build_full_status(
     """Build the cluster's status, including the runtime checks."""
     status = build_status(cluster, facts, unreachable, now)
     runs = replace(status.runs, unfinished=unfinished_operations(facts))
-    return _reader(cluster).with_runtime(replace(status, runs=runs, outcomes=outcomes(facts)), cluster, facts)
+    status = replace(status, runs=runs, outcomes=outcomes(facts), following=following(facts))
+    return _reader(cluster).with_runtime(status, cluster, facts)
 
 
 class _Reader:
     """What `status` reads from kbootstrap's own hosts, where that differs from another tool's."""
 
     def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-        return (*runtime_facts(cluster, host), *((HAS_DATA,) if host.is_etcd else ()))
+        return (*runtime_facts(cluster, host), *effect_facts(cluster, host), *((HAS_DATA,) if host.is_etcd else ()))
 
     def further_facts(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
-        return {name: [*cause_facts(cluster, cluster.host(name), of_host)] for name, of_host in facts.items()}
+        effects = further_effect_facts(cluster, facts)
+        return {name: [*cause_facts(cluster, cluster.host(name), facts[name]), *effects[name]] for name in facts}
 
     def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         """Return the facts that only the command `status` shows."""
         return (UPDATES, CLAIMS) if host == cluster.first_control_plane and cluster.settings.backup.on else (UPDATES,)
 
     def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
-        return replace(status, runtime=runtime(cluster, facts, status.api))
+        return replace(status, runtime=runtime(cluster, facts, status.api), in_effect=in_effect(cluster, facts))
 
 
 class _ForeignReader(_Reader):

@@ -17,11 +17,12 @@ from kbootstrap.facts.installed.renewal import LastRenewal, TimerError
 from kbootstrap.facts.installed.runs import LastLines, LockOwnerFile
 from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest
 from kbootstrap.facts.kubernetes.leases import LeaseAge, LeaseAges, Leases
+from kbootstrap.facts.kubernetes.lists import Listing, ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Lease, NodeState
 from kbootstrap.facts.kubernetes.pending import StuckPods
 from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
-from kbootstrap.facts.kubernetes.reconciling import IncompleteDeployments
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
+from kbootstrap.facts.network.service_rules import ServiceRules
 from kbootstrap.facts.system.boot import BootState, RebootDue
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.identity import Identity, Interface
@@ -127,8 +128,12 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return ""
         case KubeletAccess():
             return dict.fromkeys(fact.nodes, "")
-        case StuckPods() | IncompleteDeployments():
+        case StuckPods():
             return ()
+        case ObjectList():
+            return Listing((), True, NOW)
+        case ServiceRules():
+            return frozenset()
         case ApiState():
             return view()
         case ProxyUpstreams():

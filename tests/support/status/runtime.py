@@ -11,9 +11,10 @@ from kbootstrap.facts.installed.etcd import EtcdStatus, SlowSyncs
 from kbootstrap.facts.installed.kms import KmsFailures
 from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.kubernetes.nodes import ApiState
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
-from kbootstrap.facts.network.pod_network import DetachedPods, Flannel, FlannelState
+from kbootstrap.facts.network.packet_path import RoutingRules
+from kbootstrap.facts.network.pod_network import DetachedPods, FirstCniConfig, Flannel, FlannelState
 from kbootstrap.facts.network.vrrp import VrrpStates, VrrpStatus
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.hangs import Hangs, HungUnits
@@ -46,8 +47,12 @@ def good(host, fact):
             return "1"
         case Flannel():
             return FlannelState(CIDRS[host.name], frozenset(str(c) for n, c in CIDRS.items() if n != host.name))
-        case DetachedPods() | MissingObjects() | SlowSyncs() | SwapAtBoot() | SysctlSettings():
+        case DetachedPods() | RoutingRules() | SlowSyncs() | SwapAtBoot() | SysctlSettings():
             return ()
+        case ExpectedObjects():
+            return ObjectStates()
+        case FirstCniConfig():
+            return "10-flannel.conflist", ""
         case ClusterDns():
             return (DnsResponse("host", "10.96.0.10", None, 0), DnsResponse("host", "10.244.0.2", "cp1", 0))
         case VrrpStates():

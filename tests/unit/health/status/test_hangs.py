@@ -38,7 +38,7 @@ def test_a_hung_nginx_is_not_said_to_recover():
     [
         (frozen(keepalived.UNIT), "keepalived does not respond on cp2"),
         ({keepalived.VRRP_STATES: None}, "keepalived does not respond on cp2"),
-        ({}, "VRRP (IP protocol 112) is blocked"),
+        ({}, "a guess: VRRP (IP protocol 112) is blocked"),
     ],
 )
 def test_the_cause_of_a_split_vip(facts, advice):

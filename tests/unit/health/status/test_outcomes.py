@@ -12,7 +12,6 @@ from kbootstrap.facts.kubernetes.leases import LeaseAges, lease_age
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.pending import NewestSandboxes, PodWarnings, StuckPod, StuckPods
 from kbootstrap.facts.kubernetes.reach import NO_RESPONSE, KubeletAccess, SecretsError
-from kbootstrap.facts.kubernetes.reconciling import IgnoredDeployments
 from kbootstrap.facts.network.dns import FULL_SIZE, ClusterDns, DnsResponse
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.startable import MissingAtStart, MissingMounts
@@ -105,6 +104,7 @@ def stuck(warning, pod=POD, newest=None):
         (SANDBOX + "something that nobody has seen yet", "journalctl -u kubelet"),
         (SANDBOX + 'failed to get sandbox image "pause"', "`kbootstrap up`"),
         (SANDBOX + "failed to setup network: no IP addresses available in range set", "/var/lib/cni/networks"),
+        (SANDBOX + "stat /var/lib/containerd/overlayfs/snapshots/1/fs: no such file or directory", "mv io.containerd"),
         ("Failed: error making pod data directories", "journalctl -u kubelet"),
     ],
 )
@@ -185,9 +185,7 @@ LARGE_LOST = (DnsResponse("host", "10.244.0.2", "cp1", 0), DnsResponse(FULL_SIZE
         ("cp2", {NEW_POD: None}, ("API", "state-unknown")),
         ("cp2", {SecretsError(): "unable to transform key"}, ("API", "secrets-unreadable")),
         ("cp2", {fact("cp2", KubeletAccess): {"w1": NO_RESPONSE}}, ("w1", "kubelet-unreachable")),
-        ("cp1", {StuckPods(): (replace(POD, node="", is_noticed=False),)}, ("kube-scheduler", "pods-unscheduled")),
         ("cp1", {StuckPods(): (replace(POD, is_noticed=False),)}, ("w1", "pods-not-starting")),
-        ("cp1", {IgnoredDeployments(()): ("shop/web",)}, ("kube-controller-manager", "controllers-idle")),
         ("cp1", {fact("cp1", MissingAtStart): {"etcd.service": ("the user etcd",)}}, ("cp1", "unit-unstartable")),
         ("cp3", {SlowSyncs(): ("1.2 s",) * 3}, ("cp3", "etcd-disk-slow")),
         ("w1", {MissingMounts(): {"/data": "UUID=1"}}, ("w1", "boot-mount-missing")),

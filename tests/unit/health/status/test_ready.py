@@ -8,6 +8,7 @@ from kbootstrap.errors import InvalidInput, Unhealthy
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
+from kbootstrap.facts.network.pod_network import FirstCniConfig
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.health import ready
 from kbootstrap.health.status import new_service
@@ -111,3 +112,11 @@ def test_other_operations_wait_for_dns_but_not_for_a_host_with_a_fault_of_its_ow
         with pytest.raises(Unhealthy) as raised:
             work(monkeypatch, [reading], stale)
         assert [problem.code for problem in raised.value.problems] == [code]
+
+
+@pytest.mark.parametrize("changes", [0, 1])
+def test_what_a_run_may_not_have_caused_only_warns(monkeypatch, changes):
+    overridden = {"w1": {fact("w1", FirstCniConfig): ("05-other.conf", "{}")}}
+    assert finish(monkeypatch, [overridden], changes=changes) == 0
+    assert [problem.code for problem in ready.persistent_failures(CLUSTER, {})] == ["pod-network-overridden"]
+    assert ready.persistent_failures(CLUSTER, {}, ends_run=True) == []

@@ -14,7 +14,7 @@ from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
-from kbootstrap.facts.kubernetes.objects import MissingObjects
+from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState
 from kbootstrap.facts.network.vrrp import VrrpStatus
@@ -224,7 +224,7 @@ def test_drift_does_not_keep_a_host_from_being_replaced():
 
 
 def test_coredns_deleted_or_scaled_to_zero():
-    [(_, what, advice)] = reported(cp1={fact("cp1", MissingObjects): ("deployments/coredns",)})
+    [(_, what, advice)] = reported(cp1={fact("cp1", ExpectedObjects): ObjectStates(missing=("deployments/coredns",))})
     assert (what.endswith("deployments/coredns"), advice.startswith(UP)) == (True, True)
     assert [what for _, what, _ in reported(**api(dns=Replicas(0, 0)))] == ["it is scaled to 0"]
 

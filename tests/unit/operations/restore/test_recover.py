@@ -2,6 +2,7 @@
 
 import secrets
 import socket
+from dataclasses import replace
 from datetime import timedelta
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -98,7 +99,7 @@ def test_a_quorum_is_refused() -> None:
     require_no_quorum(alone(), unfinished=False)
     led = alone(etcd={"members": {"cp1": member("cp1")}})
     require_no_quorum(led, unfinished=True)
-    for serving, unfinished in ((led, False), (alone(endpoint=status().endpoint), False), (status(), True)):
+    for serving, unfinished in ((led, False), (replace(alone(), endpoint=status().endpoint), False), (status(), True)):
         with pytest.raises(PreflightFailed, match="etcd has a quorum"):
             require_no_quorum(serving, unfinished=unfinished)
 

@@ -1,0 +1,246 @@
+"""Whatever follows the API is judged by its newest input against its result."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest
+from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.lists import ObjectList
+from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.facts.network.packet_path import DroppingChains
+from kbootstrap.facts.network.service_rules import ServiceRules
+from kbootstrap.facts.system.restarts import LastError
+from kbootstrap.health.rules.diagnosis import NOT_OF_RUNS
+from kbootstrap.health.status.followers import FOLLOWERS
+from kbootstrap.health.status.snapshot import LISTS
+from kbootstrap.layouts.daemon_config import ConfiguredDaemon, DaemonConfig
+from kbootstrap.model.cluster import Taint
+from tests.support.status.basic import NOW, view
+from tests.support.status.objects import ago, condition, item, problems, read
+from tests.support.status.runtime import NODES
+
+OBSERVED = {"observedGeneration": 1}
+SELECTS = {"selector": {"app": "a"}, "ipFamilies": ["IPv4"]}
+PROXIED = {
+    "clusterIP": "10.96.0.7",
+    "clusterIPs": ["10.96.0.7"],
+    "ipFamilies": ["IPv4"],
+    "ports": [{"protocol": "TCP"}],
+}
+API = item("Service", "kubernetes", spec=PROXIED | {"clusterIPs": ["10.96.0.1"]})
+RUNNING = {"phase": "Running", "podIPs": [{"ip": "10.244.3.5"}]}
+FORBIDDEN = 'pods is forbidden: User "system:serviceaccount:kube-system:replicaset-controller" cannot create resource'
+CONVERSION = "Failed to delete all resource types: conversion webhook for example.com/v1, Kind=Thing failed"
+QUOTA = "exceeded quota"
+SUPPLIES = (item("ServiceAccount"), item("ConfigMap"))
+
+
+def endpoint_slice(*endpoints, age=60, port=None, **metadata):
+    listed = [{"addresses": ["10.244.3.5"], **more} for more in endpoints]
+    fields = {"addressType": "IPv4", "endpoints": listed, "ports": [{"protocol": "TCP", "port": 1, **(port or {})}]}
+    return item("EndpointSlice", age=age, labels={"kubernetes.io/service-name": "a"}, **metadata) | fields
+
+
+def terminating(status=None):
+    spec = {"finalizers": ["kubernetes"]}
+    return item("Namespace", "shop", spec=spec, status=status, namespace="", deletionTimestamp=ago(60))
+
+
+def event(kind, message=""):
+    return item("Event") | {"type": kind, "message": message}
+
+
+def owned_by(version, kind):
+    return item("ReplicaSet", status=OBSERVED, ownerReferences=[{"apiVersion": version, "kind": kind, "uid": "gone"}])
+
+
+def cron(schedule, last, **spec):
+    return item("CronJob", age=last, spec={"schedule": schedule, **spec}, status={"lastScheduleTime": ago(last)})
+
+
+STALLS = {
+    "changes of the Deployments shop/a": [item("Deployment", generation=2, status=OBSERVED)],
+    "changes of the ReplicaSets shop/a": [item("ReplicaSet")],
+    "ReplicaSets shop/a: pods is forbidden": [
+        item("ReplicaSet", status=OBSERVED | condition("ReplicaFailure", message=FORBIDDEN))
+    ],
+    "changes of the StatefulSets": [item("StatefulSet")],
+    "changes of the DaemonSets": [item("DaemonSet")],
+    "the Jobs shop/a": [item("Job")],
+    "Jobs shop/a: pods is forbidden": [item("Job"), event("Warning", FORBIDDEN)],
+    "the HorizontalPodAutoscalers": [item("HorizontalPodAutoscaler")],
+    "the PodDisruptionBudgets": [item("PodDisruptionBudget")],
+    "the ResourceQuotas": [item("ResourceQuota", spec={"hard": {"pods": "1"}})],
+    "missed runs of the CronJobs": [cron("* * * * *", 180)],
+    "runs of the CronJobs shop/a": [cron("0 4 * * *", 86400, timeZone="Europe/Berlin")],
+    "endpoints of the Services": [item("Service", spec=SELECTS)],
+    "the Services shop/a": [
+        item("Service", spec=SELECTS),
+        endpoint_slice(),
+        item("Pod", spec={"nodeName": "w1"}, status=RUNNING | condition("Ready"), labels={"app": "a"}),
+    ],
+    "ServiceAccount default in the namespaces shop": [item("Namespace", "shop", namespace=""), SUPPLIES[1]],
+    "ConfigMap kube-root-ca.crt": [item("Namespace", "shop", namespace=""), SUPPLIES[0]],
+    "deleted the namespaces shop": [terminating()],
+    f"namespaces shop: {CONVERSION}": [terminating(condition("NamespaceDeletionContentFailure", message=CONVERSION))],
+    "collected ReplicaSet shop/a": [owned_by("apps/v1", "Deployment")],
+    "the PersistentVolumeClaims": [item("PersistentVolumeClaim", status={"phase": "Pending"})],
+    "outage on w1": [
+        item("Node", "w1", 60, {"taints": [{"key": "node.kubernetes.io/unreachable"}]}, condition("Ready"), "")
+    ],
+    "kube-scheduler: has not looked at shop/a": [item("Pod")],
+    "fails to schedule shop/a: extender": [
+        item("Pod", status=condition("PodScheduled", "False", reason="SchedulerError", message="extender"))
+    ],
+    "w1: kubelet has not stopped the deleted pods shop/a: CNI": [
+        item("Pod", spec={"nodeName": "w1"}, status=RUNNING, deletionTimestamp=ago(60)),
+        event("Warning", "CNI"),
+    ],
+}
+
+HARMLESS = {
+    "a young change": [item("Deployment", age=30)],
+    "a new leader": [item("Job"), item("Lease", "kube-controller-manager", spec={"acquireTime": ago(20)})],
+    "a quota on ReplicaSets": [
+        item("Deployment", status=condition("Progressing", "False", reason="ReplicaSetCreateError", message=QUOTA))
+    ],
+    "a quota on pods": [item("ReplicaSet", status=OBSERVED | condition("ReplicaFailure", message=QUOTA))],
+    "a stated denial": [item("Job"), event("Warning", QUOTA)],
+    "a deleted object": [item("Deployment", deletionTimestamp=ago(60))],
+    "a smoke test": [item("Deployment", labels={"kbootstrap.io/smoke-test": "up"})],
+    "another controller's Job": [item("Job", spec={"managedBy": "kueue.x-k8s.io/multikueue"})],
+    "a suspended CronJob": [cron("* * * * *", 180, suspend=True)],
+    "a CronJob that is not due": [cron("0 * * * *", 1800)],
+    "an unknown time zone": [cron("0 3 * * *", 86400)],
+    "a finalizer": [terminating(condition("NamespaceFinalizersRemaining", message="example.com/x")), item("Job")],
+    "pods that stay": [
+        terminating(condition("NamespaceDeletionContentFailure", message="unexpected items still remain"))
+    ],
+    "an owner of another group": [owned_by("example.com/v1", "Deployment")],
+    "a claim that waits": [item("PersistentVolumeClaim", status={"phase": "Pending"}), event("Normal")],
+    "another scheduler": [item("Pod", spec={"schedulerName": "other"})],
+    "a pod without room": [item("Pod", status=condition("PodScheduled", "False", reason="Unschedulable"))],
+    "a pod's volume": [
+        item("Pod", status=condition("PodScheduled", "False", reason="SchedulerError", message="VolumeBinding: x"))
+    ],
+    "a pod's finalizer": [item("Pod", spec={"nodeName": "w1"}, status={"phase": "Failed"}, deletionTimestamp=ago(60))],
+    "an alias": [item("Service", spec=SELECTS | {"type": "ExternalName"})],
+}
+
+
+def with_node(objects):
+    """The list of a node is asked for only if it is tainted."""
+    tainted = replace(NODES["w1"], taints=(Taint("node.kubernetes.io/unreachable", "", "NoSchedule"),))
+    return {ApiState: view(*NODES.values(), tainted)} if objects[0]["kind"] == "Node" else {}
+
+
+@pytest.mark.parametrize("words", STALLS)
+def test_an_input_without_its_result(words):
+    [problem] = problems(*STALLS[words], answers=with_node(STALLS[words]))
+    assert words in problem.text
+
+
+@pytest.mark.parametrize("words", STALLS)
+def test_a_lag_must_be_seen_twice(words):
+    assert problems(*STALLS[words], later=SUPPLIES, answers=with_node(STALLS[words])) == []
+
+
+@pytest.mark.parametrize("name", HARMLESS)
+def test_an_object_has_its_own_trouble_and_costs_no_second_snapshot(name):
+    found, rounds = read(HARMLESS[name])
+    assert (found, rounds <= 2) == ([], True)
+
+
+def test_a_healthy_cluster_is_read_in_one_round():
+    assert read([item("Deployment", status=OBSERVED), item("Namespace", "shop", namespace=""), *SUPPLIES]) == ([], 1)
+
+
+def test_a_backlog_is_no_stall():
+    waiting = [item("Job", f"j{number}") for number in range(30)]
+    assert problems(*waiting, later=[*waiting[:-1], item("Job", "j29", status={"startTime": ago(0)})]) == []
+    [problem] = problems(*waiting)
+    assert problem.message.endswith("and 20 more")
+
+
+def test_a_denied_revision_is_the_owners_trouble():
+    def dry_run(response):
+        return {DryRunRequest: lambda _host, fact: response if "controllerrevisions" in fact.path else Admission()}
+
+    assert problems(item("DaemonSet"), answers=dry_run(Admission(denial=QUOTA))) == []
+    [problem] = problems(item("DaemonSet"), answers=dry_run(Admission('failed calling webhook "a.example.com"')))
+    assert problem.hint.startswith("repair or delete the webhook a.example.com")
+
+
+def test_what_a_partial_list_lacks_may_exist():
+    objects = (item("Service", spec=SELECTS), owned_by("apps/v1", "Deployment"), item("Namespace", namespace=""))
+    assert problems(*objects, is_complete=False) == []
+
+
+def test_a_failed_list_is_not_an_empty_one():
+    jobs = next(fact for fact in LISTS if fact.kind == "Job")
+    assert jobs.value(b"", NOW) is jobs.value(b'{"kind":"Status","code":500}\n', NOW) is None
+    assert jobs.value(b'{"kind":"Status","code":404}\n', NOW).items == ()
+    assert not jobs.value(json.dumps({"kind": "JobList", "metadata": {"continue": "x"}}).encode(), NOW).is_complete
+    empty = jobs.value(b'{"kind":"JobList"}', NOW)
+    [problem] = problems(answers={ObjectList: lambda _host, fact: None if fact == jobs else empty})
+    assert (problem.code, "did not list Job," in problem.message) == ("objects-unlisted", True)
+
+
+@pytest.mark.parametrize(
+    ("answers", "evidence", "advice"),
+    [
+        ({}, "shop/a", "ruled out: a stopped daemon, its permissions; a guess: "),
+        ({LastError: "no luck"}, "its last error: no luck", "ruled out"),
+        ({Request: Response(201, {"status": {"allowed": False}})}, "may not update jobs.batch/status", "on cp1: `"),
+        ({Request: Response()}, "shop/a", "ruled out: a stopped daemon; a guess"),
+        ({ConfiguredDaemon: DaemonConfig({"controllers": "*,-job"})}, "cp1 runs with --controllers=*,-job", "unless"),
+        ({ConfiguredDaemon: DaemonConfig({"controllers": "*,tokencleaner"})}, "shop/a", "ruled out"),
+    ],
+)
+def test_a_cause_is_checked_or_called_a_guess(answers, evidence, advice):
+    [problem] = problems(item("Job"), answers=answers)
+    assert (problem.message.endswith(evidence), problem.hint.startswith(advice)) == (True, True), problem
+
+
+def rules_on_w1(*addresses):
+    return {
+        ServiceRules: lambda host, _fact: frozenset(
+            addresses if host == "w1" else ("10.96.0.1", "10.96.0.7", "10.244.3.5")
+        ),
+        DroppingChains: ("inet block out",),
+    }
+
+
+@pytest.mark.parametrize("addresses", [("10.96.0.1",), ("10.96.0.1", "10.96.0.7")])
+def test_a_node_lacks_a_service_or_its_endpoint(addresses):
+    [problem] = problems(API, item("Service", spec=PROXIED), endpoint_slice({}), answers=rules_on_w1(*addresses))
+    assert (problem.where, problem.code, problem.message.endswith("shop/a")) == ("w1", "service-rules-stale", True)
+    assert "inet block out on w1" in problem.hint
+
+
+@pytest.mark.parametrize(
+    "objects",
+    [
+        [item("Service", age=10, spec=PROXIED | {"clusterIPs": ["10.96.0.8"]})],
+        [item("Service", spec=PROXIED | {"clusterIPs": ["fd00::8"]})],
+        [item("Service", spec={"clusterIP": "None", "clusterIPs": ["None"]}), endpoint_slice({})],
+        [item("Service", spec=PROXIED, labels={"service.kubernetes.io/service-proxy-name": "x"}), endpoint_slice({})],
+        [item("Service", spec=PROXIED | {"internalTrafficPolicy": "Local"}), endpoint_slice({})],
+        [item("Service", spec=PROXIED), endpoint_slice({"hints": {"forNodes": [{"name": "w2"}]}})],
+        [item("Service", spec=PROXIED), endpoint_slice({"conditions": {"ready": False}})],
+        [item("Service", spec=PROXIED), endpoint_slice({}, port={"name": "other"})],
+        [item("Service", spec=PROXIED), endpoint_slice({}, age=10)],
+    ],
+)
+def test_what_kube_proxy_leaves_out(objects):
+    assert problems(API, *objects, answers=rules_on_w1("10.96.0.1", "10.96.0.7")) == []
+
+
+def test_rules_that_cannot_be_read_are_not_judged():
+    assert problems(API, item("Service", spec=PROXIED), answers=rules_on_w1()) == []
+
+
+def test_only_released_findings_fail_an_operation():
+    assert {follower.code for follower in FOLLOWERS} - NOT_OF_RUNS == {"controllers-idle", "pods-unscheduled"}
