@@ -24,6 +24,8 @@ LOOP_RESTARTS, LOOP_SECONDS = 3, 10
 may exit a few times because a peer is late."""
 STEADY_SECONDS = 15
 """How long a unit that has exited must run to count as up."""
+START_SECONDS = 20
+"""How long to wait for a unit that is still starting. That is no failure: flanneld waits for its node's subnet."""
 SETTLE_SECONDS = 60
 STATUS_SECONDS = 120
 """The timeout for a restarted kubelet to post its node's status, which it always does at its start."""
@@ -71,10 +73,16 @@ class RestartedUnits:
 
     def wait(self, at_least: float = 0) -> None:
         """Wait until all units are up, and watch them for `at_least` seconds. Raises CheckFailed."""
-        end = time.monotonic() + (at_least if self.names else 0)
-        poll(
-            lambda: self.look() and time.monotonic() >= end, at_least + SETTLE_SECONDS * self.host.scale, PAUSE_SECONDS
-        )
+        began = time.monotonic()
+
+        def are_up() -> bool:
+            is_steady, waited = self.look(), time.monotonic() - began
+            is_starting = any(run.active == "activating" for run in self._runs.values())
+            return is_steady and waited >= max(
+                at_least * bool(self.names), START_SECONDS * self.host.scale * is_starting
+            )
+
+        poll(are_up, at_least + SETTLE_SECONDS * self.host.scale, PAUSE_SECONDS)
 
     def wait_for_node_status(self, tester: Tester) -> None:
         """After `wait`, if the kubelet has restarted: wait until it has reported its node Ready. Raises CheckFailed."""

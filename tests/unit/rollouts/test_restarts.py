@@ -61,6 +61,12 @@ def test_a_unit_that_has_ended_fails_at_once(world):
     assert world.now == 0
 
 
+def test_a_unit_that_is_still_starting_is_waited_for_but_does_not_fail(world):
+    world.active = "activating"
+    world.units.wait(3)
+    assert world.now == 20
+
+
 @pytest.mark.parametrize(("queued", "seconds"), [(5, 5), (999, 60)])
 def test_a_unit_between_its_stop_and_its_start_has_not_exited(world, queued, seconds):
     world.queued = queued
