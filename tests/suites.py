@@ -64,8 +64,8 @@ SUITES = {
     ),
     "journey-repairs": Suite(
         "Nodes and etcd are damaged, repaired, recovered and restored",
-        45,
-        "ha|etcd_maintenance repairs outcomes recover repairs_etcd downtime",
+        55,
+        "ha|etcd_maintenance repairs outcomes following recover repairs_etcd downtime",
         is_journey=True,
     ),
     "journey-backups": Suite(
@@ -147,7 +147,7 @@ NEEDS = {
     "up playbook lock drains verify drift removal images reset places": Needs(artifacts=(*JOURNEY, "crane")),
     "oidc": Needs(artifacts=(*VOLUMES, "kube-router"), packages=("libpq5",)),
     "keys rotation ha certs revocation own_ca renewal nodes etcd_moves": Needs(artifacts=JOURNEY),
-    "role_change damage_walk repairs outcomes downtime repairs_etcd patch recover": Needs(artifacts=JOURNEY),
+    "role_change damage_walk repairs outcomes following downtime repairs_etcd patch recover": Needs(artifacts=JOURNEY),
     "recover_dedicated etcd_maintenance differences workload_settings": Needs(artifacts=JOURNEY),
     "host_software cloud drills pod_probes hangs agent fence drills_fail": Needs(artifacts=JOURNEY),
     "rotation_obstacles": Needs(artifacts=(*REGISTRY, "age", "metrics-server")),

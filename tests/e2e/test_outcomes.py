@@ -2,13 +2,13 @@
 
 import json
 import re
-import shlex
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
 
 from tests.support.e2e import damage
+from tests.support.e2e.advice import follow, require_repaired
 from tests.support.e2e.damage import UNHEALTHY, Damage
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.waiting import wait_for_status, wait_until_healthy
@@ -75,6 +75,23 @@ FAULTS = {
         "pods-not-starting",
         "default/probe",
         (Damage("w1", "ctr -n k8s.io images rm $(ctr -n k8s.io images ls -q | grep /pause:)"), new_pod(nodeName="w1")),
+    ),
+    "lost layer of the sandbox image": Fault(
+        "pods-not-starting",
+        "failed to stat parent",
+        (
+            Damage("w2", "f=$(ls /var/lib/containerd/*.overlayfs/snapshots/*/fs/pause) && rm -r ${f%/fs/pause}"),
+            new_pod(nodeName="w2"),
+        ),
+    ),
+    "policy routing": Fault(
+        "route-overridden",
+        "lookup 52",
+        (Damage("w1", "ip route add blackhole 10.244.0.0/24 table 52 && ip rule add priority 100 lookup 52"),),
+        Damage("w1", "ip rule delete priority 100 && ip route flush table 52"),
+    ),
+    "another MAC address": Fault(
+        "data-path-broken", "02:11:22:33:44:55", (Damage("w2", "ip link set flannel.1 address 02:11:22:33:44:55"),)
     ),
     "leaked pod addresses": Fault(
         "pods-not-starting",
@@ -148,22 +165,6 @@ def first_problem(testbed, code, words=""):
         return bool(problems) and problems[0]["code"] == code and words in problems[0]["what"]
 
     return wait_for_status(testbed, is_first, what=f"status begins with {code}", seconds=150)[0]
-
-
-def follow(testbed, problem):
-    """Run every command in a problem's advice: on its host, or else on a control-plane host."""
-    commands = re.findall(r"`([^`]+)`", problem["next"])
-    assert commands, problem
-    for command in commands:
-        if command.startswith("kbootstrap "):
-            testbed.run(*shlex.split(command)[1:]).expect()
-        else:
-            testbed.ssh(problem["where"] if problem["where"] in testbed.nodes else "cp1", command, timeout=120)
-
-
-def require_repaired(testbed):
-    wait_until_healthy(testbed, seconds=180)
-    damage.require_data(testbed)
 
 
 @pytest.mark.parametrize("name", FAULTS)

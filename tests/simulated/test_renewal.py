@@ -17,7 +17,8 @@ def sim():
 
 def registered(sim):
     """The names of the hosts' ConfigMaps, which must be those that can be read."""
-    names = {one["data"]["host"]: one["metadata"]["name"] for one in sim.api.list("configmaps", NAMESPACE)}
+    listed = sim.api.list("configmaps", NAMESPACE, fields="metadata.name!=kube-root-ca.crt")
+    names = {one["data"]["host"]: one["metadata"]["name"] for one in listed}
     [role] = sim.api.list("roles", NAMESPACE)
     assert [rule["resourceNames"] for rule in role["rules"]] == ([sorted(names.values())] if names else [])
     return names

@@ -17,7 +17,13 @@ from kbootstrap.facts.kubernetes.pods import ALL_PODS, on_node
 STUCK_SECONDS = 45
 """A sandbox takes a second or two, and no image but the sandbox's own is pulled before it."""
 
-_PENDING = f"{ALL_PODS}?fieldSelector=status.phase%3DPending&resourceVersion=0"
+MAX_PENDING = 500
+
+_PENDING = tuple(
+    f"{ALL_PODS}?fieldSelector=status.phase%3DPending%2Cspec.nodeName{operator}&limit={MAX_PENDING}"
+    for operator in ("%3D", "%21%3D")
+)
+"""Those without a node, and those with one: many of the first must not hide the others."""
 _HAS_SANDBOX = "PodReadyToStartContainers"
 
 
@@ -42,12 +48,12 @@ class StuckPods(ApiQuery[tuple[StuckPod, ...] | None]):
     """
 
     is_probe = True
-    requests = quick(_PENDING)
+    requests = quick(*_PENDING)
 
     def value(self, output: bytes, now: datetime) -> tuple[StuckPod, ...] | None:
-        if (response := next(parse_responses(output), None)) is None:
+        if len(responses := [*parse_responses(output)]) < len(_PENDING):
             return None
-        pods = filter(None, map(_stuck, items(response)))
+        pods = filter(None, (_stuck(pod) for response in responses for pod in items(response)))
         stuck = (pod for pod in pods if (now - pod.since).total_seconds() > STUCK_SECONDS)
         return tuple(sorted(stuck, key=lambda pod: pod.since))
 

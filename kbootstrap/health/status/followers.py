@@ -5,7 +5,7 @@ The kubelet's start of pods is in `outcomes`; the pod network and CoreDNS are in
 
 import json
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from urllib.parse import quote
 
@@ -36,7 +36,6 @@ class Follower:
     daemon: str
     failure: str
     find: Callable[[Snapshot], Iterable[lags.Lag]]
-    code: str
     user: str = ""
     needs: str = ""
     """A permission of `user` without which it cannot work, as "VERB RESOURCE[.GROUP][/SUBRESOURCE]"."""
@@ -44,6 +43,7 @@ class Follower:
     """The types of an object's events that show that it has looked at the object, whose own trouble it then is."""
     creates: str = ""
     """A kind that it must create in the object's namespace, where a quota or a policy may deny that."""
+    code: str = field(kw_only=True)
 
     @property
     def permission(self) -> Request:
@@ -66,7 +66,7 @@ def _controller(
     account: str, needs: str, failure: str, find: Callable[[Snapshot], Iterable[lags.Lag]], creates: str = ""
 ) -> Follower:
     user = f"system:serviceaccount:kube-system:{account}"
-    return Follower(MANAGER, failure, find, "controller-lagging", user, needs, ("Warning",), creates)
+    return Follower(MANAGER, failure, find, user, needs, ("Warning",), creates, code="controller-lagging")
 
 
 def _workloads(account: str, kind: str, creates: str = "") -> Follower:
@@ -85,7 +85,7 @@ def _in_each_namespace(account: str, kind: str, name: str) -> Follower:
 
 
 def _scheduler(failure: str, find: Callable[[Snapshot], Iterable[lags.Lag]], code: str) -> Follower:
-    return Follower(SCHEDULER, failure, find, code, "system:kube-scheduler", "create pods/binding")
+    return Follower(SCHEDULER, failure, find, "system:kube-scheduler", "create pods/binding", code=code)
 
 
 DEPLOYMENTS = replace(_workloads("deployment-controller", "Deployment"), code="controllers-idle")
@@ -97,14 +97,14 @@ ENDPOINTS = _controller(
     lags.services_without_slices,
     "EndpointSlice",
 )
-SCHEDULING = _scheduler("has not looked at", lags.unseen_pods, "pods-unscheduled")
+SCHEDULING = _scheduler("has not looked at", lags.unseen_pods, code="pods-unscheduled")
 SERVICE_RULES = Follower(
     "kube-proxy",
     "lacks the rules for the current state of the Services",
     lags.missing_rules,
-    "service-rules-stale",
     kube_proxy.USER,
     "watch endpointslices.discovery.k8s.io",
+    code="service-rules-stale",
 )
 
 FOLLOWERS = (
@@ -138,7 +138,7 @@ FOLLOWERS = (
         signs=(),
     ),
     SCHEDULING,
-    _scheduler("fails to schedule", lags.unbound_pods, "scheduler-failing"),
-    Follower("kubelet", "has not stopped the deleted pods", lags.unstopped_pods, "pods-not-stopping"),
+    _scheduler("fails to schedule", lags.unbound_pods, code="scheduler-failing"),
+    Follower("kubelet", "has not stopped the deleted pods", lags.unstopped_pods, code="pods-not-stopping"),
     SERVICE_RULES,
 )

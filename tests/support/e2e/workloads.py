@@ -101,3 +101,19 @@ def own_trouble(image):
 
 def as_list(items):
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": items})
+
+
+CHURN = """\
+kubectl create namespace churn
+k='kubectl --namespace=churn'
+$k create deployment a --image=$(ctr -n k8s.io images ls -q | grep /pause:) --replicas=3
+$k expose deployment a --port=80
+for n in $(seq 1000); do
+  $k expose deployment a --name=churn-$n --port=80
+  $k delete service churn-$((n - 3)) --ignore-not-found
+  $k scale deployment a --replicas=$((3 + n % 2))
+  [ $((n % 3)) != 1 ] || $k rollout restart deployment a
+  sleep 3
+done
+"""
+"""Shell for a control-plane host: a Deployment rolls out and scales, and Services come and go."""

@@ -29,6 +29,7 @@ class FakeCluster:
     unissued: str = ""
     """Why there is no certificate."""
     stuck: bool = False
+    replicates: bool = True
     assigned: str = "198.18.0.200"
     """The address of a Service of type LoadBalancer."""
 
@@ -62,6 +63,8 @@ class FakeCluster:
     find = Client.find
 
     def items(self, path: str, **query: str) -> list[Object]:
+        if query.get("labelSelector") == "app=replica" and not self.replicates:
+            return [{"status": {}}] if path.endswith("/replicasets") else []
         if path.endswith("/pods"):
             unready = self.full if query.get("labelSelector") == "app=local-path" else self.unready
             return [self._pod(node, unready) for node in NODES]

@@ -82,6 +82,7 @@ def run_suites(
 FAULTS: list[tuple[set[str], Callable[[], FakeCluster], dict[str, Any]]] = [
     ({"test_image[w1]"}, FakeCluster, {"image_problems": {"w1": "no space left on device"}}),
     ({"test_runs[w1]"}, lambda: FakeCluster(unready=("w1",), warnings=("cni plugin not initialized",)), {}),
+    ({"test_deployment"}, lambda: FakeCluster(replicates=False), {}),
     ({"test_logs[cp1]", "test_logs[w1]"}, lambda: FakeCluster(log=""), {}),
     ({"test_exec[cp1]", "test_exec[w1]"}, lambda: FakeCluster(ended="exit code 1: DNS: no such host"), {}),
     ({"test_exec[cp1]", "test_exec[w1]"}, lambda: FakeCluster(ended="timed out after 10 s"), {}),

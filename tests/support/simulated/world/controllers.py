@@ -169,7 +169,7 @@ def _count_disruptions(api, metadata, spec):
     pods = api.list("pods", metadata["namespace"], ",".join(map("=".join, spec["selector"]["matchLabels"].items())))
     healthy, desired = sum(map(is_ready, pods)), spec.get("minAvailable", len(pods) - spec.get("maxUnavailable", 0))
     status = {"expectedPods": len(pods), "currentHealthy": healthy, "desiredHealthy": desired}
-    status["disruptionsAllowed"] = max(0, healthy - desired)
+    status |= {"disruptionsAllowed": max(0, healthy - desired), "conditions": [{"type": "DisruptionAllowed"}]}
     api.patch("poddisruptionbudgets", metadata["namespace"], metadata["name"], {"status": status})
 
 

@@ -20,7 +20,7 @@ DAEMONS = {}
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 _ABSENT = """ufw firewall-cmd firewall-offline-cmd nmcli getenforce selinuxenabled restorecon dnf rpm docker
-ipset ipvsadm apparmor_parser resolvectl chronyc perl ping openssl needrestart unbound-control snap tc bpftool"""
+ipset ipvsadm apparmor_parser resolvectl chronyc perl ping openssl needrestart unbound-control snap tc bpftool pidof"""
 _DIRECTORIES = "/tmp /var/tmp /var/log /var/lib /var/cache /opt /boot /dev/shm /usr/local/bin /etc/systemd/system"
 _FILES = {
     "/dev/null": "",

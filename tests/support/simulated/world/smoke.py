@@ -40,14 +40,16 @@ def settle(api, kubelets, manager, scheduler):
             api.patch("pods", "kube-system", name, bound)
         elif "status" not in pod and (host := kubelets.get(spec.get("nodeName"))):
             api.patch("pods", "kube-system", name, {"status": _start(api, host, pod)})
-    if runs_controllers(manager):
-        api.patch(
-            "configmaps", "default", "kube-root-ca.crt", {"data": {"ca.crt": manager.loaded.get("root-ca-file", "")}}
-        )
-    for service in api.list("services", "kube-system", SMOKE_TEST) if runs_controllers(manager) else ():
-        metadata = {"labels": service["metadata"]["labels"]}
-        endpoints = {"metadata": metadata, "endpoints": [{"conditions": {"ready": True}}]}
-        api.patch("endpointslices", "kube-system", service["metadata"]["name"], endpoints)
+    if not runs_controllers(manager):
+        return
+    for name in (namespace["metadata"]["name"] for namespace in api.list("namespaces")):
+        api.patch("configmaps", name, "kube-root-ca.crt", {"data": {"ca.crt": manager.loaded.get("root-ca-file", "")}})
+        api.patch("serviceaccounts", name, "default", {})
+    for own in (service["metadata"] for service in api.list("services") if "selector" in service["spec"]):
+        metadata = {"labels": {**own.get("labels", {}), "kubernetes.io/service-name": own["name"]}}
+        endpoints = [{"addresses": ["10.244.0.9"], "conditions": {"ready": True}}]
+        body = {"metadata": metadata, "addressType": "IPv4", "endpoints": endpoints}
+        api.patch("endpointslices", own["namespace"], own["name"], body)
 
 
 def runs_controllers(manager):

@@ -146,7 +146,7 @@ def test_only_pods_without_a_sandbox_or_a_node_are_stuck():
         pod("failing", 60, PodReadyToStartContainers="False", Ready="False"),
         pod("unseen", 70, node=""),
     ]
-    result = StuckPods().value(json.dumps({"kind": "PodList", "items": pods}).encode(), NOW)
+    result = StuckPods().value(b'{"kind":"PodList"}\n' + json.dumps({"kind": "PodList", "items": pods}).encode(), NOW)
     assert [(pod.name, pod.is_noticed) for pod in result] == [("unseen", False), ("failing", True)]
     assert StuckPods().value(b"", NOW) is None
 
