@@ -61,6 +61,8 @@ class Api:
         """List all objects of the requested kinds, one line per list."""
         if "dryRun" in question:
             return b"{}\n"
+        if "limit=" in question:
+            return b'{"kind":"List"}\n'
         if kubelets := re.findall(r"/nodes/[^/]+/proxy/", question):
             return "".join(f"result 200 /api/v1{path}\n" for path in kubelets).encode()
         if "/endpointslices" in question:  # the script goes on to query the cluster DNS

@@ -9,6 +9,9 @@ SHOW_DNS_ENDPOINTS = (
     " if that lists endpoints, the API was too slow: raise `timeouts.scale`"
 )
 RESTORE_FILES = Advice("{} restores its files", "up")
+CORRECT_MTU = Advice(
+    "correct the MTU of the network between these hosts, or set a lower `flannel.mtu` and run {}", "up"
+)
 
 REVERT_OBJECTS = Advice("{} reverts changes to its objects; otherwise: ", "up")
 

@@ -82,7 +82,8 @@ def _manifests(objects: TestObjects, nodes: Sequence[NodeReport]) -> Iterator[Ob
 def _observe(objects: TestObjects) -> Iterator[Result]:
     pods, replica_sets, slices = objects.listed(POD, _REPLICA_SET, ENDPOINT_SLICE)
     if pods is None or replica_sets is None or slices is None:
-        yield from (Result(item, "", Verdict.UNKNOWN, NO_RESPONSE) for item in ITEMS)
+        kind = "pods" if pods is None else "ReplicaSets" if replica_sets is None else "EndpointSlices"
+        yield from (Result(item, "", Verdict.UNKNOWN, f"the API does not list {kind}") for item in ITEMS)
         return
     yield _replicated([pod for pod in pods if _ROLE in pod["metadata"]["labels"]], replica_sets)
     yield Result.of(Item.ENDPOINTS, "", "" if slices else "no EndpointSlice is created")

@@ -9,6 +9,7 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Progress, Sink
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
+from kbootstrap.health.advice import CORRECT_MTU
 from kbootstrap.health.rules.pods import start_advice
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.layouts.catalogue import layout_of
@@ -86,6 +87,8 @@ def _outcome(cluster: Cluster, result: Result, seconds: float) -> Outcome:
     item, verdict, reason = result.item, OutcomeStatus.PASSED, None
     if result.fails:
         hint = start_advice(result.evidence, layout_of(cluster), cluster.settings) if item is Item.POD else None
+        if item is Item.PEER and "MTU" in result.evidence and cluster.settings.network.has_flannel:
+            hint = CORRECT_MTU
         verdict, reason = OutcomeStatus.FAILED, Reason(item.failure, found=result.evidence, hint=hint).masked()
     elif not result.works:
         verdict, reason = OutcomeStatus.SKIPPED, Reason(result.evidence).masked()

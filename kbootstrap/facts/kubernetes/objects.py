@@ -40,7 +40,7 @@ class ExpectedObjects(ApiQuery[ObjectStates]):
         return quick(*self.paths)
 
     def value(self, output: bytes, now: datetime) -> ObjectStates:
-        return ObjectStates(tuple(parse_responses(output)), not_found(output))
+        return ObjectStates(tuple(item for item in parse_responses(output) if "metadata" in item), not_found(output))
 
 
 def not_found(output: bytes) -> tuple[str, ...]:

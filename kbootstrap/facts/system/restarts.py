@@ -83,7 +83,7 @@ done"""
 
 @dataclass(frozen=True, slots=True)
 class LastError(CommandFact[str]):
-    """The last complaint that mentions `about` in a running unit's recent log, without klog's prefix; or empty."""
+    """The last complaint with the words `about` that a unit's running process has logged recently; or empty."""
 
     unit: str
     minutes: int = 1
@@ -92,9 +92,10 @@ class LastError(CommandFact[str]):
     @property
     def command(self) -> str:
         journal = f"journalctl --quiet --no-pager --since=-{self.minutes}min --output=cat _SYSTEMD_UNIT={self.unit}"
-        journal += f" | grep -F -e {shlex.quote(self.about)}" if self.about else ""
+        journal += f" _SYSTEMD_INVOCATION_ID=$(systemctl show --value --property=InvocationID {self.unit})"
+        journal += f" | grep -wF -e {shlex.quote(self.about)}" if self.about else ""
         return f"{journal} | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1"
 
     def value(self, output: bytes) -> str:
-        line = re.sub(r"^[IWE]\d{4} [^\]]*\] ", "", output.decode(errors="replace").strip())
+        line = re.sub(r'^[IWE]\d{4} [^\]]*\] | (logger|reflector)="[^"]*"', "", output.decode(errors="replace").strip())
         return line if len(line) <= 300 else f"{line[:100]} … {line[-200:]}"

@@ -26,7 +26,7 @@ from kbootstrap.health.rules.hosts import (
     unmountable_at_boot,
     unreachable_hosts,
 )
-from kbootstrap.health.rules.in_effect import changed_objects, detours, other_networks
+from kbootstrap.health.rules.in_effect import changed_objects, detours, foreign_api_endpoints, other_networks
 from kbootstrap.health.rules.nodes import diagnose_fencing, leftover_cordons, unready_nodes, unusable_nodes
 from kbootstrap.health.rules.objects import failed_charts, second_kube_proxy, unavailable_api_services, unready_addons
 from kbootstrap.health.rules.operations import interrupted_drill, with_operations
@@ -43,6 +43,7 @@ _Source = Callable[[Status, Settings], Iterable[Problem]]
 NOT_OF_RUNS = frozenset(
     {"controller-lagging", "scheduler-failing", "pods-not-stopping", "service-rules-stale", "objects-unlisted"}
     | {"pod-network-overridden", "route-overridden", "core-objects-changed", "dns-not-forwarding"}
+    | {"containers-not-starting", "api-endpoints-wrong"}
 )
 """The codes that fail no operation. They do not show when a fault began; the smoke test finds what a run breaks."""
 
@@ -67,7 +68,11 @@ def failures(status: Status, settings: Settings) -> list[Problem]:
     causes = _collect((*_DEGRADING, other_vip_holders, broken_hosts, unready_dns), status, settings)
     return [
         *(causes or _collect((unreachable_endpoint6, failed_queries, lost_large_packets), status, settings)),
-        *_collect((unfit_hosts, unstartable_units, other_networks, detours, *_OUTCOMES), status, settings),
+        *_collect(
+            (unfit_hosts, unstartable_units, other_networks, detours, foreign_api_endpoints, *_OUTCOMES),
+            status,
+            settings,
+        ),
         *_collect((unavailable_api_services, unready_addons, failed_charts, unready_daemon_sets), status, settings),
         *in_maintenance(status),
     ]

@@ -7,7 +7,7 @@ from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.grouping import named
-from kbootstrap.health.advice import MAX_EVIDENCE, REVERT_OBJECTS, SHOW_DNS_ENDPOINTS, guess
+from kbootstrap.health.advice import CORRECT_MTU, MAX_EVIDENCE, REVERT_OBJECTS, SHOW_DNS_ENDPOINTS, guess
 from kbootstrap.health.rules.in_effect import suspect_filters
 from kbootstrap.health.status.new_service import stale_pods
 from kbootstrap.health.status.status import Status
@@ -117,10 +117,7 @@ def lost_large_packets(status: Status, _: Settings) -> Iterator[Problem]:
         lost = (response for response in runtime.full_size if response.rcode is None and response.address in reached)
         if nodes := sorted({response.node for response in lost if response.node}):
             what = f"its large packets to the pods on {named(nodes)} are lost, though small ones pass: transfers hang"
-            advice = Advice(
-                "correct the MTU of the network between these hosts, or set a lower `flannel.mtu` and run {}", "up"
-            )
-            yield Problem.of(host, "network-mtu", what, advice)
+            yield Problem.of(host, "network-mtu", what, CORRECT_MTU)
 
 
 def _is_lost(response: DnsResponse) -> bool:

@@ -38,6 +38,19 @@ def detours(status: Status, _: Settings) -> Iterator[Problem]:
         yield Problem.of(host, "route-overridden", what, advice)
 
 
+def foreign_api_endpoints(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report addresses that an apiserver advertises to pods, and that the inventory does not know."""
+    if (effect := status.in_effect) and effect.foreign_api_endpoints:
+        what = (
+            f"pods send a share of their API requests to {named(effect.foreign_api_endpoints)}, no control-plane host"
+        )
+        advice = "if a former control-plane host still runs there, stop its apiserver; otherwise update the inventory"
+        if hosts := [host for host in effect.unadvertised if host in status.units.ready_apiservers]:
+            what += f", and none to {named(hosts)}"
+            advice = Advice(f"check --advertise-address of the apiserver on {hosts[0]}; {{}} restores its unit", "up")
+        yield Problem.of("Service kubernetes", "api-endpoints-wrong", what, advice)
+
+
 def changed_objects(status: Status, _: Settings) -> Iterator[Problem]:
     """Report core objects that were edited."""
     if status.in_effect and status.runs.lock is None and (changed := status.in_effect.changed_objects):

@@ -61,7 +61,7 @@ def stuck_pods(status: Status, settings: Settings) -> Iterator[Problem]:
 def start_advice(warning: str, layout: Layout, settings: Settings) -> str:
     """Return the advice for a node on which new pods fail with a warning."""
     known = (advice for cause, advice in _SANDBOX_CAUSES.items() if re.search(cause, warning) and not layout.tool)
-    return next(known, f"the cause is not known; on the host: {node_journal(settings)} -n 50")
+    return next(known, f"correct what that error names; on the host: {node_journal(settings)} -n 50")
 
 
 def closed_nodes(status: Status, _: Settings) -> Iterator[Problem]:

@@ -115,11 +115,15 @@ def stale_leases(status: Status, settings: Settings) -> Iterator[Problem]:
         return
     denial = next((response.denial for response in status.outcomes.writes.values() if response), "")
     evidence = f"; a dry run of a Lease is denied: {denial[:MAX_EVIDENCE]}" if denial else ""
+    webhook = "" if denial else status.outcomes.ignored_webhook
+    evidence += f"; the apiserver waits for the webhook {webhook}, which fails" if webhook else ""
     for unit, name in LEASE_NAMES.items():
         lease = leases.leaders.get(name, None if status.layout.tool else LeaseAge(None, 0))
         flags = getattr(settings, name.replace("-", "_")).extra_args
         if lease and lease.is_stale and flags.get("leader-elect") != "false":
             advice = "correct or delete that policy" if denial else f"on a control-plane host: {log_of(status, unit)}"
+            if webhook:
+                advice = guess("that delays the renewals; " + _webhook_advice(status.outcomes, webhook))
             yield Problem.of(name, "leader-missing", f"has no leader: {_describe(lease)}{evidence}", advice)
     working = status.working_nodes
     stale = {name: age for name, age in leases.nodes.items() if age.is_stale and name in working}

@@ -2,7 +2,7 @@
 
 import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.errors import Problem
@@ -24,10 +24,8 @@ def stalled_followers(status: Status, _: Settings) -> Iterator[Problem]:
     """Report each daemon once for each cause. A node that is down or in maintenance follows nothing."""
     if status.following is None or status.api is None:
         return
-    if kinds := status.following.unlisted:
-        what = f"did not list {named(kinds)}, so it is unknown whether their controllers work"
-        advice = f"kubectl get {kinds[0].lower()} --all-namespaces shows the error, if it is not a timeout"
-        yield Problem.of("API", "objects-unlisted", what, advice)
+    if errors := status.following.unlisted:
+        yield _unlisted(status, errors)
     working = status.working_nodes
     stalls = (stall for stall in status.following.stalls if not stall.node or stall.node in working)
 
@@ -39,6 +37,19 @@ def stalled_followers(status: Status, _: Settings) -> Iterator[Problem]:
         subject = f"{same[0].follower.daemon} " if same[0].node else ""
         what = "; ".join(f"{stall.follower.failure} {named(stall.names)}" for stall in same)
         yield Problem.of(where, code, subject + what + evidence, advice)
+
+
+def _unlisted(status: Status, errors: Mapping[str, str]) -> Problem:
+    kind = max(errors, key=lambda kind: bool(errors[kind]))
+    what = f"did not list {named(errors)}, so it is unknown whether their controllers work"
+    advice = f"ask again in a minute; if it stays so: kubectl get {kind.lower()} --all-namespaces"
+    if errors[kind]:
+        what = f"fails to list {named(errors)}: {errors[kind][:MAX_EVIDENCE]}"
+        advice = guess(
+            "an object in etcd cannot be decoded or decrypted; on a control-plane host, look for its key:"
+            f" {log_of(status, kube_apiserver.UNIT)}. After a backup, etcdctl del KEY removes it"
+        )
+    return Problem.of("API", "objects-unlisted", what, advice)
 
 
 def explain(status: Status, stall: Stall) -> str:
@@ -71,13 +82,27 @@ def _advice(status: Status, stall: Stall) -> str:
     log = log_of(status, f"{daemon}.service")
     if stall.cause:
         return _stated_advice(status, stall.cause) or f"correct what that error names; {place}: {log}"
-    if host in stall.controllers:
-        return "unless that flag is meant to disable this controller, remove it"
+    if checked := _checked_advice(status, stall, host):
+        return checked
     ruled_out = ["a stopped daemon"] * (bool(host) and not status.is_down(host, f"{daemon}.service"))
     ruled_out += ["its permissions"] * bool(stall.is_permitted)
     step = f"restart {daemon} there" if status.layout.tool else f"`systemctl restart {daemon}`"
-    filters = describe_filters({host: stall.filters})
-    return guess(f"a lost connection to the API{filters}; {place}: {log}; then {step}", ruled_out)
+    if stall.node:
+        filters = describe_filters({host: stall.filters})
+        return guess(f"a lost connection to the API{filters}; {place}: {log}; then {step}", ruled_out)
+    return guess(f"its configuration, or a lost watch; {place}: {log}; for a watch, {step}", ruled_out)
+
+
+def _checked_advice(status: Status, stall: Stall, host: str) -> str:
+    """Return the advice for a cause that the evidence or another finding shows; empty if there is none."""
+    if host in stall.controllers:
+        return "unless that flag is meant to disable this controller, remove it"
+    drifted = status.host_runtimes[host].drifted if host in status.host_runtimes else ()
+    if any(stall.follower.daemon in path for path in drifted):
+        return f"first repair {host} [files-drifted]"
+    if status.following and any(status.following.unlisted.values()):
+        return "first repair API [objects-unlisted]"
+    return _stated_advice(status, stall.logs.get(host, ""))
 
 
 def _stated_advice(status: Status, cause: str) -> str:
@@ -92,6 +117,8 @@ def _stated_advice(status: Status, cause: str) -> str:
             f"repair or delete the webhook {match[1]}, which kubectl get"
             f" validatingwebhookconfigurations,mutatingwebhookconfigurations -o yaml shows; the controller {_RETRY}"
         )
+    if re.search("denied (the )?request", cause):
+        return f"exempt the controller's requests in the policy or webhook that denies them; it {_RETRY}"
     if status.api and status.api.unavailable_services and "Discovery failed" in cause:
         return f"first repair APIService {status.api.unavailable_services[0].name} [api-service-unavailable]"
     return ""

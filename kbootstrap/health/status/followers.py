@@ -113,6 +113,10 @@ FOLLOWERS = (
     _workloads("statefulset-controller", "StatefulSet", "ControllerRevision"),
     _workloads("daemon-set-controller", "DaemonSet", "ControllerRevision"),
     _new_objects("job-controller", "Job", "jobs.batch"),
+    replace(
+        _controller("job-controller", "patch pods", "has not counted the finished pods of Jobs", lags.uncounted_pods),
+        signs=(),
+    ),
     _new_objects("horizontal-pod-autoscaler", "HorizontalPodAutoscaler", "horizontalpodautoscalers.autoscaling"),
     _new_objects("disruption-controller", "PodDisruptionBudget", "poddisruptionbudgets.policy"),
     _new_objects("resourcequota-controller", "ResourceQuota", "resourcequotas"),
@@ -139,6 +143,7 @@ FOLLOWERS = (
     ),
     SCHEDULING,
     _scheduler("fails to schedule", lags.unbound_pods, code="scheduler-failing"),
+    Follower("kubelet", "cannot start the containers of", lags.unstarted_containers, code="containers-not-starting"),
     Follower("kubelet", "has not stopped the deleted pods", lags.unstopped_pods, code="pods-not-stopping"),
     SERVICE_RULES,
 )

@@ -19,6 +19,7 @@ from kbootstrap.components.node.name_servers import resolv_conf_of
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.nodes import ApiState, NodeState
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
+from kbootstrap.facts.kubernetes.pending import STUCK_SECONDS
 from kbootstrap.facts.kubernetes.reach import KubeletAccess
 from kbootstrap.facts.network.dns import OUTSIDE, ClusterDns, DnsResponse
 from kbootstrap.facts.network.packet_path import ChosenRoutes, DroppingChains, RoutingRules
@@ -27,13 +28,14 @@ from kbootstrap.facts.network.resolver import DnsPodServers
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.health.status.outcomes import MAX_EXAMINED
-from kbootstrap.health.status.snapshot import Snapshot, full_name
+from kbootstrap.health.status.snapshot import Snapshot, full_name, last_written
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 
 _CNI = FirstCniConfig(CNI_CONFIG)
 _SAVED = tuple(map(PathState, CORE_MANIFESTS))
 _DELEGATES = re.compile(r'"type"\s*:\s*"(multus|genie)')
+_ENDPOINT_FLAGS = ("advertise-address", "endpoint-reconciler-type")
 _OTHER_NETWORK = "v1.multus-cni.io/default-network"
 
 
@@ -68,6 +70,10 @@ class InEffect:
     """Name servers that its CoreDNS pods still use. Read where outside names fail."""
     filters: Mapping[str, tuple[str, ...]]
     """The chains that can drop packets. Read where packets are lost."""
+    foreign_api_endpoints: Sequence[str]
+    """The endpoints of the Service `kubernetes` that are no addresses of control-plane hosts."""
+    unadvertised: Sequence[str]
+    """The control-plane hosts that are not among its endpoints."""
 
 
 def _has_stable_flannel(cluster: Cluster) -> bool:
@@ -111,13 +117,30 @@ def in_effect(cluster: Cluster, facts: Mapping[str, Facts]) -> InEffect:
     cidrs = _pod_cidrs(facts)
     detours = {name: _detour(cluster, name, of_host, cidrs) for name, of_host in facts.items()}
     servers = {name: of_host[f] for name, of_host in facts.items() for f in of_host if isinstance(f, DnsPodServers)}
+    seen = Snapshot.of(facts)
+    endpoints = _api_endpoints(cluster, seen)
+    owners = {str(host.address): host.name for host in cluster.control_planes}
     return InEffect(
-        other_networks=dict(_other_networks(facts, cidrs)),
+        foreign_api_endpoints=[address for address in endpoints if address not in owners],
+        unadvertised=[name for address, name in owners.items() if address not in endpoints],
+        other_networks=dict(_other_networks(facts, seen, cidrs)),
         detours={name: detour for name, detour in detours.items() if detour},
         changed_objects=dict(_changed_objects(cluster, facts)),
         former_servers=servers,
         filters={name: of_host[DroppingChains()] for name, of_host in facts.items() if DroppingChains() in of_host},
     )
+
+
+def _api_endpoints(cluster: Cluster, seen: Snapshot) -> list[str]:
+    """Return the addresses to which pods send API requests; none while they change, or if the inventory sets them."""
+    flags = {flag for host in cluster.control_planes for flag in cluster.settings_for(host).kube_apiserver.extra_args}
+    return [
+        endpoint["addresses"][0]
+        for item in seen.live("EndpointSlice")
+        if full_name(item) == "default/kubernetes" and flags.isdisjoint(_ENDPOINT_FLAGS)
+        if (seen.at - last_written(item)).total_seconds() > STUCK_SECONDS
+        for endpoint in item.get("endpoints") or ()
+    ]
 
 
 def _responses(facts: Facts) -> Iterator[DnsResponse]:
@@ -130,10 +153,12 @@ def _pod_cidrs(facts: Mapping[str, Facts]) -> dict[str, IPv4Network]:
     return {node.name: node.pod_cidr for node in nodes if node.pod_cidr and node.has_flannel_lease}
 
 
-def _other_networks(facts: Mapping[str, Facts], cidrs: Mapping[str, IPv4Network]) -> Iterator[tuple[str, OtherNetwork]]:
+def _other_networks(
+    facts: Mapping[str, Facts], seen: Snapshot, cidrs: Mapping[str, IPv4Network]
+) -> Iterator[tuple[str, OtherNetwork]]:
     """A file that delegates to flannel's, or has a copy of it, gives pods the same addresses."""
     strays: dict[str, dict[str, str]] = {}
-    for pod in Snapshot.of(facts).live("Pod"):
+    for pod in seen.live("Pod"):
         node, address = pod["spec"].get("nodeName"), pod["status"].get("podIP", "")
         is_exempt = pod["spec"].get("hostNetwork") or _OTHER_NETWORK in pod["metadata"].get("annotations", {})
         if node in cidrs and "." in address and not is_exempt and IPv4Address(address) not in cidrs[node]:

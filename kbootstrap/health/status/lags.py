@@ -36,6 +36,11 @@ _NAMESPACE_FAILURES = ("DiscoveryFailure", "GroupVersionParsingFailure", "Conten
 _OF_CONTENT = re.compile(r"unexpected items still remain|denied (the )?request")
 """A namespace's own trouble: objects that do not go, and a policy that protects them."""
 _OF_POD = re.compile(r"VolumeBinding|DynamicResources|PreFilter|denied (the )?request")
+_OF_NODE = re.compile(
+    r"is not a shared (or slave )?mount|no space left on device|disk quota exceeded|too many open files"
+    r"|input/output error|/var/lib/containerd/\S+: read-only file system|/snapshots/\d+\S*: no such file"
+    r"|snapshot \S+ does not exist|blob not found|failed to reserve container name|failed to start shim"
+)
 _HOURLY = re.compile(r"@hourly|\S+( +\*){4}")
 _ZONE_MINUTES = (0, 30, 45)
 _SERVICE_NAME = "kubernetes.io/service-name"
@@ -84,9 +89,8 @@ def untouched(kind: str, seen: Snapshot) -> Iterator[Lag]:
     """Objects of a kind whose controller gives each a condition, a start time or its limits at once."""
     for item in seen.live(kind):
         spec, status = item.get("spec", {}), item.get("status", {})
-        is_foreign = spec.get("managedBy", "kubernetes.io/job-controller") != "kubernetes.io/job-controller"
         is_empty = kind == "ResourceQuota" and not spec.get("hard")
-        if not (is_foreign or is_empty or any(map(status.get, ("conditions", "startTime", "hard")))):
+        if not (_is_managed_elsewhere(item) or is_empty or any(map(status.get, ("conditions", "startTime", "hard")))):
             yield _lag(item, last_written(item))
 
 
@@ -105,6 +109,20 @@ def missed_runs(seen: Snapshot) -> Iterator[Lag]:
                 zones = [timezone(timedelta(minutes=minutes)) for minutes in _ZONE_MINUTES]
             if zones and all(cron_fires(spec["schedule"], zone, last, until) for zone in zones):
                 yield _lag(item, last_written(item), last)
+
+
+def uncounted_pods(seen: Snapshot) -> Iterator[Lag]:
+    """Finished pods that still have the Job controller's finalizer. Their Job cannot complete until it is removed."""
+    foreign = {job["metadata"]["uid"] for job in seen.all("Job") if _is_managed_elsewhere(job)}
+    for pod in seen.all("Pod"):
+        owners = {owner["uid"] for owner in pod["metadata"].get("ownerReferences", ())}
+        is_tracked = "batch.kubernetes.io/job-tracking" in pod["metadata"].get("finalizers", ())
+        if is_tracked and pod["status"].get("phase") in ("Succeeded", "Failed") and foreign.isdisjoint(owners):
+            yield _lag(pod, last_written(pod))
+
+
+def _is_managed_elsewhere(job: Object) -> bool:
+    return job.get("spec", {}).get("managedBy") not in (None, "kubernetes.io/job-controller")
 
 
 def services_without_slices(seen: Snapshot) -> Iterator[Lag]:
@@ -209,6 +227,18 @@ def unbound_pods(seen: Snapshot) -> Iterator[Lag]:
         cause = scheduled.get("message", "")
         if scheduled.get("reason") == "SchedulerError" and (FAULT.search(cause) or not _OF_POD.search(cause)):
             yield _lag(pod, _time(scheduled), cause=cause)
+
+
+def unstarted_containers(seen: Snapshot) -> Iterator[Lag]:
+    """Pods whose containers the runtime cannot pull, create or start, with an error that no pod's specification has."""
+    for pod in seen.live("Pod"):
+        status = pod["status"]
+        for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+            last = container.get("lastState", {}).get("terminated", {})
+            failure = last if last.get("reason") == "StartError" else container["state"].get("waiting", {})
+            if "waiting" in container["state"] and _OF_NODE.search(cause := failure.get("message", "")):
+                yield _lag(pod, datetime.fromisoformat(status["startTime"]), node=pod["spec"]["nodeName"], cause=cause)
+                break
 
 
 def unstopped_pods(seen: Snapshot) -> Iterator[Lag]:

@@ -1,16 +1,19 @@
 """Whether the cluster does its work, whatever the state of its parts. Nothing here changes the cluster."""
 
+import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from math import ceil
 from typing import Any, TypeVar
 
+from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.admission import NEW_LEASE, NEW_POD, Admission, WebhookOrigin, WebhookOrigins
 from kbootstrap.facts.kubernetes.leases import LeaseAges, Leases
 from kbootstrap.facts.kubernetes.pending import NewestSandboxes, PodWarnings, StuckPod, StuckPods
 from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
+from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.model.cluster import Cluster, Host
 
 T = TypeVar("T")
@@ -18,6 +21,9 @@ T = TypeVar("T")
 DRY_RUNS = (NEW_LEASE, NEW_POD)
 MAX_EXAMINED = 20
 """How many kubelets each apiserver is asked for, and how many objects of each kind are examined for evidence."""
+
+_IGNORED_WEBHOOK = LastError(kube_apiserver.UNIT, 2, "failing open")
+"""An apiserver waits for a webhook with the failure policy Ignore until it times out, and only logs that."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +41,8 @@ class Outcomes:
     """Why an apiserver cannot list the Secrets, by control-plane host; empty if it can."""
     kubelets: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """Why an apiserver cannot reach a kubelet, by control-plane host and node; empty if it can."""
+    ignored_webhook: str = ""
+    """A webhook that fails without failing the request. Read if a leader's lease is stale."""
     warnings: Mapping[str, str] = field(default_factory=dict)
     newest_sandboxes: Mapping[str, datetime] = field(default_factory=dict)
 
@@ -55,6 +63,9 @@ def evidence_facts(facts: Facts) -> Iterator[Fact[Any]]:
     """The facts that explain the failures among a host's facts."""
     if any((response := facts.get(fact, None)) and response.webhook for fact in DRY_RUNS):
         yield WebhookOrigins()
+    leases = facts.get(LeaseAges(), None)
+    if leases and any(name.startswith("kube-") and age.is_stale for name, age in leases.leaders.items()):
+        yield from (_IGNORED_WEBHOOK, WebhookOrigins())
     yield from _pod_evidence(facts)
 
 
@@ -72,7 +83,9 @@ def outcomes(facts: Mapping[str, Facts]) -> Outcomes:
     """Collect the outcomes from the facts of the hosts that could be read."""
     asked = {name: of_host for name, of_host in facts.items() if NEW_LEASE in of_host}
     lister = next((of_host for of_host in asked.values() if of_host.get(StuckPods(), None) is not None), Facts())
+    ignored = re.search(r"failing open ([\w.-]+)", " ".join(one.get(_IGNORED_WEBHOOK, "") for one in asked.values()))
     return Outcomes(
+        ignored_webhook=ignored[1] if ignored else "",
         writes={name: of_host[NEW_LEASE] for name, of_host in asked.items()},
         pods={name: of_host.get(NEW_POD, None) for name, of_host in asked.items()},
         leases=next(filter(None, (of_host.get(LeaseAges(), None) for of_host in asked.values())), None),

@@ -45,7 +45,9 @@ def _list(kind: str, selector: str = "", limit: int = MAX_LISTED) -> ObjectList:
 LISTS = (
     ObjectList("Lease", LEADER_LEASES),
     _list("Pod", "spec.nodeName=", MAX_SAMPLED),
+    _list("Pod", "status.phase=Pending,spec.nodeName!=", MAX_SAMPLED),
     _list("Pod", "status.phase=Running", MAX_SAMPLED),
+    _list("Pod", "status.phase!=Pending,status.phase!=Running", MAX_SAMPLED),
     _list("ReplicaSet", limit=MAX_SAMPLED),
     *(_list(kind, _SELECTORS.get(kind, "")) for kind in VERSIONS if kind not in ("Pod", "ReplicaSet")),
 )

@@ -5,6 +5,7 @@
 3. For the rest, a second snapshot must show no progress. It comes with the evidence for the causes.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
@@ -13,14 +14,14 @@ from typing import Any
 from urllib.parse import quote
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_requests import Response
+from kbootstrap.facts.kubernetes.api_requests import Request, Response
 from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.pending import STUCK_SECONDS
 from kbootstrap.facts.network.packet_path import DroppingChains
 from kbootstrap.facts.network.service_rules import ANY_MODE, ServiceRules
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.grouping import grouped
-from kbootstrap.health.status.followers import FOLLOWERS, MANAGER, Follower
+from kbootstrap.health.status.followers import FOLLOWERS, MANAGER, SERVICE_RULES, Follower
 from kbootstrap.health.status.lags import FAULT, Lag
 from kbootstrap.health.status.outcomes import MAX_EXAMINED
 from kbootstrap.health.status.snapshot import LISTS, Snapshot, name_of, narrow_lists
@@ -64,7 +65,8 @@ class Following:
     """The followers that have stopped, and the kinds that the API did not list, whose followers are not judged."""
 
     stalls: Sequence[Stall]
-    unlisted: Sequence[str]
+    unlisted: Mapping[str, str]
+    """The API's error by kind; empty if there was no response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +128,12 @@ def stall_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Se
         return {}
     first = Snapshot.of(facts)
     suspects = [*_suspects(first)]
-    checks = (*narrow_lists(first, facts), *(fact for suspect in suspects for fact in suspect.checks))
+    errors = [*_failed_lists(first).values()][:MAX_SUSPECTS]
+    checks: Sequence[Fact[Any]] = (
+        *errors,
+        *narrow_lists(first, facts),
+        *(fact for suspect in suspects for fact in suspect.checks),
+    )
     if unread := [fact for fact in checks if fact not in facts[lister]]:
         return {lister: unread}
     suspects = [suspect for suspect in suspects if any(suspect.unexcused(facts[lister]))]
@@ -146,11 +153,10 @@ def stall_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Se
 
 
 def _logs(stall: Stall) -> Sequence[LastError]:
-    """The daemon's errors: about the newest object, and else any. A leader logs many that are harmless."""
-    unit = f"{stall.follower.daemon}.service"
-    return LastError(unit, LOG_MINUTES, stall.names[0].rpartition(" ")[2]), LastError(
-        unit, LOG_MINUTES if stall.node else 2
-    )
+    """The daemon's errors about the newest object, and about its watches. It logs many others that are harmless."""
+    unit, name = f"{stall.follower.daemon}.service", re.split("[ /]", stall.names[0])[-1].rstrip("-")
+    others = ("",) if stall.follower is SERVICE_RULES else ("Failed to watch", "watch ended")
+    return [LastError(unit, LOG_MINUTES, about) for about in (name, *others)]
 
 
 def _evidence_facts(stall: Stall, host: Host) -> Iterator[Fact[Any]]:
@@ -190,8 +196,15 @@ def following(facts: Mapping[str, Facts]) -> Following:
     """Judge the followers by the facts of the hosts that could be read."""
     first, second, lister = Snapshot.of(facts), Snapshot.of(facts, is_second=True), _lister(facts)
     stalls = [_stall(suspect, second, facts, facts[lister]) for suspect in _suspects(first)] if lister else []
-    unlisted = dict.fromkeys(fact.kind for fact in LISTS if fact not in first.lists)
-    return Following([stall for stall in stalls if stall], [*unlisted])
+    of_lister = facts[lister] if lister else Facts()
+    errors = {kind: of_lister.get(request, Response()).error for kind, request in _failed_lists(first).items()}
+    return Following([stall for stall in stalls if stall], errors)
+
+
+def _failed_lists(first: Snapshot) -> dict[str, Request]:
+    """Return the requests that fetch the errors of the lists that have failed, by kind."""
+    failed = (fact for fact in LISTS if fact not in first.lists)
+    return {fact.kind: Request(fact.requests[0].path, seconds=1) for fact in failed}
 
 
 def _lister(facts: Mapping[str, Facts]) -> str | None:

@@ -5,9 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest
+from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest, WebhookOrigins
 from kbootstrap.facts.kubernetes.api_requests import Request, Response
-from kbootstrap.facts.kubernetes.lists import ObjectList
+from kbootstrap.facts.kubernetes.leases import LeaseAges
+from kbootstrap.facts.kubernetes.lists import Listing, ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.network.packet_path import DroppingChains
 from kbootstrap.facts.network.service_rules import ServiceRules
@@ -17,7 +19,7 @@ from kbootstrap.health.status.followers import FOLLOWERS
 from kbootstrap.health.status.snapshot import LISTS
 from kbootstrap.layouts.daemon_config import ConfiguredDaemon, DaemonConfig
 from kbootstrap.model.cluster import Taint
-from tests.support.status.basic import NOW, view
+from tests.support.status.basic import NOW, leases, view
 from tests.support.status.objects import ago, condition, item, problems, read
 from tests.support.status.runtime import NODES
 
@@ -33,6 +35,7 @@ API = item("Service", "kubernetes", spec=PROXIED | {"clusterIPs": ["10.96.0.1"]}
 RUNNING = {"phase": "Running", "podIPs": [{"ip": "10.244.3.5"}]}
 FORBIDDEN = 'pods is forbidden: User "system:serviceaccount:kube-system:replicaset-controller" cannot create resource'
 CONVERSION = "Failed to delete all resource types: conversion webhook for example.com/v1, Kind=Thing failed"
+JOB_TRACKING = "batch.kubernetes.io/job-tracking"
 QUOTA = "exceeded quota"
 SUPPLIES = (item("ServiceAccount"), item("ConfigMap"))
 
@@ -50,6 +53,11 @@ def terminating(status=None):
 
 def event(kind, message=""):
     return item("Event") | {"type": kind, "message": message}
+
+
+def waiting(message):
+    containers = [{"state": {"waiting": {"reason": "CreateContainerError", "message": message}}}]
+    return item("Pod", spec={"nodeName": "w1"}, status={"startTime": ago(60), "containerStatuses": containers})
 
 
 def owned_by(version, kind):
@@ -70,6 +78,12 @@ STALLS = {
     "changes of the DaemonSets": [item("DaemonSet")],
     "the Jobs shop/a": [item("Job")],
     "Jobs shop/a: pods is forbidden": [item("Job"), event("Warning", FORBIDDEN)],
+    "finished pods of Jobs shop/a": [
+        item("Pod", spec={"nodeName": "w1"}, status={"phase": "Succeeded"}, finalizers=[JOB_TRACKING])
+    ],
+    "w1: kubelet cannot start the containers of shop/a: /a is not a shared mount": [
+        waiting("/a is not a shared mount")
+    ],
     "the HorizontalPodAutoscalers": [item("HorizontalPodAutoscaler")],
     "the PodDisruptionBudgets": [item("PodDisruptionBudget")],
     "the ResourceQuotas": [item("ResourceQuota", spec={"hard": {"pods": "1"}})],
@@ -126,6 +140,7 @@ HARMLESS = {
         item("Pod", status=condition("PodScheduled", "False", reason="SchedulerError", message="VolumeBinding: x"))
     ],
     "a pod's finalizer": [item("Pod", spec={"nodeName": "w1"}, status={"phase": "Failed"}, deletionTimestamp=ago(60))],
+    "a container without a command": [waiting("failed to generate spec: no command specified")],
     "an alias": [item("Service", spec=SELECTS | {"type": "ExternalName"})],
 }
 
@@ -158,9 +173,9 @@ def test_a_healthy_cluster_is_read_in_one_round():
 
 
 def test_a_backlog_is_no_stall():
-    waiting = [item("Job", f"j{number}") for number in range(30)]
-    assert problems(*waiting, later=[*waiting[:-1], item("Job", "j29", status={"startTime": ago(0)})]) == []
-    [problem] = problems(*waiting)
+    jobs = [item("Job", f"j{number}") for number in range(30)]
+    assert problems(*jobs, later=[*jobs[:-1], item("Job", "j29", status={"startTime": ago(0)})]) == []
+    [problem] = problems(*jobs)
     assert problem.message.endswith("and 20 more")
 
 
@@ -186,6 +201,13 @@ def test_a_failed_list_is_not_an_empty_one():
     empty = jobs.value(b'{"kind":"JobList"}', NOW)
     [problem] = problems(answers={ObjectList: lambda _host, fact: None if fact == jobs else empty})
     assert (problem.code, "did not list Job," in problem.message) == ("objects-unlisted", True)
+    answers = {
+        ObjectList: lambda _host, fact: (
+            None if fact == jobs else Listing([item(fact.kind)] * (fact.kind == "ReplicaSet"), False, NOW)
+        )
+    }
+    cause, stall = problems(answers=answers | {Request: Response(500, {"message": "cannot decode"})})
+    assert (cause.message, stall.hint) == ("fails to list Job: cannot decode", "first repair API [objects-unlisted]")
 
 
 @pytest.mark.parametrize(
@@ -194,6 +216,7 @@ def test_a_failed_list_is_not_an_empty_one():
         ({}, "shop/a", "ruled out: a stopped daemon, its permissions; a guess: "),
         ({LastError: "no luck"}, "its last error: no luck", "ruled out"),
         ({Request: Response(201, {"status": {"allowed": False}})}, "may not update jobs.batch/status", "on cp1: `"),
+        ({LastError: CONVERSION}, "Kind=Thing failed", "repair the conversion webhook of the CRD for Thing"),
         ({Request: Response()}, "shop/a", "ruled out: a stopped daemon; a guess"),
         ({ConfiguredDaemon: DaemonConfig({"controllers": "*,-job"})}, "cp1 runs with --controllers=*,-job", "unless"),
         ({ConfiguredDaemon: DaemonConfig({"controllers": "*,tokencleaner"})}, "shop/a", "ruled out"),
@@ -202,6 +225,17 @@ def test_a_failed_list_is_not_an_empty_one():
 def test_a_cause_is_checked_or_called_a_guess(answers, evidence, advice):
     [problem] = problems(item("Job"), answers=answers)
     assert (problem.message.endswith(evidence), problem.hint.startswith(advice)) == (True, True), problem
+
+
+def test_a_changed_unit_explains_its_daemon():
+    changed = {DriftedFiles: {"/etc/systemd/system/kube-scheduler.service": "modified"}}
+    assert problems(item("Pod"), answers=changed)[0].hint == "first repair cp3 [files-drifted]"
+
+
+def test_a_webhook_that_fails_open_is_named_where_a_leader_is_missing():
+    logged = {LastError: "Failed calling webhook, failing open a.example.com: timeout", WebhookOrigins: {}}
+    [problem] = problems(answers=logged | {LeaseAges: leases(kube_scheduler=60)})
+    assert problem.message.endswith("waits for the webhook a.example.com, which fails")
 
 
 def rules_on_w1(*addresses):

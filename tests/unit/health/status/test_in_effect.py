@@ -155,3 +155,13 @@ def test_flannels_tunnels_follow_the_nodes(state, words):
     assert problems(answers={ApiState: api} | on_w1(Flannel, lambda own: replace(own, **healthy))) == []
     [problem] = problems(answers={ApiState: api} | on_w1(Flannel, lambda own: replace(own, **state)))
     assert (words in problem.message, problem.commands) == (True, (("up",),))
+
+
+def test_an_apiserver_advertises_another_address():
+    def endpoints(*last, age=60):
+        listed = [{"addresses": [f"198.18.0.{number}"]} for number in last]
+        return item("EndpointSlice", "kubernetes", age, namespace="default") | {"endpoints": listed}
+
+    assert problems(endpoints(11, 12)) == problems(endpoints(11, 99, 13, age=10)) == []
+    [problem] = problems(endpoints(11, 99, 13))
+    assert problem.message.endswith("to 198.18.0.99, no control-plane host, and none to cp2")
