@@ -88,7 +88,10 @@ tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }
 
 @dataclass(frozen=True, slots=True)
 class FirstCniConfig(CommandFact[tuple[str, str]]):
-    """The name and the content of the CNI configuration that containerd uses: the first in `directory` by name."""
+    """The name of the CNI configuration that containerd uses, the first in `directory`; and its types and CIDRs.
+
+    The rest of the file may have credentials.
+    """
 
     directory: PurePosixPath
 
@@ -96,7 +99,7 @@ class FirstCniConfig(CommandFact[tuple[str, str]]):
     def command(self) -> str:
         return f"""\
 cd {self.directory} && for file in *.conf *.conflist *.json; do
-  [ ! -f "$file" ] || {{ printf '\\0%s\\0' "$file"; head -c 16384 "./$file" | tr -d '\\0\\036'; }}
+  [ ! -f "$file" ] || {{ printf '\\0%s\\0' "$file"; grep -aoE '"type" *: *"[a-z-]*"|"[0-9.]+/[0-9]+"' "./$file"; }}
 done"""
 
     def value(self, output: bytes) -> tuple[str, str]:

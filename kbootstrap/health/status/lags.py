@@ -38,7 +38,7 @@ _OF_CONTENT = re.compile(r"unexpected items still remain|denied (the )?request")
 _OF_POD = re.compile(r"VolumeBinding|DynamicResources|PreFilter|denied (the )?request")
 _OF_NODE = re.compile(
     r"is not a shared (or slave )?mount|no space left on device|disk quota exceeded|too many open files"
-    r"|input/output error|/var/lib/containerd/\S+: read-only file system|/snapshots/\d+\S*: no such file"
+    r"|/var/lib/containerd/\S+: read-only file system|/snapshots/\d+\S*: no such file"
     r"|snapshot \S+ does not exist|blob not found|failed to reserve container name|failed to start shim"
 )
 _HOURLY = re.compile(r"@hourly|\S+( +\*){4}")

@@ -137,10 +137,11 @@ def stall_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Se
     if unread := [fact for fact in checks if fact not in facts[lister]]:
         return {lister: unread}
     suspects = [suspect for suspect in suspects if any(suspect.unexcused(facts[lister]))]
-    if not suspects or any(isinstance(fact, ObjectList) and fact.delay for fact in facts[lister]):
+    if not suspects:
         return {}
     is_dated = all(lag.since for suspect in suspects for lag in suspect.lags)
-    delay = DELAY_SECONDS if is_dated else UNDATED_DELAY_SECONDS
+    begun = (fact.delay for fact in facts[lister] if isinstance(fact, ObjectList) and fact.delay)
+    delay = next(begun, DELAY_SECONDS if is_dated else UNDATED_DELAY_SECONDS)  # the same facts are not read again
     wanted: dict[str, list[Fact[Any]]] = {name: [] for name in facts}
     wanted[lister] += (replace(fact, delay=delay) for fact in first.lists if fact.kind != _EVENTS)
     for suspect in suspects:
@@ -198,7 +199,9 @@ def following(facts: Mapping[str, Facts]) -> Following:
     stalls = [_stall(suspect, second, facts, facts[lister]) for suspect in _suspects(first)] if lister else []
     of_lister = facts[lister] if lister else Facts()
     errors = {kind: of_lister.get(request, Response()).error for kind, request in _failed_lists(first).items()}
-    return Following([stall for stall in stalls if stall], errors)
+    further = (fact for fact in of_lister if isinstance(fact, ObjectList) and fact not in LISTS)
+    unanswered = {fact.kind: "" for fact in further if of_lister[fact] is None}
+    return Following([stall for stall in stalls if stall], unanswered | errors)
 
 
 def _failed_lists(first: Snapshot) -> dict[str, Request]:

@@ -210,6 +210,14 @@ def test_a_failed_list_is_not_an_empty_one():
     assert (cause.message, stall.hint) == ("fails to list Job: cannot decode", "first repair API [objects-unlisted]")
 
 
+@pytest.mark.parametrize("fails", [lambda fact: fact.delay, lambda fact: fact.kind == "Event"])
+def test_a_suspect_that_cannot_be_examined_is_not_cleared(fails):
+    def answer(_host, fact):
+        return None if fails(fact) else Listing([item("Job")] * (fact.kind == "Job"), True, NOW)
+
+    assert [problem.code for problem in problems(answers={ObjectList: answer})] == ["objects-unlisted"]
+
+
 @pytest.mark.parametrize(
     ("answers", "evidence", "advice"),
     [
