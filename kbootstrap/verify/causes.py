@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from kbootstrap.errors import Problem
+from kbootstrap.health.advice import guess
 from kbootstrap.health.rules.diagnosis import diagnose
 from kbootstrap.health.rules.stalls import explain
 from kbootstrap.health.status import followers
@@ -13,6 +14,7 @@ from kbootstrap.health.status.status import Status, read_status
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.smoke.api import NAME_PREFIX
 from kbootstrap.smoke.controllers import NO_REPLICA_SET
+from kbootstrap.smoke.nodes import NETWORK_ITEMS
 from kbootstrap.smoke.results import Item
 from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason
 
@@ -25,7 +27,7 @@ _PARTS = {
     Item.DNS: "CoreDNS",
     Item.API: "kube-proxy",
     Item.SERVICE: "kube-proxy",
-    Item.PEER: "the pod network",
+    Item.PEER: "the pod network, or a firewall",
     Item.LARGE_REQUEST: "etcd",
     Item.ALARMS: "etcd",
     **dict.fromkeys((Item.DEPLOYMENT, Item.ENDPOINTS, Item.ROOT_CA), followers.MANAGER),
@@ -56,12 +58,15 @@ def with_causes(cluster: Cluster, outcomes: Sequence[Outcome]) -> list[Outcome]:
     examined = dict(zip(stalls, examine(cluster, [*stalls.values()]) if stalls else (), strict=True))
 
     def explained(outcome: Outcome, reason: Reason) -> Reason:
-        own = reason.hint or f"look at {_part(outcome)}"
         if cause := causes[outcome]:
             return replace(reason, hint=f"`status` finds on {cause.text} [{cause.code}]; {cause.hint}")
         if outcome in examined:
             return replace(reason, hint=explain(status, examined[outcome]))
-        return replace(reason, hint=f"`status` finds {'only problems elsewhere' if problems else 'no cause'}; {own}")
+        if reason.hint:
+            return reason
+        part = _PARTS[Item.PEER] if _is_cut_off(outcome, failed) else _part(outcome)
+        found = "only problems elsewhere" if problems else "no cause"
+        return replace(reason, hint=f"`status` finds {found}; {guess(part)}")
 
     return [replace(one, finding=explained(one, failed[one])) if one in failed else one for one in outcomes]
 
@@ -85,11 +90,16 @@ def _cause(status: Status, problems: Sequence[Problem], outcome: Outcome) -> Pro
     return next((problem for problem in problems if problem.where in own), next(shared, None))
 
 
+def _is_cut_off(outcome: Outcome, failed: Collection[Outcome]) -> bool:
+    """Whether a test needs the pod network of a node whose pods reach no other pod."""
+    is_lost = any((one.subject, _item(one)) == (outcome.subject, Item.PEER) for one in failed)
+    return is_lost and _item(outcome) in NETWORK_ITEMS
+
+
 def _stall(cluster: Cluster, outcome: Outcome, reason: Reason, failed: Collection[Outcome]) -> Stall | None:
-    """Return the follower that a failure points to. A Service also fails where pods cannot reach each other."""
+    """Return the follower that a failure points to."""
     follower = followers.DEPLOYMENTS if reason.found == NO_REPLICA_SET else _FOLLOWERS.get(_item(outcome))
     if follower is followers.SERVICE_RULES:
-        is_cut_off = any((one.subject, _item(one)) == (outcome.subject, Item.PEER) for one in failed)
-        is_proxied = cluster.settings.has_kube_proxy and not is_cut_off
+        is_proxied = cluster.settings.has_kube_proxy and not _is_cut_off(outcome, failed)
         return Stall(follower, outcome.subject, [NAME_PREFIX]) if is_proxied else None
     return Stall(follower, "", [NAME_PREFIX]) if follower else None

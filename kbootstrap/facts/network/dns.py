@@ -16,7 +16,7 @@ from kbootstrap.model.values.families import IpAddress
 
 TIMEOUT_SECONDS = 2
 NOERROR, SERVFAIL, NXDOMAIN = 0, 2, 3
-FULL_SIZE, UPSTREAM, OUTSIDE = "full-size", "upstream", "outside"
+FULL_SIZE, UPSTREAM, OUTSIDE, LOCAL_POD = "full-size", "upstream", "outside", "local-pod"
 EXTERNAL_NAME = "registry.k8s.io"
 """Any response for it shows that queries are forwarded, even NXDOMAIN."""
 SETTLED_SECONDS = 15
@@ -90,7 +90,7 @@ class DnsResponse:
 
     `source` is "host", or "pod" for the network namespace of a DNS pod on this node. `node` is where the queried pod
     runs, None for the Service. `rcode` is None after a timeout, or if the sender has no route to the address.
-    The host's further queries have the sources FULL_SIZE, and OUTSIDE for EXTERNAL_NAME.
+    The host's further queries have the sources FULL_SIZE, LOCAL_POD, and OUTSIDE for EXTERNAL_NAME.
     """
 
     source: str
@@ -183,12 +183,21 @@ case $slices in *'"port":{FORMER_PORT}'*) port={FORMER_PORT} ;; *) port={PORT} ;
 
 @dataclass(frozen=True, slots=True)
 class FullSizeDns(ClusterDns):
-    """`ClusterDns`, with a further query to each pod that is as large as the route allows. Only for IPv4."""
+    """`ClusterDns`, with two further queries to each pod, for flannel and IPv4.
+
+    One is as large as the route allows. The other is from the node's pod of the DaemonSet, so the node must forward it.
+    """
 
     @property
     def _more(self) -> str:
-        queries = f'perl -e "$query" {FULL_SIZE} "$name" {scaled(TIMEOUT_SECONDS)} $servers'
-        return f"{super(FullSizeDns, self)._more}{queries}\n"
+        arguments = f'"$name" {scaled(TIMEOUT_SECONDS)} $servers'
+        return f"""\
+{super(FullSizeDns, self)._more}\
+for netns in $(sed -n '/"gateway"/!d; /"{LOCAL_DNS}-/s|.*"netns":"\\([^"]*\\).*|\\1|p' {CNI_RESULTS}/*); do
+  [ ! -e "$netns" ] || nsenter --net="$netns" perl -e "$query" {LOCAL_POD} {arguments} &
+done
+perl -e "$query" {FULL_SIZE} {arguments}
+"""
 
 
 @dataclass(frozen=True, slots=True)

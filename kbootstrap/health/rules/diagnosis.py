@@ -7,7 +7,7 @@ from kbootstrap.health.rules.backups import diagnose_backups, diagnose_volume_ba
 from kbootstrap.health.rules.causes import causes_first, is_expiry, with_explained_outcomes
 from kbootstrap.health.rules.certificates import due_certificates, failed_renewal_timers
 from kbootstrap.health.rules.control_plane import diagnose_issuers, diagnose_kms
-from kbootstrap.health.rules.dns import failed_queries, lost_large_packets, outside_names, unready_dns
+from kbootstrap.health.rules.dns import failed_queries, lost_large_packets, lost_pod_traffic, outside_names, unready_dns
 from kbootstrap.health.rules.endpoint import (
     empty_ipvs_tables,
     other_vip_holders,
@@ -43,7 +43,7 @@ _Source = Callable[[Status, Settings], Iterable[Problem]]
 NOT_OF_RUNS = frozenset(
     {"controller-lagging", "scheduler-failing", "pods-not-stopping", "service-rules-stale", "objects-unlisted"}
     | {"pod-network-overridden", "route-overridden", "core-objects-changed", "dns-not-forwarding"}
-    | {"containers-not-starting", "api-endpoints-wrong"}
+    | {"containers-not-starting", "api-endpoints-wrong", "pod-traffic-lost"}
 )
 """The codes that fail no operation. They do not show when a fault began; the smoke test finds what a run breaks."""
 
@@ -128,7 +128,7 @@ _DEGRADING = (
 )
 """Sources of problems that impair the cluster's service or reduce its redundancy, causes before symptoms."""
 
-_OUTCOMES = (failed_writes, failed_reads, stale_leases, stuck_pods, stalled_followers, outside_names)
+_OUTCOMES = (failed_writes, failed_reads, stale_leases, stuck_pods, stalled_followers, lost_pod_traffic, outside_names)
 """Sources of what the cluster fails to do, whatever the cause."""
 
 _MAINTENANCE = (

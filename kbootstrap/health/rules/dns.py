@@ -110,6 +110,20 @@ def outside_names(status: Status, settings: Settings) -> Iterator[Problem]:
     yield Problem.of("CoreDNS", "dns-not-forwarding", what, advice)
 
 
+def lost_pod_traffic(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report nodes that reach the DNS pods themselves, and whose pods do not."""
+    for host, runtime in status.host_runtimes.items():
+        if runtime.faults or any(map(_is_lost, runtime.dns)):
+            continue  # reported with more detail
+        reached = {response.address for response in runtime.dns}
+        lost = (response for response in runtime.forwarded if response.rcode is None and response.address in reached)
+        if nodes := sorted({response.node for response in lost if response.node}):
+            what = f"its pods cannot reach the CoreDNS pods on {named(nodes)}, although the host can"
+            cause = f"a NetworkPolicy, or a firewall that drops forwarded packets{suspect_filters(status, [host])}"
+            advice = _known_cause(status, [host, *nodes]) or guess(cause, ["the network between the hosts"])
+            yield Problem.of(host, "pod-traffic-lost", what, advice)
+
+
 def lost_large_packets(status: Status, _: Settings) -> Iterator[Problem]:
     """Report nodes whose small packets reach the DNS pods, and whose large ones do not."""
     for host, runtime in status.host_runtimes.items():

@@ -34,6 +34,7 @@ from kbootstrap.facts.kubernetes.pods import LastLogLine, PodState, PodStates, w
 from kbootstrap.facts.network.dns import (
     EXTERNAL_NAME,
     FULL_SIZE,
+    LOCAL_POD,
     OUTSIDE,
     ClusterDns,
     DnsResponse,
@@ -101,6 +102,8 @@ class HostRuntime:
     """What its units would lack at their next start, by unit."""
     full_size: tuple[DnsResponse, ...] = ()
     """The responses to DNS queries in packets of the full size."""
+    forwarded: tuple[DnsResponse, ...] = ()
+    """The responses to DNS queries from its pod of CoreDNS's DaemonSet."""
     outside: tuple[DnsResponse, ...] = ()
     """CoreDNS's responses for an outside name; empty unless the upstream servers have responded to the host."""
     missing_mounts: Mapping[str, str] = field(default_factory=dict)
@@ -211,7 +214,8 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
             disabled=tuple(u for u, state in states.items() if u in running and state.enabled not in STARTS_AT_BOOT),
             faults=tuple(fault for fault in faults.get(name, ()) if running.issuperset(fault.restarts)),
-            dns=tuple(response for response in responses if response.source not in (FULL_SIZE, OUTSIDE)),
+            dns=tuple(response for response in responses if response.source in ("host", "pod")),
+            forwarded=tuple(response for response in responses if response.source == LOCAL_POD),
             outside=tuple(response for response in responses if response.source == OUTSIDE),
             full_size=tuple(response for response in responses if response.source == FULL_SIZE),
             vrrp=facts.get(VRRP_STATES, None),

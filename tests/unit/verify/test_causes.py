@@ -33,8 +33,8 @@ def hints(monkeypatch, problems, *failures):
         ),
         ([OF_W1, OF_MANAGER], (CLUSTER, "deployment"), "`status` finds on kube-controller-manager: lags"),
         ([OF_WEBHOOK], ("cp2", "admission"), "`status` finds on webhook a: fails"),
-        ([OF_MANAGER, OF_W1], ("cp2", "peer"), "`status` finds only problems elsewhere; look at the pod network"),
-        ([OF_BACKUPS], ("w1", "dns"), "`status` finds no cause; look at CoreDNS"),
+        ([OF_MANAGER, OF_W1], ("cp2", "peer"), "`status` finds only problems elsewhere; a guess: the pod network"),
+        ([OF_BACKUPS], ("w1", "dns"), "`status` finds no cause; a guess: CoreDNS"),
         ([], (CLUSTER, "deployment"), "kube-controller-manager has not acted: system:serviceaccount:kube-system:rep"),
         ([OF_MANAGER], ("w1", "service"), "kube-proxy has not acted: system:kube-proxy may not watch"),
     ],
@@ -45,7 +45,8 @@ def test_a_failure_gets_its_own_cause(monkeypatch, problems, failure, expected):
 
 
 def test_kube_proxy_is_not_blamed_where_pods_cannot_reach_each_other(monkeypatch):
-    assert "has not acted" not in str(hints(monkeypatch, [], ("w1", "service"), ("w1", "peer")))
+    [hint] = {*hints(monkeypatch, [], ("w1", "dns"), ("w1", "service"), ("w1", "peer"))}
+    assert hint.endswith("a guess: the pod network, or a firewall")
 
 
 def test_a_cluster_that_passes_is_not_diagnosed(monkeypatch):

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
-from kbootstrap.facts.network.dns import OUTSIDE, SERVFAIL, DnsResponse, FullSizeDns
+from kbootstrap.facts.network.dns import LOCAL_POD, OUTSIDE, SERVFAIL, DnsResponse, FullSizeDns
 from kbootstrap.facts.network.packet_path import ChosenRoutes, DroppingChains, RoutingRules
 from kbootstrap.facts.network.pod_network import FirstCniConfig, Flannel
 from kbootstrap.facts.network.resolver import DnsPodServers
@@ -92,6 +92,13 @@ def test_the_kernels_answers():
         b"table ip kube-proxy {\nchain a {\nreject\ntable ip filter {\nchain KUBE-X {\ndrop\nchain INPUT {\ndrop\n"
     )
     assert DroppingChains().value(ruleset) == ("ip filter INPUT",)
+
+
+def test_a_node_that_does_not_forward():
+    answers = {DroppingChains: ("ip filter FORWARD",)}
+    assert problems(answers=answers | on_w1(FullSizeDns, (*WORKING, replace(WORKING[1], source=LOCAL_POD)))) == []
+    [problem] = problems(answers=answers | on_w1(FullSizeDns, (*WORKING, replace(LOST[1], source=LOCAL_POD))))
+    assert (problem.where, problem.code, "ip filter FORWARD on w1" in problem.hint) == ("w1", "pod-traffic-lost", True)
 
 
 def test_lost_packets_without_a_known_cause_get_a_guess():
