@@ -26,7 +26,8 @@ _OF_LEADERS = frozenset(
     {"leader-missing", "node-lease-stale", "pods-unscheduled", "controllers-idle", "controller-lagging"}
 )
 _OUTCOMES = _OF_LEADERS | {
-    *("writes-failing", "pods-not-starting", "pods-not-stopping", "kubelet-unreachable", "service-rules-stale")
+    *("writes-failing", "pods-not-starting", "pods-not-stopping", "kubelet-unreachable", "service-rules-stale"),
+    "containers-not-starting",
 }
 _STOP_A_NODE = _LAYERS[1] | {
     *("credentials-missing", "data-path-broken", "endpoint-unreachable", "files-drifted", "node-pressure"),

@@ -17,7 +17,7 @@ from kbootstrap.model.sections.settings import Settings
 
 _CONVERSION = re.compile(r"conversion webhook for ([\w.-]+)/\w+, Kind=(\w+)")
 _WEBHOOK = re.compile(r'failed calling webhook \\?"([\w.-]+)')
-_RETRY = "retries within 17 minutes"
+_RETRY = "a restart of the leader then makes it retry at once"
 
 
 def stalled_followers(status: Status, _: Settings) -> Iterator[Problem]:
@@ -110,15 +110,15 @@ def _stated_advice(status: Status, cause: str) -> str:
     if match := _CONVERSION.search(cause):
         return (
             f"repair the conversion webhook of the CRD for {match[2]}.{match[1]}; kubectl get crd -o yaml shows its"
-            f" Service. If that is gone, set the CRD's spec.conversion.strategy to None; the controller {_RETRY}"
+            f" Service. If that is gone, set the CRD's spec.conversion.strategy to None; {_RETRY}"
         )
     if match := _WEBHOOK.search(cause):
         return (
             f"repair or delete the webhook {match[1]}, which kubectl get"
-            f" validatingwebhookconfigurations,mutatingwebhookconfigurations -o yaml shows; the controller {_RETRY}"
+            f" validatingwebhookconfigurations,mutatingwebhookconfigurations -o yaml shows; {_RETRY}"
         )
     if re.search("denied (the )?request", cause):
-        return f"exempt the controller's requests in the policy or webhook that denies them; it {_RETRY}"
+        return f"exempt the controller's requests in the policy or webhook that denies them; {_RETRY}"
     if status.api and status.api.unavailable_services and "Discovery failed" in cause:
         return f"first repair APIService {status.api.unavailable_services[0].name} [api-service-unavailable]"
     return ""

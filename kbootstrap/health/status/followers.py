@@ -43,6 +43,8 @@ class Follower:
     """The types of an object's events that show that it has looked at the object, whose own trouble it then is."""
     creates: str = ""
     """A kind that it must create in the object's namespace, where a quota or a policy may deny that."""
+    states: str = ""
+    """Without `signs`: the reason of the events in which it states why it fails."""
     code: str = field(kw_only=True)
 
     @property
@@ -144,6 +146,12 @@ FOLLOWERS = (
     SCHEDULING,
     _scheduler("fails to schedule", lags.unbound_pods, code="scheduler-failing"),
     Follower("kubelet", "cannot start the containers of", lags.unstarted_containers, code="containers-not-starting"),
-    Follower("kubelet", "has not stopped the deleted pods", lags.unstopped_pods, code="pods-not-stopping"),
+    Follower(
+        "kubelet",
+        "has not stopped the deleted pods",
+        lags.unstopped_pods,
+        states="FailedKillPod",
+        code="pods-not-stopping",
+    ),
     SERVICE_RULES,
 )

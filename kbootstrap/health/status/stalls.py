@@ -91,7 +91,8 @@ class _Suspect:
 
     def _events(self, lag: Lag) -> Sequence[ObjectList]:
         query = f"/api/v1/namespaces/{quote(lag.namespace)}/events?fieldSelector=involvedObject.uid%3D{quote(lag.uid)}"
-        has_events = lag.namespace and (self.follower.signs or self.follower.daemon == "kubelet")
+        query += f"%2Creason%3D{self.follower.states}" if self.follower.states else ""
+        has_events = lag.namespace and (self.follower.signs or self.follower.states)
         return [ObjectList(_EVENTS, query)] if has_events else []
 
     def unexcused(self, facts: Facts) -> Iterator[Lag]:
