@@ -89,7 +89,7 @@ def test_controllers_without_permissions(testbed, image):
     testbed.kubectl("delete namespace waiting --wait=false")
 
 
-@pytest.mark.variant("verify")
+@pytest.mark.variant("hosts")
 def test_verify_starts_a_pod_through_a_deployment(testbed):
     binding = testbed.kubectl("get clusterrolebinding system:controller:replicaset-controller --output=json")
     testbed.kubectl("delete clusterrolebinding system:controller:replicaset-controller")
@@ -129,7 +129,7 @@ def test_nodes_dns_and_namespaces(testbed, image):
         testbed,
         "w1: kube-proxy lacks the rules for the current state of the Services default/new",
         "w2: containerd uses /etc/cni/net.d/10-containerd-net.conflist",
-        "cp2: the node reports NetworkUnavailable (CalicoIsDown)",
+        "cp2: the node reports NetworkUnavailable (CalicoIsDown",
         "cannot resolve outside names, although the hosts can: they still forward to",
         "ClusterRole system:coredns (rules)",
         "default/stray (10.88.0.",
@@ -150,15 +150,15 @@ def test_nodes_dns_and_namespaces(testbed, image):
 
 def test_the_trouble_of_applications_is_their_own(testbed, image):
     held = item("v1", "ConfigMap", "held", {"finalizers": ["example.com/held"]})
-    apply(testbed, *in_namespace("denied", workloads.DENYING), *in_namespace("ending", held), *in_namespace("own"))
+    apply(testbed, *in_namespace("denied", workloads.DENYING), *in_namespace("held", held), *in_namespace("own"))
     wait_until(lambda: "0/0" in testbed.kubectl("get quota --namespace=denied"), seconds=30, what="the quota counts")
     testbed.kubectl("wait --namespace=own --for=create serviceaccount/default")
     denied = in_namespace("denied", *workloads.for_each_controller(image))
     apply(testbed, *denied, *in_namespace("own", *workloads.own_trouble(image)))
-    testbed.kubectl("delete namespace/ending pod/a --namespace=own --wait=false")
+    testbed.kubectl("delete namespace/held pod/a --namespace=own --wait=false")
     testbed.ssh("cp1", "sleep 50", timeout=70)
     testbed.run("status").expect(0, "verify --quick")
-    for target in ("configmap held --namespace=ending", "pod a --namespace=own"):
+    for target in ("configmap held --namespace=held", "pod a --namespace=own"):
         patch(testbed, f"{target} --type=merge", {"metadata": {"finalizers": None}})
     testbed.kubectl("delete namespaces denied own --wait=false")
 
