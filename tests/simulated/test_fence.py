@@ -21,8 +21,9 @@ def cluster(power=POWER, lost=()):
 
 
 def add_pod(sim, name, controller=True, **spec):
-    metadata = {"ownerReferences": [{"kind": "StatefulSet", "name": "db", "controller": controller}]}
-    sim.api.patch("pods", "shop", name, {"metadata": metadata, "spec": {"nodeName": "w1", **spec}})
+    owner = {"apiVersion": "example.com/v1", "kind": "StatefulSet", "name": "db", "uid": "db", "controller": controller}
+    body = {"metadata": {"ownerReferences": [owner]}, "spec": {"nodeName": "w1", **spec}, "status": {}}
+    sim.api.patch("pods", "shop", name, body)
 
 
 def fenced(sim):
