@@ -161,7 +161,8 @@ def _other_networks(
     for pod in seen.live("Pod"):
         node, address = pod["spec"].get("nodeName"), pod["status"].get("podIP", "")
         is_exempt = pod["spec"].get("hostNetwork") or _OTHER_NETWORK in pod["metadata"].get("annotations", {})
-        if node in cidrs and "." in address and not is_exempt and IPv4Address(address) not in cidrs[node]:
+        is_judged = pod["status"].get("phase") == "Running" and not is_exempt  # a finished one keeps its old address
+        if node in cidrs and "." in address and is_judged and IPv4Address(address) not in cidrs[node]:
             strays.setdefault(node, {})[full_name(pod)] = address
     for name, cidr in cidrs.items():
         if name in facts and _CNI in facts[name]:

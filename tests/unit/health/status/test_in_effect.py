@@ -54,6 +54,10 @@ def test_a_file_that_gives_flannels_addresses_or_comes_later(file):
     assert problems(pod("198.18.0.21", hostNetwork=True), answers=on_w1(FirstCniConfig, file)) == []
 
 
+def test_a_finished_pod_may_have_an_address_of_a_former_pod_cidr():
+    assert problems(pod("10.88.0.2") | {"status": {"phase": "Succeeded", "podIP": "10.88.0.2"}}) == []
+
+
 def test_the_first_cni_file_is_chosen_by_bytes():
     assert FirstCniConfig("/d").value(b"\0a.conf\0x\0B.conflist\0y") == ("B.conflist", "y")
 
