@@ -12,6 +12,7 @@ RESTORE_FILES = Advice("{} restores its files", "up")
 CORRECT_MTU = Advice(
     "correct the MTU of the network between these hosts, or set a lower `flannel.mtu` and run {}", "up"
 )
+RESTORE_DRIFT = Advice("{} restores them; {} shows the differences first", "up", "plan")
 
 REVERT_OBJECTS = Advice("{} reverts changes to its objects; otherwise: ", "up")
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from kbootstrap.errors import Advice, Command, Problem
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.nodes import ApiState
+from kbootstrap.facts.kubernetes.nodes import api_view
 from kbootstrap.grouping import grouped, named
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, PasswordKind, Role, Sudo
@@ -94,7 +94,7 @@ def compare(summary: Summary, history: History, facts: Mapping[str, Facts], igno
     """Compare an inventory with the history. A node that the API does not have, if `facts` shows it, is not lacking."""
     now, past = history.current, history.generations
     names = [name for name in differing(summary.hosts, now.hosts) if name not in ignored]
-    view = next(filter(None, (facts.get(ApiState(), None) for facts in facts.values())), None)
+    view = api_view(facts)
     nodes = {*now.unrestored, *(node.name for node in view.nodes)} if view else {*names}
     absent = {name: now.hosts[name] for name in names if name not in summary.hosts}
     lacking = {name: member for name, member in absent.items() if name in nodes or not _is_node(member)}

@@ -151,6 +151,11 @@ def items(response: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
     return response.get("items") or ()
 
 
+def conditions(item: Mapping[str, Any]) -> dict[str, Mapping[str, str]]:
+    """Return an object's conditions by type."""
+    return {condition["type"]: condition for condition in item.get("status", {}).get("conditions") or ()}
+
+
 def all_items(output: bytes) -> list[Mapping[str, Any]]:
     """Return the items of all list responses in the output."""
     return [item for response in parse_responses(output) for item in items(response)]

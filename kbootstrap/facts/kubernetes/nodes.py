@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network
 from typing import Any
 
+from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses
 from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
 from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
@@ -129,6 +130,11 @@ class ApiState(ApiQuery[ApiView | None]):
             local_dns=replicas(responses["DaemonSet"]) if "DaemonSet" in responses else None,
             has_kube_proxy_pods=bool(items(responses.get("DaemonSetList", {}))),
         )
+
+
+def api_view(facts: Mapping[str, Facts]) -> ApiView | None:
+    """Return the `ApiState` of the first host that has one."""
+    return next(filter(None, (of_host.get(ApiState(), None) for of_host in facts.values())), None)
 
 
 @dataclass(frozen=True, slots=True)

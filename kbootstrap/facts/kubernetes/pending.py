@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from kbootstrap.facts.kubernetes.api import (
     all_items,
+    conditions,
     items,
     parse_responses,
 )
@@ -58,21 +59,17 @@ class StuckPods(ApiQuery[tuple[StuckPod, ...] | None]):
         return tuple(sorted(stuck, key=lambda pod: pod.since))
 
 
-def _conditions(pod: Mapping[str, Any]) -> dict[str, Mapping[str, str]]:
-    return {condition["type"]: condition for condition in pod.get("status", {}).get("conditions", ())}
-
-
 def _stuck(pod: Mapping[str, Any]) -> StuckPod | None:
-    metadata, spec, conditions = pod["metadata"], pod["spec"], _conditions(pod)
-    node, scheduled = spec.get("nodeName", ""), conditions.get("PodScheduled", {})
-    if "deletionTimestamp" in metadata or conditions.get(_HAS_SANDBOX, {}).get("status") == "True":
+    metadata, spec, stated = pod["metadata"], pod["spec"], conditions(pod)
+    node, scheduled = spec.get("nodeName", ""), stated.get("PodScheduled", {})
+    if "deletionTimestamp" in metadata or stated.get(_HAS_SANDBOX, {}).get("status") == "True":
         return None
     if not node and (
         spec.get("schedulingGates") or spec.get("schedulerName", "default-scheduler") != "default-scheduler"
     ):
         return None
     since = datetime.fromisoformat(scheduled.get("lastTransitionTime") or metadata["creationTimestamp"])
-    is_noticed = "Ready" in conditions if node else bool(scheduled)
+    is_noticed = "Ready" in stated if node else bool(scheduled)
     return StuckPod(metadata["namespace"], metadata["name"], metadata["uid"], node, since, is_noticed)
 
 
@@ -113,6 +110,6 @@ class NewestSandboxes(ApiQuery[Mapping[str, datetime]]):
         started = sorted(
             (datetime.fromisoformat(pod["status"]["startTime"]), pod["spec"]["nodeName"])
             for pod in all_items(output)
-            if _conditions(pod).get(_HAS_SANDBOX, {}).get("status") == "True" and not pod["spec"].get("hostNetwork")
+            if conditions(pod).get(_HAS_SANDBOX, {}).get("status") == "True" and not pod["spec"].get("hostNetwork")
         )
         return {node: time for time, node in started}

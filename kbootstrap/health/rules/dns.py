@@ -9,6 +9,7 @@ from kbootstrap.facts.network.dns import NOERROR, DnsResponse, api_service_name
 from kbootstrap.grouping import named
 from kbootstrap.health.advice import CORRECT_MTU, MAX_EVIDENCE, REVERT_OBJECTS, SHOW_DNS_ENDPOINTS, guess
 from kbootstrap.health.rules.in_effect import suspect_filters
+from kbootstrap.health.status.in_effect import has_stable_flannel
 from kbootstrap.health.status.new_service import stale_pods
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.addons import CILIUM
@@ -151,7 +152,7 @@ def _known_cause(status: Status, hosts: Sequence[str]) -> str:
 def _path_advice(status: Status, settings: Settings, host: str, nodes: Sequence[str]) -> str:
     """Return the advice for a host whose queries to the pods on `nodes` are lost."""
     ends = [host, *nodes]
-    is_checked = status.in_effect and settings.network.cni == "flannel" and not settings.network.former_pods
+    is_checked = status.in_effect and has_stable_flannel(settings)
     cause = f"packets are dropped{suspect_filters(status, ends)}; " + _remedy(settings, remote=nodes != [host])
     return _known_cause(status, ends) or guess(cause, ["flannel's routes", "policy routing"] if is_checked else ())
 

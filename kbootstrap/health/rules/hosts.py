@@ -7,6 +7,7 @@ from operator import attrgetter
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.system.python import NO_PYTHON, REINSTALL
 from kbootstrap.grouping import grouped, named
+from kbootstrap.health.advice import RESTORE_DRIFT
 from kbootstrap.health.rules.endpoint import vrrp_fault
 from kbootstrap.health.rules.etcd import is_full, lost_hosts_advice
 from kbootstrap.health.status.status import Status
@@ -68,7 +69,7 @@ def drifted_files(status: Status, _: Settings) -> Iterator[Problem]:
                 host,
                 "files-drifted",
                 what,
-                Advice("{} restores them; {} shows the differences first", "up", "plan"),
+                RESTORE_DRIFT,
             )
 
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.grouping import named
+from kbootstrap.health.advice import RESTORE_DRIFT
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
@@ -55,8 +56,9 @@ def changed_objects(status: Status, _: Settings) -> Iterator[Problem]:
     """Report core objects that were edited."""
     if status.in_effect and status.runs.lock is None and (changed := status.in_effect.changed_objects):
         what = named(f"{name} ({', '.join(fields)})" for name, fields in changed.items())
-        advice = Advice("{} restores them; {} shows the differences first", "up", "plan")
-        yield Problem.of("kube-system", "core-objects-changed", f"objects changed since the last `up`: {what}", advice)
+        yield Problem.of(
+            "kube-system", "core-objects-changed", f"objects changed since the last `up`: {what}", RESTORE_DRIFT
+        )
 
 
 def suspect_filters(status: Status, hosts: Iterable[str]) -> str:

@@ -10,7 +10,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.health.advice import MAX_EVIDENCE, guess
 from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.rules.in_effect import describe_filters
-from kbootstrap.health.status.lags import FORBIDDEN
+from kbootstrap.health.status.lags import DENIED, FORBIDDEN
 from kbootstrap.health.status.stalls import Stall
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
@@ -117,7 +117,7 @@ def _stated_advice(status: Status, cause: str) -> str:
             f"repair or delete the webhook {match[1]}, which kubectl get"
             f" validatingwebhookconfigurations,mutatingwebhookconfigurations -o yaml shows; {_RETRY}"
         )
-    if re.search("denied (the )?request", cause):
+    if DENIED.search(cause):
         return f"exempt the controller's requests in the policy or webhook that denies them; {_RETRY}"
     if status.api and status.api.unavailable_services and "Discovery failed" in cause:
         return f"first repair APIService {status.api.unavailable_services[0].name} [api-service-unavailable]"

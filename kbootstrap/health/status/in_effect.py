@@ -17,7 +17,7 @@ from kbootstrap.components.node import flannel
 from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.name_servers import resolv_conf_of
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.nodes import ApiState, NodeState
+from kbootstrap.facts.kubernetes.nodes import NodeState, api_view
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.kubernetes.pending import STUCK_SECONDS
 from kbootstrap.facts.kubernetes.reach import KubeletAccess
@@ -31,6 +31,7 @@ from kbootstrap.health.status.outcomes import MAX_EXAMINED
 from kbootstrap.health.status.snapshot import Snapshot, full_name, last_written
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.model.sections.settings import Settings
 
 _CNI = FirstCniConfig(CNI_CONFIG)
 _SAVED = tuple(map(PathState, CORE_MANIFESTS))
@@ -76,13 +77,14 @@ class InEffect:
     """The control-plane hosts that are not among its endpoints."""
 
 
-def _has_stable_flannel(cluster: Cluster) -> bool:
-    return cluster.settings.network.cni == "flannel" and not cluster.settings.network.former_pods
+def has_stable_flannel(settings: Settings) -> bool:
+    """Whether the CNI file and the routes are compared: with flannel, outside of migrations."""
+    return settings.network.cni == "flannel" and not settings.network.former_pods
 
 
 def effect_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     """The facts to read from a host at first."""
-    if host.is_node and _has_stable_flannel(cluster):
+    if host.is_node and has_stable_flannel(cluster.settings):
         yield from (_CNI, RoutingRules())
     if host == cluster.first_control_plane:
         yield from _SAVED
@@ -148,7 +150,7 @@ def _responses(facts: Facts) -> Iterator[DnsResponse]:
 
 
 def _pod_cidrs(facts: Mapping[str, Facts]) -> dict[str, IPv4Network]:
-    api = next(filter(None, (of_host.get(ApiState(), None) for of_host in facts.values())), None)
+    api = api_view(facts)
     nodes: Sequence[NodeState] = api.nodes if api else ()
     return {node.name: node.pod_cidr for node in nodes if node.pod_cidr and node.has_flannel_lease}
 

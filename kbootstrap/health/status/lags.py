@@ -11,13 +11,13 @@ from datetime import datetime, timedelta, timezone, tzinfo
 from ipaddress import ip_address
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from kbootstrap.facts.kubernetes.api import conditions
 from kbootstrap.facts.kubernetes.pending import STUCK_SECONDS
 from kbootstrap.facts.kubernetes.pods import is_smoke_test
 from kbootstrap.health.status.snapshot import (
     OUTAGE_TAINTS,
     VERSIONS,
     Snapshot,
-    conditions,
     full_name,
     is_deleted,
     last_written,
@@ -30,12 +30,14 @@ from kbootstrap.model.values.calendar import cron_fires
 FORBIDDEN = re.compile(r'User \\?"system:(kube-[\w-]+|serviceaccount:kube-system:[\w-]+)\\?" cannot ')
 FAULT = re.compile(rf"{FORBIDDEN.pattern}|failed calling webhook|conversion webhook for ")
 """Matches the failures that no object's owner has asked for, unlike a denial by a quota or a policy."""
+DENIED = re.compile("denied (the )?request")
+"""Matches the denial by an admission policy or webhook."""
 
 _OWNERS = {(VERSIONS[kind], kind) for kind in ("Deployment", "StatefulSet", "DaemonSet", "Job", "CronJob", "Service")}
 _NAMESPACE_FAILURES = ("DiscoveryFailure", "GroupVersionParsingFailure", "ContentFailure")
-_OF_CONTENT = re.compile(r"unexpected items still remain|denied (the )?request")
+_OF_CONTENT = re.compile(f"unexpected items still remain|{DENIED.pattern}")
 """A namespace's own trouble: objects that do not go, and a policy that protects them."""
-_OF_POD = re.compile(r"VolumeBinding|DynamicResources|PreFilter|denied (the )?request")
+_OF_POD = re.compile(f"VolumeBinding|DynamicResources|PreFilter|{DENIED.pattern}")
 _OF_NODE = re.compile(
     r"is not a shared (or slave )?mount|no space left on device|disk quota exceeded|too many open files"
     r"|/var/lib/containerd/\S+: read-only file system|/snapshots/\d+\S*: no such file"

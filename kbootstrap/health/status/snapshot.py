@@ -9,7 +9,7 @@ from urllib.parse import quote, urlencode
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.api import NODES, list_path
 from kbootstrap.facts.kubernetes.lists import MAX_LISTED, Listing, ObjectList
-from kbootstrap.facts.kubernetes.nodes import LEADER_LEASES, ApiState
+from kbootstrap.facts.kubernetes.nodes import LEADER_LEASES, api_view
 from kbootstrap.facts.kubernetes.pods import is_smoke_test
 from kbootstrap.facts.network.service_rules import ServiceRules
 from kbootstrap.health.status.outcomes import MAX_EXAMINED
@@ -116,7 +116,7 @@ def narrow_lists(first: Snapshot, facts: Mapping[str, Facts]) -> Iterator[Object
         labels = ",".join(f"{key}={value}" for key, value in item["spec"]["selector"].get("matchLabels", {}).items())
         path = f"/apis/apps/v1/namespaces/{quote(namespace_of(item))}/replicasets"
         yield ObjectList("ReplicaSet", f"{path}?{urlencode({'labelSelector': labels})}")
-    api = next(filter(None, (of_host.get(ApiState(), None) for of_host in facts.values())), None)
+    api = api_view(facts)
     ready = (node for node in api.nodes if node.ready == "True") if api else ()
     for name in [node.name for node in ready if any(taint.key in OUTAGE_TAINTS for taint in node.taints)][:1]:
         yield ObjectList("Node", f"{NODES}?{urlencode({'fieldSelector': f'metadata.name={name}'})}")
@@ -144,8 +144,3 @@ def last_written(item: Object) -> datetime:
     metadata = item["metadata"]
     times = (entry.get("time", "") for entry in metadata.get("managedFields", ()))
     return datetime.fromisoformat(max((*times, metadata["creationTimestamp"])))
-
-
-def conditions(item: Object) -> dict[str, Mapping[str, str]]:
-    """Return an object's conditions by type."""
-    return {condition["type"]: condition for condition in item.get("status", {}).get("conditions") or ()}

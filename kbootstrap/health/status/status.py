@@ -16,7 +16,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.lists import ObjectList
-from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
+from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, api_view
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects
 from kbootstrap.facts.kubernetes.pending import StuckPods
 from kbootstrap.facts.kubernetes.releases import StatusReleases
@@ -48,7 +48,6 @@ from kbootstrap.records.unfinished import operation_facts, unfinished_operations
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import MAX_PARALLEL
 
-_API = ApiState()
 _SHARED = (ApiState, WorkloadReplicas, StatusReleases, ExpectedObjects, LeaseAges, StuckPods, ObjectList)
 """The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 
@@ -172,7 +171,7 @@ def read_basic_status(
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
     subjects = (expiry_facts, endpoint_facts, unit_facts, object_facts, etcd_facts, backup_facts)
-    api = (_API,) if host.is_control_plane else ()
+    api = (ApiState(),) if host.is_control_plane else ()
     return (*host_facts(host), *RUN_FACTS, *api, *(fact for subject in subjects for fact in subject(cluster, host)))
 
 
@@ -205,7 +204,7 @@ def build_status(
     cluster: Cluster, facts: Mapping[str, Facts], unreachable: Mapping[str, ReadFailure], now: datetime
 ) -> Status:
     """Build the cluster's status from the facts of the hosts that responded."""
-    api = next(filter(None, (of_host.get(_API, None) for of_host in facts.values())), None)
+    api = api_view(facts)
     etcd = etcd_state(cluster, facts)
     return Status(
         cluster=cluster.name,
