@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 
-import tenacity
 from paramiko import Channel, SSHException, Transport
 
 from kbootstrap.errors import Unreachable
@@ -21,9 +20,6 @@ CHUNK = 128 * 1024
 
 LINGER_SECONDS = 3.0
 """Seconds to wait for more output after the exit code, if a background process keeps the stream open."""
-
-SESSION_TIMEOUT = 10.0
-"""Seconds to wait for a free session."""
 
 STOPPING_SECONDS = GRACE_SECONDS + 2.0
 """Seconds to wait for a command to exit after it is signaled to stop."""
@@ -104,35 +100,25 @@ def _translate_errors() -> Iterator[None]:
             "sshd stopped responding",
             hint="the host may be out of memory, or its disk may hang: check its console",
         ) from error
-    except _SessionRefused as error:
-        raise Unreachable(
-            f"sshd refused another session: {error}",
-            hint="raise MaxSessions in the host's sshd_config (the default is 10)",
-        ) from error
     except TimeoutError:
         raise
     except (SSHException, EOFError, OSError) as error:
         raise Unreachable(f"the connection was lost: {str(error) or 'the host closed it'}") from error
 
 
-class _SessionRefused(Exception):
-    """sshd refuses to open another channel on a healthy connection."""
+class SessionRefused(Unreachable):
+    """sshd refuses to open another channel on a healthy connection. Nothing was sent or run."""
 
 
-@tenacity.retry(
-    retry=tenacity.retry_if_exception_type(_SessionRefused),
-    wait=tenacity.wait_random_exponential(multiplier=0.05, max=1.0),
-    stop=tenacity.stop_after_delay(SESSION_TIMEOUT),
-    reraise=True,
-)
 def _session(transport: Transport) -> OrderedChannel:
-    """Open a session channel. Retry if sshd allows fewer sessions than we use, or still counts a closed one."""
+    """Open a session channel. Raises SessionRefused."""
     try:
         channel = transport.open_session()
     except SSHException as error:
         # Not always a ChannelException: of two concurrent refusals, paramiko keeps the reason for only one.
         if transport.is_active() and not isinstance(error, NoResponse):
-            raise _SessionRefused(str(error)) from error
+            hint = "raise MaxSessions in the host's sshd_config (the default is 10)"
+            raise SessionRefused(f"sshd refused another session: {error}", hint=hint) from error
         raise
     assert isinstance(channel, OrderedChannel)  # noqa: S101 - for mypy
     return channel

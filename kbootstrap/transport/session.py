@@ -4,12 +4,14 @@ import shlex
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import tenacity
+from paramiko import Transport
 
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.masking.text import register_secrets
@@ -19,12 +21,18 @@ from kbootstrap.transport.dial import Dialer, Link
 from kbootstrap.transport.forward import ReverseTunnels, open_stream, tunnel
 from kbootstrap.transport.known_hosts import HostKeyRefused
 from kbootstrap.transport.log import logged_command
-from kbootstrap.transport.process import CHUNK, Outcome, execute, hold_open
+from kbootstrap.transport.process import CHUNK, Outcome, SessionRefused, execute, hold_open
 from kbootstrap.transport.shell import Invocation, Shell
 from kbootstrap.transport.sudo import diagnose_login, root_shell
 
 MAX_SESSIONS = 8
 """Maximum concurrent commands per connection. sshd's MaxSessions is 10, and a closed session still counts briefly."""
+
+SESSION_TIMEOUT = 10.0
+"""Seconds to wait for a free session."""
+
+SPARE_AFTER = 1.0
+"""Seconds without a free session after which another connection is opened: those that are held never become free."""
 
 TRANSFER_TIMEOUT = 900.0
 """Timeout in seconds for transferring a large file."""
@@ -35,9 +43,11 @@ RECONNECT_PAUSE = 0.5
 KILLED = -1
 """The exit code of a command killed by a signal."""
 
+_T = TypeVar("_T")
+
 
 class SshConnection:
-    """An SSH connection to one host. Thread-safe."""
+    """An SSH connection to one host, and spare ones if its sshd allows too few sessions. Thread-safe."""
 
     def __init__(
         self, host: Host, dialer: Dialer, sudo_password: str | None = None, direct: Sequence[str] = ()
@@ -51,6 +61,8 @@ class SshConnection:
         self._sessions = threading.BoundedSemaphore(MAX_SESSIONS)
         self._lock = threading.Lock()
         self._link: Link | None = None
+        self._spares: list[Link] = []
+        self._max_spares = MAX_SESSIONS
         self._reverse: ReverseTunnels | None = None
         self._shell = Shell()
 
@@ -79,8 +91,8 @@ class SshConnection:
             entry.status = "done"
 
     def close(self) -> None:
-        link, self._link = self._link, None
-        if link is not None:
+        links, self._link, self._spares = (self._link, *self._spares), None, []
+        for link in filter(None, links):
             self._dialer.close(link)
 
     def reconnect(self, *, timeout: float) -> None:
@@ -125,7 +137,8 @@ class SshConnection:
         link = self._require_link()
         with self._sessions, ExitStack() as stack:
             with self._with_host_name(), logged_command(self.name, command, stdout=True) as entry:
-                outcome = stack.enter_context(hold_open(link.transport, self._shell.held(command), timeout))
+                held = self._shell.held(command)
+                outcome = self._in_session(link, lambda free: stack.enter_context(hold_open(free, held, timeout)))
                 entry.status, entry.stdout, entry.stderr = "held", outcome.stdout, outcome.stderr
             self._require_started(outcome, command)
             if outcome.timed_out:
@@ -194,7 +207,7 @@ class SshConnection:
             link = self._require_link()
             outcome = self._execute(link, invocation, payload, timeout, on_line)
             entry.status, entry.stdout, entry.stderr = outcome.status, outcome.stdout, outcome.stderr
-        if outcome.exit_code is None and not link.transport.is_active():
+        if outcome.exit_code is None and not all(one.transport.is_active() for one in (link, *self._spares)):
             raise Unreachable(
                 "the connection was lost while a command ran",
                 host=self.name,
@@ -241,7 +254,41 @@ class SshConnection:
         on_line: Callable[[str], None] | None = None,
     ) -> Outcome:
         with self._sessions, self._with_host_name():
-            return execute(link.transport, invocation, payload, timeout, on_line)
+            return self._in_session(link, lambda free: execute(free, invocation, payload, timeout, on_line))
+
+    def _in_session(self, link: Link, start: Callable[[Transport], _T]) -> _T:
+        """Call `start` with the first connection on which sshd grants a session. Raises Unreachable."""
+        began = time.monotonic()
+
+        def attempt() -> _T:
+            spares = [*self._spares]
+            *earlier, last = (link, *spares)
+            for one in earlier:
+                with suppress(SessionRefused):
+                    return start(one.transport)
+            try:
+                return start(last.transport)
+            except SessionRefused:
+                if time.monotonic() - began > SPARE_AFTER:
+                    self._add_spare(len(spares))
+                raise
+
+        attempts = tenacity.Retrying(
+            retry=tenacity.retry_if_exception_type(SessionRefused),
+            wait=tenacity.wait_random_exponential(multiplier=0.05, max=0.5),
+            stop=tenacity.stop_after_delay(SESSION_TIMEOUT * max(1, self.scale)),
+            reraise=True,
+        )
+        return attempts(attempt)
+
+    def _add_spare(self, known: int) -> None:
+        """Open another connection, unless another thread has just done so, or the host has refused one."""
+        with self._lock:
+            if known == len(self._spares) < self._max_spares:
+                try:
+                    self._spares.append(self._dialer.open(self._host))
+                except Unreachable:  # a firewall may limit them; a session can still become free
+                    self._max_spares = known
 
     @contextmanager
     def _with_host_name(self) -> Iterator[None]:

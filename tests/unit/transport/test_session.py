@@ -216,6 +216,14 @@ def test_more_threads_than_max_sessions_share_a_connection(make_server: Callable
     connection.close()
 
 
+def test_commands_run_while_holds_take_all_sessions(make_server: Callable[..., Server]) -> None:
+    """As those of the lock and of the relay do."""
+    connection = connect(make_server(MaxSessions="2").host())
+    with connection.hold("echo; cat"), connection.hold("echo; cat"), connection.hold("echo third; cat") as answer:
+        assert (answer, connection.run("cat", stdin=b"input").text) == ("third", "input")
+    connection.close()
+
+
 def test_holds_a_command_until_the_context_ends(connection: Connection, tmp_path: Path) -> None:
     lock = tmp_path / "lock"
     hold = f"exec 9>{lock}; flock -n 9 && echo held && cat >/dev/null || echo busy"
