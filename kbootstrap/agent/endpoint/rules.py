@@ -23,7 +23,8 @@ and its apiserver is briefly ready."""
 SUCCESSES = 3
 MAX_SUCCESSES = 48
 """An apiserver returns after SUCCESSES in a row, doubled up to this limit each time it flaps. Every reload leaves old
-workers of nginx running while they have connections; this limits them to a dozen per apiserver."""
+workers of nginx running while they have connections; this limits them to a dozen per apiserver. The doubling does not
+apply once all ready apiservers have failed for FAILURES rounds."""
 FLAP_WINDOW = 60.0
 UNREADY_LIMIT = 5.0
 """How long an unready apiserver keeps its connections. A killed etcd member is back sooner. Kubelets keep a connection
@@ -81,13 +82,14 @@ def decide(state: State, seen: Round, now: float, interval: float, scale: float)
     ready = [seen.results[address].outcome for address, health in seen.health.items() if health.is_ready]
     has_healthy = Outcome.OK in ready
     evidence = _evidence([result.outcome for result in seen.results.values()], has_healthy)
+    is_needed = not has_healthy and state.bad_rounds + 1 >= FAILURES
     histories, changes, close, final_checks = {}, {}, {}, []
     for address, result in seen.results.items():
         history, health = state.histories[address], seen.health[address]
         if result.outcome is Outcome.UNKNOWN:
             history, health = History(), Health(True, f"not checked: {result.reason}")
         elif result.outcome is Outcome.OK:
-            history, health = _after_success(history, health, now)
+            history, health = _after_success(history, health, now, is_needed=is_needed)
         else:
             history, health = _after_failure(history, health, result, result.outcome in evidence, now)
         if health != seen.health[address]:
@@ -118,12 +120,12 @@ def _evidence(outcomes: list[Outcome], has_healthy: bool) -> list[Outcome]:
     return [*evidence, Outcome.UNREACHED, *([Outcome.SLOW] if has_healthy else [])]
 
 
-def _after_success(history: History, health: Health, now: float) -> tuple[History, Health]:
+def _after_success(history: History, health: Health, now: float, *, is_needed: bool) -> tuple[History, Health]:
     successes = history.successes + 1
     if health.is_ready:
         failures = history.failures if successes < RESET_AFTER else 0
         return History(failures, successes if failures else 0, history.needed, history.ready_at), READY
-    if successes >= history.needed:
+    if successes >= (SUCCESSES if is_needed else history.needed):
         return History(needed=history.needed, ready_at=now), READY
     return history._replace(successes=successes, unreached=0, is_closed=False), Health(False, RECOVERING)
 

@@ -18,8 +18,8 @@ class Config(NamedTuple):
     api: str = ""
     """The local proxy to the apiservers. Empty on a load balancer, whose applications work without an apiserver."""
     peers: Sequence[str] = ()
-    """A port of each other host, tried in turn."""
+    """A port of each other node, which logs no connection."""
     fallbacks: Sequence[str] = ()
-    """Further ports of those hosts, tried only after a failure."""
+    """Further ports, also of etcd hosts. They are tried only if none of `peers` responds."""
     scale: float = 1
     """The factor for timeouts."""

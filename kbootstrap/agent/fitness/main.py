@@ -6,7 +6,7 @@ from time import monotonic
 
 from kbootstrap.agent.client import Client
 from kbootstrap.agent.fitness.config import Config
-from kbootstrap.agent.fitness.rules import Rule, Verdict, decide, next_attempt, passes, rules_of
+from kbootstrap.agent.fitness.rules import Rule, Verdict, decide, is_blind, next_attempt, passes, rules_of
 from kbootstrap.agent.loop import Check, Loop
 from kbootstrap.agent.system import Failure, log, remove, write
 from kbootstrap.agent.tls import Tls
@@ -15,37 +15,43 @@ from kbootstrap.agent.tls import Tls
 class Tracker:
     """Makes the attempts of one rule, one at a time."""
 
-    def __init__(self, rule: Rule, config: Config, loop: Loop) -> None:
-        self._rule, self._loop, tls = rule, loop, Tls(config.ca)
+    def __init__(self, rule: Rule, tls: Tls, loop: Loop) -> None:
+        self._rule, self._loop = rule, loop
         self._clients = {url: Client(url, tls) for url in rule.urls}
-        self._checks: list[Check] = []
-        self._turn = 0
+        self._checks: dict[str, Check] = {}
         self.verdict = Verdict()
         self.failure = ""
         """Why the last attempt did not succeed."""
+        self.is_blind = False
         self.due = 0.0
+
+    @property
+    def state(self) -> str:
+        """The verdict, for the log."""
+        return "fails" if not self.verdict.is_fit else "cannot be checked" if self.is_blind else "passes"
 
     def advance(self) -> bool:
         """Begin an attempt if one is due. Return whether one has ended."""
         if not self._checks:
             if monotonic() < self.due:
                 return False
-            urls, timeout = next_attempt(self._rule, self.verdict, self._turn)
-            self._checks = [self._loop.start(self._clients[url], timeout) for url in urls]
-            self._turn, self.due = self._turn + 1, float("inf")
-        outcomes = [check.result.outcome if check.result else None for check in self._checks]
+            urls, timeout = next_attempt(self._rule, self.verdict)
+            self._checks, self.due = {url: self._loop.start(self._clients[url], timeout) for url in urls}, float("inf")
+        checks = self._checks.values()
+        outcomes = {url: check.result.outcome if check.result else None for url, check in self._checks.items()}
         has_passed = passes(self._rule, outcomes)
-        if None in outcomes and not has_passed:
+        if None in outcomes.values() and not has_passed:
             return False
-        self.failure = "" if has_passed else max(check.result.reason for check in self._checks if check.result)
-        for check in self._checks:
+        self.failure = "" if has_passed else max(check.result.reason for check in checks if check.result)
+        self.is_blind = is_blind(self._rule, outcomes)
+        for check in checks:
             check.expire()
         for client in () if has_passed else self._clients.values():
             client.close()  # the proxy may choose a better apiserver
         self.verdict, pause = decide(self._rule, self.verdict, outcomes)
         now = monotonic()
         # On multiples of the interval, so that the rules share their wake-ups.
-        self._checks, self.due = [], now + pause - (now % pause if has_passed else 0)
+        self._checks, self.due = {}, now + pause - (now % pause if has_passed else 0)
         return True
 
 
@@ -61,30 +67,31 @@ def main(config: Config, arguments: list[str]) -> None:
 
 def _watch(config: Config) -> None:
     loop = Loop(is_daemon=True)
-    trackers = {name: Tracker(rule, config, loop) for name, rule in rules_of(config).items()}
-    published: dict[str, bool] = {}
+    # Without the CA, which this user may not be allowed to read. An untrusted certificate would be no failure anyway.
+    trackers = {name: Tracker(rule, Tls(), loop) for name, rule in rules_of(config).items()}
+    published: dict[str, str] = {}
     while True:
         for name, tracker in trackers.items():
-            if tracker.advance() and published.get(name) != tracker.verdict.is_fit:
+            if tracker.advance() and published.get(name) != tracker.state:
                 if tracker.verdict.is_fit:
                     remove(f"{config.directory}/{name}")
                 else:
                     write(f"{config.directory}/{name}", "1\n")
-                if name in published:
-                    log(f"{name} passes" if tracker.verdict.is_fit else f"{name} fails: {tracker.failure}")
-                published[name] = tracker.verdict.is_fit
+                if name in published or tracker.is_blind:
+                    log(f"{name} {tracker.state}{f': {tracker.failure}' if tracker.failure else ''}")
+                published[name] = tracker.state
         loop.step(min((tracker.due for tracker in trackers.values()), default=float("inf")))
 
 
 def _require(config: Config, rule: Rule, seconds: int = 1) -> None:
-    """Raise Failure unless a check passes now and in each of `seconds`. It may fail once, but an unknown is no pass."""
+    """Raise Failure unless a check passes now and for `seconds`. It may fail briefly, but an unknown is no pass."""
     loop = Loop()
-    tracker, end, has_failed = Tracker(rule, config, loop), monotonic() + seconds - 1, False
+    tracker, end, failures = Tracker(rule, Tls(config.ca), loop), monotonic() + seconds - 1, 0
     while True:
         if tracker.advance():
-            if tracker.failure and has_failed:
+            failures = failures + 1 if tracker.failure else 0
+            if failures == rule.fall:
                 raise Failure(tracker.failure)
             if not tracker.failure and monotonic() >= end:
                 return
-            has_failed = bool(tracker.failure)
         loop.step(tracker.due)

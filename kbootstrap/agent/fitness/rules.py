@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple, Optional
 
 from kbootstrap.agent.fitness.config import ALIVE, OTHERS, USEFUL, Config
 from kbootstrap.agent.results import Outcome
 
-FAILURES = 2
-"""Consecutive failed attempts that make a host unfit, so that a reload or an etcd election does not."""
+Outcomes = Mapping[str, Optional[Outcome]]
+"""The outcomes of an attempt by URL; None is a pending check."""
+
+_WITNESS_SHARE, _PLAIN_SHARE = 2 / 7, 1 / 7
+"""The parts of a search's timeout for its first two attempts."""
 
 
 class Rule(NamedTuple):
@@ -20,9 +23,10 @@ class Rule(NamedTuple):
     interval: float
     retry: float
     rise: int
-    in_turn: Sequence[str] = ()
-    """If set, any response from any server is enough, and only one of these is tried while that succeeds."""
-    turn_timeout: float = 0
+    fall: int = 2
+    """Consecutive failed attempts that make a host unfit, so that a reload or an etcd election does not."""
+    plain: Sequence[str] = ()
+    """If set, the check is a search, for which any response is enough. These of its servers log no connection."""
 
 
 class Verdict(NamedTuple):
@@ -30,6 +34,8 @@ class Verdict(NamedTuple):
 
     is_fit: bool = True
     streak: int = 0
+    witness: str = ""
+    """The server that has last responded to a search."""
 
 
 def rules_of(config: Config) -> dict[str, Rule]:
@@ -42,33 +48,47 @@ def rules_of(config: Config) -> dict[str, Rule]:
     if config.peers:
         urls = [f"tcp://{peer}" for peer in (*config.peers, *config.fallbacks)]
         rules[OTHERS if config.api else USEFUL] = Rule(
-            urls, 0.7 * scale, 0.5, retry=0, rise=3, in_turn=urls[: len(config.peers)], turn_timeout=0.3 * scale
+            urls, 0.7 * scale, interval=0.5, retry=0, rise=3, fall=3, plain=urls[: len(config.peers)]
         )
     return rules
 
 
-def next_attempt(rule: Rule, verdict: Verdict, turn: int) -> tuple[Sequence[str], float]:
-    """Return the URLs to check next, and their timeout."""
-    if rule.in_turn and verdict == Verdict():
-        return [rule.in_turn[turn % len(rule.in_turn)]], rule.turn_timeout
-    return rule.urls, rule.timeout
+def next_attempt(rule: Rule, verdict: Verdict) -> tuple[Sequence[str], float]:
+    """Return the URLs to check next, and their timeout.
 
-
-def passes(rule: Rule, outcomes: Collection[Outcome | None]) -> bool:
-    """Whether an attempt has succeeded; None is a pending check. A refusal shows a working path to a booting host."""
-    if rule.in_turn:
-        return Outcome.OK in outcomes or Outcome.REFUSED in outcomes
-    return all(outcome is Outcome.OK for outcome in outcomes)
-
-
-def decide(rule: Rule, verdict: Verdict, outcomes: Collection[Outcome | None]) -> tuple[Verdict, float]:
-    """Return the verdict after an attempt, and the pause before the next.
-
-    The agent's own errors and untrusted certificates never make a host unfit: all hosts are likely to share them.
+    A search stays with the server that responds. After a failure it tries the plain ports, and only then all.
     """
-    is_good = passes(rule, outcomes) or Outcome.UNKNOWN in outcomes or Outcome.UNTRUSTED in outcomes
-    if not is_good and Outcome.LATE in outcomes:
+    witness = verdict.witness
+    if not rule.plain or (verdict.streak > 1 if verdict.is_fit else not verdict.streak):
+        return rule.urls, rule.timeout
+    if verdict.is_fit and verdict.streak:
+        return rule.plain, _PLAIN_SHARE * rule.timeout
+    urls = [witness] if witness in rule.plain else [*rule.plain, *filter(None, [witness])]
+    return urls, _WITNESS_SHARE * rule.timeout
+
+
+def passes(rule: Rule, outcomes: Outcomes) -> bool:
+    """Whether an attempt has succeeded."""
+    return bool(_responding(outcomes)) if rule.plain else all(outcome is Outcome.OK for outcome in outcomes.values())
+
+
+def is_blind(rule: Rule, outcomes: Outcomes) -> bool:
+    """Whether an attempt says nothing about the host. All hosts are likely to share such an error."""
+    return not passes(rule, outcomes) and not {Outcome.UNKNOWN, Outcome.UNTRUSTED}.isdisjoint(outcomes.values())
+
+
+def decide(rule: Rule, verdict: Verdict, outcomes: Outcomes) -> tuple[Verdict, float]:
+    """Return the verdict after an attempt, and the pause before the next. A blind one counts as a success."""
+    is_good = passes(rule, outcomes) or is_blind(rule, outcomes)
+    is_early = rule.plain and verdict.is_fit and verdict.streak + 1 < rule.fall  # it only widens the search
+    if not is_good and Outcome.LATE in outcomes.values() and not is_early:
         return verdict, rule.interval
-    if is_good == verdict.is_fit or verdict.streak + 1 >= (rule.rise if is_good else FAILURES):
-        return Verdict(is_good), rule.interval
-    return Verdict(verdict.is_fit, verdict.streak + 1), rule.interval if is_good else rule.retry
+    witness = next(iter(_responding(outcomes)), verdict.witness) if rule.plain else ""
+    if is_good == verdict.is_fit or verdict.streak + 1 >= (rule.rise if is_good else rule.fall):
+        return Verdict(is_good, 0, witness), rule.interval
+    return Verdict(verdict.is_fit, verdict.streak + 1, witness), rule.interval if is_good else rule.retry
+
+
+def _responding(outcomes: Outcomes) -> list[str]:
+    """Return the servers whose host has responded. A refusal shows a working path to a host that boots."""
+    return [url for url, outcome in outcomes.items() if outcome in (Outcome.OK, Outcome.REFUSED)]

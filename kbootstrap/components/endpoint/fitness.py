@@ -36,7 +36,7 @@ PROXY_CHECKS = frozenset({ALIVE, PROXY_RUNNING, EDGE_RUNNING})
 
 PROBED_WORKERS = 5
 """Workers to probe in addition to all control-plane hosts: enough to tell that this host is the isolated one."""
-MIN_PROBED_NODES = 2
+MIN_PROBED_HOSTS = 2
 
 
 def watch(ctx: HostContext) -> list[Step]:
@@ -72,17 +72,19 @@ def track_files(cluster: Cluster, host: Host) -> dict[str, PurePosixPath]:
 
 def config_of(cluster: Cluster, host: Host) -> Config:
     """Return what the agent checks on a host that may hold a VIP."""
-    nodes = _probed_nodes(cluster, host)
+    probed = _probed_hosts(cluster, host)
+    nodes = [node for node in probed if node.is_node]
     # The health port of kube-proxy, or of Cilium in its place, is plain HTTP: a connection is cheap and not logged.
     port = ports.KUBE_PROXY_HEALTH if cluster.settings.has_kube_proxy else ports.CILIUM_PEERS
     apiservers = (f"{node.address}:{cluster.apiserver_port}" for node in nodes if node.is_control_plane)
+    members = (f"{member.address}:{ports.ETCD_CLIENT}" for member in probed if not member.is_node)
     return Config(
         directory=str(DIRECTORY),
         ca=str(paths.CA_CERTIFICATE),
         proxies=[f"127.0.0.1:{liveness}" for liveness in _proxies(cluster, host).values()],
         api="" if host.is_load_balancer else f"127.0.0.1:{cluster.settings.endpoint.port}",
         peers=[f"{node.address}:{port}" for node in nodes],
-        fallbacks=[*apiservers, *(f"{node.address}:{ports.KUBELET}" for node in nodes)],
+        fallbacks=[*apiservers, *(f"{node.address}:{ports.KUBELET}" for node in nodes), *members],
         scale=cluster.settings.timeouts.of_daemons,
     )
 
@@ -93,15 +95,17 @@ def _proxies(cluster: Cluster, host: Host) -> dict[str, int]:
     return api | ({EDGE_RUNNING: ports.EDGE_HEALTH} if has_application_proxy(cluster, host) else {})
 
 
-def _probed_nodes(cluster: Cluster, host: Host) -> Sequence[Host]:
-    """The nodes whose silence shows that a host is isolated. Each candidate for a VIP begins with another one.
+def _probed_hosts(cluster: Cluster, host: Host) -> Sequence[Host]:
+    """The hosts whose silence shows that a host is isolated. Each candidate for a VIP begins with another one.
 
-    A control-plane host probes none if there is only one other node, whose silence proves nothing, or if no other host
-    could hold the VIP.
+    A control-plane host probes all etcd members too, so it is never isolated while its apiserver is ready. It probes
+    nothing if it has the only member, if there is only one other host, or if no other could hold the VIP.
     """
     control_planes = [node for node in cluster.control_planes if node != host]
-    nodes = control_planes + [node for node in cluster.nodes if not node.is_control_plane][:PROBED_WORKERS]
-    if not host.is_load_balancer and (len(nodes) < MIN_PROBED_NODES or not control_planes):
-        return []
+    hosts = control_planes + [node for node in cluster.nodes if not node.is_control_plane][:PROBED_WORKERS]
+    if not host.is_load_balancer:
+        hosts += [member for member in cluster.etcd_members if member != host and member not in hosts]
+        if len(hosts) < MIN_PROBED_HOSTS or not control_planes or [*cluster.etcd_members] == [host]:
+            return []
     rank = cluster.vip_hosts.index(host)
-    return nodes[rank:] + nodes[:rank]
+    return hosts[rank:] + hosts[:rank]

@@ -116,6 +116,12 @@ def test_a_flapping_apiserver_must_stay_healthy_for_longer():
     assert needed == [3, 6, 12, 24, 48, 48, 3]
 
 
+def test_damping_does_not_prefer_one_that_hangs_to_those_that_respond():
+    watcher = Watcher("".join(".EE " + "... " * needed for needed in (3, 6, 12, 24)) + ".EE ... ... ...")
+    assert watcher.play("S.. ...").chosen == "a", "one slow check is tolerated"
+    assert watcher.play("S.. " * 4).chosen == "bc"
+
+
 @pytest.mark.parametrize(
     ("rounds", "seconds"), [("...", 10), (".S.", 0.3), ("EEE", 0.3), (".E. ...", 1), ("SSS " * 11, 12), ("..L", 12)]
 )

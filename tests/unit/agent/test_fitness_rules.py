@@ -10,12 +10,14 @@ from tests.support.agent_servers import RESULTS
 
 CONFIG = Config("", "", ["p:1", "p:2"], "p:3", ["a:1", "b:1"], ["a:2"])
 RULES = rules_of(CONFIG)
+URLS = RULES[OTHERS].urls
 
 
 def after(name, attempts):
     verdict = Verdict()
     for word in attempts.split():
-        verdict, _ = decide(RULES[name], verdict, [RESULTS[letter].outcome for letter in word])
+        outcomes = {url: RESULTS[letter].outcome for url, letter in zip(URLS, word, strict=False)}
+        verdict, _ = decide(RULES[name], verdict, outcomes)
     return verdict
 
 
@@ -31,22 +33,31 @@ def after(name, attempts):
         (USEFUL, "E E .", True),
         (USEFUL, "E E L", False),
         (USEFUL, "E E ?", True),
-        (OTHERS, "U UU. U UU.", True),
+        (OTHERS, "U UU UU. U UU UU.", True),
         (OTHERS, "R RRR RRR", True),
-        (OTHERS, "U UUL UUL", True),
-        (OTHERS, "U UUU", False),
+        (OTHERS, "U UU UUL UUL", True),
+        (OTHERS, "U UU UUU", False),
+        (OTHERS, "L LL UUU", False),
     ],
 )
 def test_the_verdict(name, attempts, is_fit):
     assert after(name, attempts).is_fit == is_fit
 
 
-def test_one_peer_is_tried_in_turn_and_all_only_after_a_failure():
-    assert [next_attempt(RULES[OTHERS], Verdict(), turn) for turn in (1, 2)] == [
-        (["tcp://b:1"], 0.3),
-        (["tcp://a:1"], 0.3),
-    ]
-    assert next_attempt(RULES[OTHERS], after(OTHERS, "U"), 0) == (["tcp://a:1", "tcp://b:1", "tcp://a:2"], 0.7)
+@pytest.mark.parametrize(
+    ("attempts", "ports", "seconds"),
+    [
+        (".", "a:1", 0.2),
+        (". U", "a:1 b:1", 0.1),
+        (". U U.", "b:1", 0.2),
+        (". U UU", "a:1 b:1 a:2", 0.7),
+        (". U UU UU.", "a:1 b:1 a:2", 0.2),
+        (". U UU UU. U..", "b:1", 0.2),
+    ],
+)
+def test_a_search_stays_with_the_peer_that_responds_and_tries_plain_ports_first(attempts, ports, seconds):
+    urls = [f"tcp://{port}" for port in ports.split()]
+    assert next_attempt(RULES[OTHERS], after(OTHERS, attempts)) == (urls, pytest.approx(seconds))
 
 
 def test_slow_hosts_have_longer_timeouts():
@@ -64,4 +75,4 @@ def test_the_agents_own_trouble_never_makes_a_host_unfit(name, attempts):
 
 @given(st.sampled_from(list(RULES)), st.text(".ERSUL "))
 def test_every_host_recovers(name, attempts):
-    assert after(name, f"{attempts} . . .") == Verdict()
+    assert after(name, f"{attempts} . . .")[:2] == (True, 0)
