@@ -120,8 +120,11 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 load_balancer.preferred load_balancer.instances load_balancer.instances.vip
                 load_balancer.instances.preferred load_balancer.instances.router_id
             """,
+            "connections to the API's VIP end, and new ones may fail until all control-plane hosts have changed": """
+                load_balancer.lvs load_balancer.lvs.method
+            """,
             "proxies reload; connections stay open": """
-                load_balancer.lvs load_balancer.lvs.method load_balancer.lvs.scheduler
+                load_balancer.lvs.scheduler
                 load_balancer.lvs.persistence_seconds load_balancer.lvs.connection_sync ingress_controllers
                 ingress_controllers.node_port ingress_controllers.protocol ingress_controllers.tls_node_port
                 applications applications.protocol

@@ -161,7 +161,7 @@ class Defrag(Section):
     """Scheduled defragmentation of etcd. A member is defragmented only if it reaches both minimums."""
 
     schedule: Annotated[str, AfterValidator(to_calendar_event)] | None = Field(
-        None, description="'Sun 03:30' as in systemd, or '30 3 * * 0' as in cron; default: on demand only"
+        None, description="'Sun 04:30' as in systemd, or '30 4 * * 0' as in cron; default: on demand only"
     )
     min_unused_percent: Annotated[int, Field(ge=0, le=99)] = Field(
         40, description="share of the database that must be unused"

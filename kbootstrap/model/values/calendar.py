@@ -64,7 +64,7 @@ def _from_cron(text: str, fields: Sequence[str]) -> str:
         time = f"{_to_systemd(hour, 0, 23)}:{_to_systemd(minute, 0, 59)}:00"
     except ValueError:
         raise InvalidValue(
-            f"{text!r} is not a cron expression", "minute hour day month weekday, such as '0 2 * * *'"
+            f"{text!r} is not a cron expression", "minute hour day month weekday, such as '0 5 * * *'"
         ) from None
     names = ",".join(_DAYS[number].capitalize() for number in days)
     return f"{date} {time}" if len(days) == len(_DAYS) else f"{names} {date} {time}"

@@ -31,6 +31,7 @@ from kbootstrap.planning.mixed_versions import keep_versions
 from kbootstrap.planning.planner import PlanContext, amend_plan, build_plan, check_components
 from kbootstrap.planning.supply import fetch_for_bare_hosts
 from kbootstrap.planning.transitions.former_settings import report_former_settings
+from kbootstrap.planning.transitions.forwarding import forwarding_facts, warn_of_new_forwarding
 from kbootstrap.planning.transitions.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.planning.transitions.ingresses import ingress_facts, warn_of_ingresses
 from kbootstrap.planning.transitions.pod_network import require_updated_controllers
@@ -66,7 +67,10 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     cluster, connections, emit = run.cluster, run.connections, run.emit
     wanted = {host.name for host in apply_limit(cluster, request.limit)}
     facts = gather_and_preflight(
-        run, wanted, lambda host: (*data_path_facts(cluster, host), *ingress_facts(cluster, host)), request.assume
+        run,
+        wanted,
+        lambda host: (*data_path_facts(cluster, host), *ingress_facts(cluster, host), *forwarding_facts(cluster, host)),
+        request.assume,
     )
     require_in_service(facts, wanted - {*request.including})
     cluster = keep_versions(cluster, connections, facts, emit, fresh=request.including, repairs=request.repairs)
@@ -89,6 +93,7 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     require_preconditions(Prospect(run, plan_ctx.plan, facts=facts))
     warn_of_node_ports(cluster, connections, facts, emit)
     warn_of_ingresses(cluster, facts, emit)
+    warn_of_new_forwarding(cluster, facts, emit)
     warn_of_failed_lists(plan_ctx.seen, emit)
     require_updated_controllers(cluster, facts, plan_ctx.plan)
     return replace(plan_ctx, plan=amend_plan(scope, plan_ctx.plan))
