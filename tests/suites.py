@@ -70,8 +70,9 @@ SUITES = {
     ),
     "journey-backups": Suite(
         "Applications, volumes and the whole cluster come back from the backups of bad days",
-        40,
-        "objects|backup_dedicated volumes|continuous|bad_day|drills_total_loss|control_machine backup_history",
+        45,
+        "unattended objects|backup_dedicated volumes|continuous|bad_day|drills_total_loss|control_machine"
+        " backup_history",
         is_journey=True,
     ),
     "journey-drills": Suite(
@@ -163,7 +164,7 @@ NEEDS = {
     "upgrade maintenance upgrade_away timing": Needs(versions=(NEWER,), artifacts=JOURNEY),
     "upgrade_single rotation_single load_balancers upgrade_tier": Needs(versions=(NEWER,)),
     "upgrade_path etcd_versions": Needs(versions=PATH),
-    "backup backup_members": Needs(artifacts=BACKUPS),
+    "backup backup_members unattended": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
     "continuous bad_day drills_total_loss": Needs(artifacts=(*BACKUPS, *VOLUMES)),
     "objects control_machine volumes": Needs(artifacts=(*JOURNEY, *BACKUPS), packages=("postgresql",)),

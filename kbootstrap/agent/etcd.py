@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from kbootstrap.agent.batch import explained
@@ -13,6 +14,8 @@ from kbootstrap.agent.system import Failure
 
 _START_SECONDS = 30
 """Added to a request's timeout, for etcdctl to start on a busy host."""
+_QUORUM_ATTEMPTS = 3
+"""Enough to outlast an election."""
 
 
 class Member(NamedTuple):
@@ -40,6 +43,14 @@ class Member(NamedTuple):
         """Return the member's status. Raises Failure."""
         with explained(f"the etcd member of {self.host} does not respond"):
             return dict(self.query("endpoint", "status")[0]["Status"])
+
+    def has_quorum(self) -> bool:
+        """Whether a linearizable read succeeds, after which the member has all of the cluster's writes up to now."""
+        for _ in range(_QUORUM_ATTEMPTS):
+            with suppress(Failure):
+                self.get("health", "--keys-only")
+                return True
+        return False
 
     def get(self, *arguments: str) -> Json:
         """Return the response to `etcdctl get`. Raises Failure."""

@@ -16,7 +16,8 @@ from zipfile import ZipFile, ZipInfo
 from kbootstrap import agent
 from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Service
 from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PYTHON, REINSTALL, ZIPAPP
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.reference import ports
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, SharedFile
 from kbootstrap.steps.step import Step, fingerprint, quote
@@ -24,7 +25,7 @@ from kbootstrap.steps.step import Step, fingerprint, quote
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
 
-
+_MAX_CLOCKS = 4
 _MAIN = "__main__.py"
 _IMPORT = re.compile(r"^ *from kbootstrap\.agent\.([\w.]+) import ", re.MULTILINE)
 
@@ -44,6 +45,17 @@ _REQUIRE_PYTHON = Command(
 def zipapp() -> Step:
     """Write the agent. The packages' phase does that first, since the phases of the jobs run side by side."""
     return SharedFile(ZIPAPP, archive())
+
+
+def clock_servers(cluster: Cluster, host: Host) -> list[str]:
+    """Return the servers of other hosts with whose clocks a host compares its own.
+
+    A kubelet also responds without the API, but only control-plane hosts may connect to it.
+    """
+    port = ports.KUBELET if host.is_control_plane else cluster.apiserver_port
+    hosts = cluster.nodes if host.is_control_plane else cluster.control_planes
+    peers = sorted((peer for peer in hosts if peer != host), key=lambda peer: not peer.is_control_plane)
+    return [f"{peer.address}:{port}" for peer in peers[:_MAX_CLOCKS]]
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,13 +9,14 @@ from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.etcd.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
 from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
-from kbootstrap.facts.installed.backups import HostBackups
+from kbootstrap.facts.installed.backups import HostBackups, UnmountedTargets
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection, Result
 
 BACKUPS = HostBackups(DIRECTORY, TARGET_CACHE, LAST_RESULT, TIMER)
 CHANGES = HostChanges(SCRIPT)
+UNMOUNTED = UnmountedTargets(SCRIPT)
 
 RUN_SECONDS = 3 * 3600.0
 """Timeout for one backup, or for verifying all copies; the same as in the systemd unit."""
@@ -34,15 +35,21 @@ def take_backup(connection: Connection, emit: Sink) -> str:
     Raises CommandFailed, or Locked if another backup does not finish in time.
     """
     with ExitStack() as current_phase:
+        errors: list[str] = []
+
+        def finish(part: str, started: float) -> None:
+            error = errors.pop() if errors else None
+            emit(PhaseFinished(part, connection.name, time.monotonic() - started, 0, error))
 
         def on_line(line: str) -> None:
-            """Report a new progress phase when the host's backup script prints `begin PART`."""
+            """Report a new progress phase when the host's backup script prints `begin PART`; `failed WHY` fails it."""
             word, _, part = line.partition(" ")
             if word == "begin":
                 current_phase.close()
-                started, host = time.monotonic(), connection.name
-                emit(PhaseStarted(part, host))
-                current_phase.callback(lambda: emit(PhaseFinished(part, host, time.monotonic() - started)))
+                emit(PhaseStarted(part, connection.name))
+                current_phase.callback(finish, part, time.monotonic())
+            elif word == "failed":
+                errors.append(part)
 
         result = _run_script(connection, ("run",), RUN_SECONDS, on_line, throttled=True)
         return _require_success(result, "the backup failed").text.splitlines()[-1]

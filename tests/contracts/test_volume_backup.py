@@ -3,6 +3,7 @@
 import fcntl
 import json
 import os
+import shutil
 import threading
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -125,10 +126,10 @@ def test_only_this_clusters_old_and_unneeded_repositories_expire(world: World) -
         Path(f"{directory}.json").write_text(json.dumps(index))
     (world.repositories / "pvc-truncated.json").write_text("{")
     (world.repositories.parent / f"demo-{datetime.now(UTC) - timedelta(40):%Y%m%dT%H%M%SZ}-cp1.tar.age").touch()
-    world.install()
-    for dry_run in (True, False):
-        dropped = prune_volumes(world.operation(), dry_run=dry_run)
-        assert dropped == [("disk", f"volumes/pvc-{name}00000000000") for name, *_ in expired]
+    for host, (name, *_) in zip(("cp1", "w1"), expired, strict=True):
+        world.install(host)
+        for dry_run in (True, False):
+            assert prune_volumes(world.operation(), dry_run=dry_run) == [("disk", f"volumes/pvc-{name}00000000000")]
     assert len(list(world.repositories.iterdir())) == 2 * len(kept) + 1
 
 
@@ -190,3 +191,26 @@ def test_a_volume_without_a_backup_is_announced_and_created_empty(world: World) 
     )
     world.restore([restore])
     assert directory.stat().st_mode & 0o777 == 0o777
+
+
+def test_a_node_reads_only_its_own_volumes_and_one_host_the_orphans(world: World) -> None:
+    world.add_volume("own")
+    world.add_volume("foreign", "w2")
+    world.repositories.mkdir(parents=True)
+    for volume in ("pvc-own", "pvc-foreign", "pvc-gone"):
+        (world.repositories / f"{volume}.000000000000.json").write_text("{}")
+    read = {}
+    for host in ("w1", "cp1", "cp2"):
+        shutil.rmtree(world.root / "state", ignore_errors=True)
+        world.back_up(host)
+        read[host] = {file.name.partition(".")[0] for file in world.root.glob("state/indexes/disk/*.json")}
+    assert read == {"w1": {"pvc-own"}, "cp1": {"pvc-gone"}, "cp2": set()}
+
+
+@pytest.mark.parametrize(("holder_backs_up", "code"), [(False, 1), (True, 75)])
+def test_a_scheduled_run_that_gets_no_lock_fails_unless_the_holder_backs_up(world, holder_backs_up, code) -> None:
+    world.back_up(lock_seconds=0)
+    if holder_backs_up:
+        (world.root / "state/running").touch()
+    result = world.run(f"flock {world.root}/state/lock {world.root}/script run --scheduled")
+    assert (result.exit_code, bool(world.last_run().error)) == (code, not holder_backs_up)

@@ -169,6 +169,7 @@ def test_nodes_only_add_to_an_append_only_bucket_and_this_machine_prunes_it(worl
         assert "/snapshots/" in versions
         assert not [word for word in ("<DeleteMarker>", "<IsLatest>false", "/locks/") if word in versions]
 
+        world.install("cp1")
         assert prune_volumes(world.operation(), dry_run=False) == [("off-site", "volumes/expired.000000000000")]
         statuses = [
             server.request("GET", f"{place}/{name}.000000000000/config")[0] for name in ("expired", "protected")

@@ -20,7 +20,7 @@ ETCDCTL = """#!/bin/bash
 # Members are directories; their hashes and faults are files in them.
 member=$WORLD/${ETCDCTL_ENDPOINTS:-cp1}
 if [[ -e $member/down ]]; then echo '{"level":"warn"}' >&2; echo 'Error: context deadline exceeded' >&2; exit 1; fi
-revision=42
+revision=$(cat "$WORLD/revision")
 [[ ! -e $WORLD/compacted ]] || revision=99
 case "$*" in
   *"endpoint status"*)
@@ -34,12 +34,16 @@ case "$*" in
     [[ ! -e $WORLD/full ]] || { echo 'Error: no space left on device' >&2; exit 1; }
     [[ ! -e $WORLD/slow ]] || sleep 30
     { echo "a database"; cat "$WORLD"/{history,secrets} 2>/dev/null || :; } >"${!#}" ;;
+  *" get health "*)
+    [[ ! -e $WORLD/no-quorum ]] || { echo 'Error: context deadline exceeded' >&2; exit 1; }
+    [[ ! -e $WORLD/counts ]] || echo $((revision + 1)) >"$WORLD/revision"
+    touch "$WORLD/counts"; echo '{}' ;;
   *" get "*) cat "$WORLD/secrets" ;;
 esac
 """
 ETCDUTL = """#!/bin/bash
 [[ ! -e $WORLD/corrupt ]] || { echo 'Error: snapshot file integrity check failed' >&2; exit 1; }
-echo '{"hash":2772609298,"revision":42,"totalKey":7,"totalSize":4096}'
+echo '{"hash":2772609298,"revision":'$(cat "$WORLD/revision")',"totalKey":7,"totalSize":4096}'
 """
 AGE = """#!/bin/bash
 while (($# > 1)); do [[ $1 != --output ]] || out=$2; shift; done
@@ -80,6 +84,9 @@ case $command in
     for file in "$1"/${__include#/}; do cp "$file" "$2"; done ;;
   lsf)
     [[ -d $1 ]] || exit 3
+    if [[ -n $__files_from ]]; then
+      while read -r file; do [[ ! -e $1/$file ]] || echo "$file $(stat -c %s "$1/$file")"; done; exit
+    fi
     for file in "$1"/${__include#/}; do echo "$(stat -c %s "$file") ${file##*/}"; done ;;
   delete) while read -r file; do rm -f "$1/$file"; done ;;
 esac
@@ -205,6 +212,7 @@ def make_world(tmp_path: Path) -> World:
         (tmp_path / member / "leader").write_text("10276657743932975437")
     for name in ("inventory.yml", "recipients", "rclone.conf"):
         (tmp_path / name).write_text(f"{name}\n")
+    (tmp_path / "revision").write_text("42")  # each further backup has the next
     (tmp_path / "metrics").mkdir()
     files = {"metrics": "metrics", "directory": "backups", "etcdctl": "bin/etcdctl", "etcdutl": "bin/etcdutl"}
     files |= {"recipients": "recipients", "inventory": "inventory.yml", "identity": "identity.json"}

@@ -14,12 +14,13 @@ from kbootstrap.agent.batch import explained
 from kbootstrap.agent.files import Json, chunks, digest, json_line, parse_object, publish, timestamp
 from kbootstrap.agent.programs import call, stream
 from kbootstrap.agent.storage.names import cluster_uid
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import Failure
 
 _MEMBERS = ("etcd.db", "keys.tar", "inventory.yml")
 
 
-def capture(source: Source, work: Path, *, awaits_keys: bool) -> tuple[Json, str]:
+def capture(source: Source, work: Path, *, awaits_keys: bool, is_stale: bool) -> tuple[Json, str]:
     """Write a snapshot and the keys of the same moment to `work`. Return most of the manifest, and its stamp."""
     config, database = source.config, work / "etcd.db"
     for _ in range(3):
@@ -30,7 +31,7 @@ def capture(source: Source, work: Path, *, awaits_keys: bool) -> tuple[Json, str
         shutil.copyfile(config.inventory, work / "inventory.yml")
         shutil.copyfile(config.recipients, work / "recipients")
         status = _snapshot(config, database)
-        backup, made = _new_id(config)
+        backup, made = _new_id(source)
         with explained("the keys could not be collected"):
             source.collect_keys(work / "keys.tar")
         manifest = {
@@ -46,7 +47,7 @@ def capture(source: Source, work: Path, *, awaits_keys: bool) -> tuple[Json, str
             "db_bytes": database.stat().st_size,
             "kubernetes": source.kubernetes(),
             "basis": basis,
-            "problem": source.key_problem(database),
+            "problem": source.key_problem(database) or (NO_QUORUM if is_stale else ""),
             "recipients": re.findall(r"age1\w+", (work / "recipients").read_text()),
         }
         if source.tags()[1] == basis:
@@ -95,9 +96,10 @@ def _snapshot(config: Config, file: Path) -> Json:
     return status
 
 
-def _new_id(config: Config) -> tuple[str, str]:
+def _new_id(source: Source) -> tuple[str, str]:
+    config = source.config
     while True:
-        made = timestamp()
+        made = timestamp(source.clock.now())
         backup = f"{config.cluster}-{re.sub('[-:]', '', made)}-{config.id_host}"
         if not config.path(f"{backup}.json").exists():
             return backup, made

@@ -13,6 +13,8 @@ from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.batch import lock, own_command
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
 from kbootstrap.agent.programs import call
+from kbootstrap.agent.storage.recency import NO_QUORUM
+from kbootstrap.agent.storage.retention import period_of
 
 _CHAIN_SECONDS = 25 * 3600
 """The most changes to replay: a day, and an hour for a daily schedule to come first."""
@@ -25,9 +27,18 @@ def base_reason(state: State, stamp: str) -> str:
         return ""
     if state.get("based.local") != stamp:
         return "the chain, the keys or the version changed"
-    if time.time() - (state.directory / "based.local").stat().st_mtime > _CHAIN_SECONDS:
+    if abs(time.time() - _last_snapshot(state)) > _CHAIN_SECONDS:
         return "the last one is older than a day"
     return "there are many changes to replay" if state.number("volume") > state.number("due") else ""
+
+
+def is_first_of_day(state: State) -> bool:
+    """Whether the host's chain has had no snapshot today. Retention keeps that one, so it can serve as a base."""
+    return period_of("daily", _last_snapshot(state)) != period_of("daily", int(time.time()))
+
+
+def _last_snapshot(state: State) -> int:
+    return int((state.directory / "based.local").stat().st_mtime)
 
 
 def targets_without_base(config: Config, stamp: str) -> list[str]:
@@ -55,7 +66,8 @@ def may_retry(last: Json, now: float, pause: int) -> bool:
     """After a failure, spend at most a tenth of the time on further attempts, and less while they would pile up."""
     with suppress(KeyError, TypeError, ValueError):
         if not last["ok"]:
-            pause = max(10 * last["seconds"], 3600 if NOT_PRUNED in last["error"] else pause)
+            piles_up = NOT_PRUNED in last["error"] and NO_QUORUM not in last["error"]
+            pause = max(10 * last["seconds"], 3600 if piles_up else pause)
             return abs(now - unix_time(last["at"])) > pause
     return True
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from kbootstrap.agent.batch import warn
+from kbootstrap.agent.batch import ERRORS, warn
 from kbootstrap.agent.etcd import Member
+from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.agent.storage.rclone import TargetConfig
 
@@ -67,6 +70,8 @@ class Config(NamedTuple):
     """The image registry's directory, if it is backed up too."""
     layout: str = ""
     """The file of the shell functions that find the daemons, if another tool manages the cluster."""
+    clocks: Sequence[str] = ()
+    """The HTTPS servers of other hosts, with whose clocks this host's is compared."""
     spare: int = 128 * 2**20
     """The space that a snapshot leaves free."""
     record_spare: int = 512 * 2**20
@@ -101,3 +106,10 @@ class Config(NamedTuple):
 def report(message: object) -> None:
     """Write a message to standard error."""
     warn(f"{PREFIX}{message}")
+
+
+def journal(message: str, priority: str = "info") -> None:
+    """Write a message to the journal, unless the job's output goes there anyway. That of a scope does not."""
+    if not os.environ.get("JOURNAL_STREAM"):
+        with suppress(*ERRORS):
+            call(("logger", "--tag=etcd-backup", f"--priority=daemon.{priority}"), 5, [message.encode()])

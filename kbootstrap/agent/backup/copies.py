@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kbootstrap.agent.backup.archive import add_backup
 from kbootstrap.agent.backup.config import Config, report
-from kbootstrap.agent.backup.index import Backup, index, list_backups
+from kbootstrap.agent.backup.index import Backup, damaged_segments, index, list_backups
 from kbootstrap.agent.backup.locations import Location, Target
 from kbootstrap.agent.backup.outcome import verdict
 from kbootstrap.agent.backup.source import Source
@@ -62,14 +62,13 @@ def _damage_of(backup: Backup) -> str:
 
 def _verify_segments(location: Location) -> Iterator[tuple[str, str]]:
     """Mark and yield each damaged segment with the reason, or yield one entry for all."""
-    wanted = {str(segment): segment.digest for segment in parse_segments(location.segments())}
-    digests = location.segment_digests([*wanted])
-    damaged = sorted(path for path, actual in digests.items() if not actual.startswith(wanted[path.rpartition("/")[2]]))
+    segments = parse_segments(location.segments())
+    damaged = damaged_segments(location, segments)
     reason = "its digest differs from the one in its name"
-    for path in damaged:
+    for path in damaged.values():
         _record(location, f"{CHANGES}/{path}{DAMAGED}", f"{reason}\n".encode())
         yield f"{CHANGES}/{path}", reason
-    if wanted and not damaged:
+    if segments and not damaged:
         yield CHANGES, ""
 
 

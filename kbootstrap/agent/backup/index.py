@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from kbootstrap.agent.backup.locations import Location
+from kbootstrap.agent.backup.locations import Location, Target
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
-from kbootstrap.agent.storage.moments import History, Snapshot
-from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, cluster_uid
+from kbootstrap.agent.storage.moments import SAVING, History, Snapshot
+from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, SegmentName, cluster_uid
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import write
 
 CHAINS = ".chains"
@@ -63,6 +64,7 @@ class Backup(NamedTuple):
             is_rehearsed=rehearsed is True,
             is_base=listing.get("base") is True,
             origin=Origin(etcd_id, uid[:8], basis),
+            is_stale=listing.get("problem") == NO_QUORUM,
         )
 
 
@@ -87,7 +89,11 @@ def index(source: Source, location: Location) -> tuple[dict[str, Backup], Histor
     """Read a location. Also cache a target's chains, and have the recorder replace a snapshot that they have lost."""
     config, state = source.config, State(source.config)
     backups = list_backups(config.cluster, location)
-    history = History(snapshots_of(backups), location.segments(), cluster_uid(config.identity))
+    snapshots = [*snapshots_of(backups)]
+    if isinstance(location, Target) and location.is_append_only:
+        history = _recent_history(source, location, snapshots)
+    else:
+        history = History(snapshots, location.segments(), cluster_uid(config.identity))
     if location.name != LOCAL:
         write(str(location.records / CHAINS), "".join(f"{chain}\n" for chain in history.chains()))
         state.set(f"listed.{location.name}", int(time.time()))
@@ -95,3 +101,24 @@ def index(source: Source, location: Location) -> tuple[dict[str, Backup], Histor
     if position and history.lacks_base(Origin(position.etcd_id, *source.tags())):
         state.require_snapshot(location.name)
     return backups, history
+
+
+def _recent_history(source: Source, target: Target, snapshots: Sequence[Snapshot]) -> History:
+    """Read the changes that retention would keep; an append-only target may have those of months.
+
+    Its files are written in place, so the last of a chain may be truncated.
+    """
+    owner, limit = cluster_uid(source.config.identity), source.clock.earliest() - 3600 * source.config.changes_hours
+    names = set(target.segments_from(max(0, History(snapshots, (), owner).window_start(limit) - SAVING)))
+    while True:
+        history = History(snapshots, names, owner)
+        if not (truncated := damaged_segments(target, (link.segment for link in history.links if link.is_end))):
+            return history
+        names.difference_update(truncated)
+
+
+def damaged_segments(location: Location, segments: Iterable[SegmentName]) -> dict[str, str]:
+    """Read segments, and return the paths of those with another digest than their name has, by name."""
+    wanted = {str(segment): segment.digest for segment in segments}
+    paths = ((path.rpartition("/")[2], path, actual) for path, actual in location.segment_digests([*wanted]).items())
+    return {name: path for name, path, actual in sorted(paths) if not actual.startswith(wanted[name])}

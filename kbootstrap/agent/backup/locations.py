@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,7 +14,7 @@ from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.batch import explained
 from kbootstrap.agent.files import chunks, content, digest, store
 from kbootstrap.agent.programs import TIMED_OUT, ProgramError
-from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, segment_path
+from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, directories_from, segment_path
 from kbootstrap.agent.storage.rclone import Rclone
 from kbootstrap.agent.system import Failure, write
 
@@ -124,25 +124,45 @@ class Target(Location):
                     raise Failure("its bucket is gone")
                 if content(cached):
                     raise Failure("its backup directory is gone")
-            else:
-                self.rclone.call("sync", "--include", f"{pattern}.json", f"{self.path}/", self.records)
             sizes = {name: int(size) for size, _, name in (row.partition(" ") for row in rows or ())}
+            if rows is not None:
+                sizes.update(self.rclone.look_up(f"{self.path}/", self._unlisted(sizes)))
+                self._download_records(pattern, sizes)
             for file in self.records.glob("*.json"):
                 if file.name not in sizes:  # another host has just added it, so its archive would seem to be missing
                     file.unlink()
-            write(str(cached), "".join(f"{row}\n" for row in rows or ()))
+            write(str(cached), "".join(f"{size} {name}\n" for name, size in sizes.items()))
         return sizes
 
-    def segments(self, directory: str = "") -> list[str]:
+    def _unlisted(self, listed: Collection[str]) -> list[str]:
+        """Return the other files that the listed backups may have. Without one, a good backup could be deleted."""
+        suffixes = ("json", "tar.age", *(() if self.is_append_only else ("verified.json", "rehearsed.json")))
+        names = {f"{name.partition('.')[0]}.{suffix}" for name in listed for suffix in suffixes}
+        return sorted(names.difference(listed))
+
+    def _download_records(self, pattern: str, names: Collection[str]) -> None:
+        """Update the cached JSON files. Comparing times takes a request each, and append-only files never change."""
+        comparison = ("--size-only",) if self.is_append_only else ()
+        self.rclone.call("sync", *comparison, "--include", f"{pattern}.json", f"{self.path}/", self.records)
+        omitted = [name for name in names if name.endswith(".json") and not (self.records / name).exists()]
+        self.rclone.call("copy", "--no-traverse", f"{self.path}/", self.records, files=omitted)
+
+    def segments(self, directory: str = "", *filters: str) -> list[str]:
         with explained(f"the changes at {self.name} cannot be listed"):
-            paths = self.rclone.lsf(self.changes + directory, "--files-only", "--recursive")
+            paths = self.rclone.lsf(self.changes + directory, "--files-only", "--recursive", *filters)
         return [path.rpartition("/")[2] for path in paths or ()]
+
+    def segments_from(self, milliseconds: int) -> list[str]:
+        """Return the names of the files of changes from about a time on, without entering earlier directories."""
+        filters = ("--include", "/*", "--include", f"/{directories_from(milliseconds)}/*") if milliseconds else ()
+        return self.segments("", *filters)
 
     def digest(self, name: str) -> str:
         return digest(self.rclone.stream("cat", f"{self.path}/{name}"))
 
     def segment_digests(self, names: Sequence[str]) -> dict[str, str]:
-        output = self.rclone.call("hashsum", "sha256", "--download", self.changes, files=[*map(segment_path, names)])
+        command = ("hashsum", "sha256", "--download", "--no-traverse", self.changes)
+        output = self.rclone.call(*command, files=[*map(segment_path, names)])
         return {path: sha256 for sha256, _, path in (line.partition("  ") for line in output.splitlines())}
 
     def send(self, file: Path, name: str, sha256: str) -> None:

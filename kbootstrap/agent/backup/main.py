@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kbootstrap.agent.backup.config import LOCK, PREFIX, Config, report
+from kbootstrap.agent.backup.config import LAST, LOCK, PREFIX, Config, report
 from kbootstrap.agent.backup.copies import fetch, note, verify
 from kbootstrap.agent.backup.images import fetch_images
 from kbootstrap.agent.backup.index import index
@@ -22,9 +22,10 @@ from kbootstrap.agent.backup.recorder import record_changes, show_changes
 from kbootstrap.agent.backup.run import Run
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.batch import BUSY_EXIT_CODE, ERRORS, USAGE_EXIT_CODE, Exit, batch_job, explained, lock
-from kbootstrap.agent.files import parse_object, timestamp
+from kbootstrap.agent.files import content, parse_object, timestamp
 from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL
+from kbootstrap.agent.storage.rclone import check_mounts
 from kbootstrap.agent.system import Failure, log, read
 
 _USAGE = """usage:
@@ -38,6 +39,7 @@ etcd-backup note ID KIND            store the JSON object on stdin as ID.KIND.js
 etcd-backup record-changes          record etcd's changes and copy them to the targets, until stopped (for systemd)
 etcd-backup show-changes            print the state of that recorder, and the chains of changes
 etcd-backup resend                  repeat the failed uploads of the last backup (for that recorder)
+etcd-backup mounts [record]         print the local targets that are not mounted; record: remember the others' mounts
 etcd-backup failed                  record a killed run (for systemd)
 PLACE is `local` or a target's name."""
 
@@ -52,9 +54,11 @@ def main(config: Config, arguments: list[str]) -> None:
             record_changes(source)
         elif command == "show-changes":
             show_changes(config)
+        elif command == "mounts":
+            check_mounts(config.targets, records=len(arguments) > 1)
         else:
             _lower_priority()
-            with _locked(config, command) as work:
+            with _locked(config, *arguments[:2]) as work:
                 _dispatch(source, work, *arguments)
 
 
@@ -64,6 +68,7 @@ def _validate(config: Config, arguments: list[str]) -> None:
     syntax = (
         rf"run(?: unattended)?|refresh(?: {target})?|verify {place}(?: (\S+))?|prune {place}(?: plan)?|resend|failed"
         rf"|fetch (\S+) {target}|fetch-images {target}|note (\S+) (?:rehearsed|verified)|record-changes|show-changes"
+        r"|mounts(?: record)?"
     )
     match = re.fullmatch(syntax, " ".join(arguments))
     if match is None or match[0].split() != arguments:
@@ -131,7 +136,7 @@ def _lower_priority() -> None:
 
 
 @contextmanager
-def _locked(config: Config, command: str) -> Iterator[Path]:
+def _locked(config: Config, command: str, option: str = "") -> Iterator[Path]:
     """Wait for the lock, and yield the path of a private directory, which its first user creates."""
     file, work = config.path(LOCK), config.path(".new.work")
     seconds = config.wait_seconds // (20 if command in ("refresh", "note", "failed") else 1)
@@ -145,9 +150,15 @@ def _locked(config: Config, command: str) -> Iterator[Path]:
         raise
     if not is_locked and command == "run":
         log("begin wait")
+    last = content(config.path(LAST))
     if not is_locked and lock(file, seconds) is None:
-        holder = f"another etcd-backup is running on {config.host} ({read(str(file))})"
-        raise Exit(f"{holder}; nothing was done in {seconds} s", BUSY_EXIT_CODE)
+        holder = read(str(file))
+        message = f"another etcd-backup is running on {config.host} ({holder}); nothing was done in {seconds} s"
+        # The unit takes the exit code for success, which needs another run that reports its own result.
+        if option == "unattended" and not holder.startswith("run,") and content(config.path(LAST)) == last:
+            Outcome(config).record(message)
+            raise Failure(message)
+        raise Exit(message, BUSY_EXIT_CODE)
     for leftover in config.path().glob(".new.*"):
         shutil.rmtree(leftover, ignore_errors=True)
     with suppress(OSError):  # a full disk can still be pruned

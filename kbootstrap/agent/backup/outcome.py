@@ -8,12 +8,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from kbootstrap.agent.backup.config import LAST, METRIC_PREFIX, RUN_METRICS, Config, report
+from kbootstrap.agent.backup.config import LAST, METRIC_PREFIX, RUN_METRICS, Config, journal, report
 from kbootstrap.agent.backup.index import list_backups, snapshots_of
 from kbootstrap.agent.backup.locations import Local
-from kbootstrap.agent.batch import ERRORS, collected, explained
+from kbootstrap.agent.batch import collected, explained
 from kbootstrap.agent.files import Json, content, json_line, parse_object, store, timestamp
-from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.metrics import write_metrics
 from kbootstrap.agent.storage.moments import History
 from kbootstrap.agent.storage.names import cluster_uid
@@ -54,10 +53,7 @@ class Outcome:
             config.path(_RESERVE).unlink()
         with collected(problems):
             self._write_metrics(error, seconds)
-        if not os.environ.get("INVOCATION_ID"):  # a unit's output is in the journal
-            priority = f"--priority=daemon.{'err' if error else 'info'}"
-            with suppress(*ERRORS):
-                call(("logger", "--tag=etcd-backup", priority, "--", error or f"created {backup}"), 5)
+        journal(error or f"created {backup}", "err" if error else "info")
         targets = {name: verdict(failure) for name, failure in self.copies.items()}
         result = {"at": timestamp(), "id": backup, **verdict(error), "seconds": seconds, "targets": targets}
         with collected(problems), explained(f"the result could not be recorded in {config.path(LAST)}"):

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from kbootstrap.agent.backup.config import report
+from kbootstrap.agent.backup.config import journal, report
 from kbootstrap.agent.backup.index import index, list_backups
 from kbootstrap.agent.backup.locations import Local, Location
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.storage.names import CHANGES, LOCAL, cluster_uid
+from kbootstrap.agent.storage.recency import FUTURE_SECONDS
 from kbootstrap.agent.storage.retention import Expired, expire
 from kbootstrap.agent.system import Failure
 
@@ -24,17 +24,17 @@ _ABANDONED_SECONDS = 86400
 
 def prune(source: Source, location: Location, *, dry_run: bool = False) -> Expired:
     """Apply the policy, unless the location is append-only. The caller holds the lock. Raises Failure or OSError."""
-    config, now = source.config, time.time()
+    config, now = source.config, source.clock.earliest()
     if os.path.exists(config.identity) and not cluster_uid(config.identity):
         raise Failure(f"{config.identity} is damaged, so {NOT_PRUNED}; {source.remedy}")
     local = list_backups(config.cluster, Local(config)).values()
     own = {backup.id: backup.made for backup in local if backup.host == config.id_host and backup.is_complete}
-    if future := [name for name, made in own.items() if made > now]:
+    if future := [name for name, made in own.items() if made > source.clock.now() + FUTURE_SECONDS]:
         raise Failure(f"the clock was set back: {future[0]} is newer than the current time, so {NOT_PRUNED}")
     backups, history = index(source, location)
     if location.is_append_only:
         return Expired([], [])
-    expired = expire(history, config.keep, int(now) - 3600 * config.changes_hours)
+    expired = expire(history, config.keep, int(now) - 3600 * config.changes_hours, now)
     abandoned = [
         name
         for backup in backups.values()
@@ -43,11 +43,21 @@ def prune(source: Source, location: Location, *, dry_run: bool = False) -> Expir
         if name.endswith(".partial") or (name == backup.archive and not backup.is_complete)
     ]
     if not dry_run:
+        announce_deletion(location, "has expired", expired.describe())
+        announce_deletion(location, "is left from an unfinished upload", abandoned)
         location.delete_segments(expired.segments)
         location.delete([f"{name}.json" for name in expired.backups])
         rest = [file for name in expired.backups for file in backups[name].sizes if file != f"{name}.json"]
         location.delete(sorted({*rest, *abandoned}))
     return expired
+
+
+def announce_deletion(location: Location, reason: str, names: Sequence[str]) -> None:
+    """Log what is about to be deleted."""
+    if lines := [f"{location.name}: deleting what {reason}: {name}" for name in names]:
+        for line in lines:
+            report(line)
+        journal("\n".join(lines))
 
 
 def surplus_segments(sizes: Mapping[str, int], limit: int, lacking: int) -> list[str]:

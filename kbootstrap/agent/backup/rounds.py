@@ -42,19 +42,19 @@ def record_round(source: Source, work: Path, seconds: float) -> bool:
     config, state, began = source.config, State(source.config), int(time.time())
     (etcd_id, revision), start = _header(config), state.position()
     if start is None:
-        _begin_chain(config, f"{state.directory}/position cannot be read" if state.has("position") else "")
+        _begin_chain(source, f"{state.directory}/position cannot be read" if state.has("position") else "")
         return False
     if start.etcd_id != etcd_id or revision < start.revision:
-        _begin_chain(config, "etcd was restored or recreated")
+        _begin_chain(source, "etcd was restored or recreated")
         return False
     source.require_data()
     limit_changes(source, config.member().status()["dbSize"])
     if shutil.disk_usage(config.directory).free <= config.record_spare:
         raise Failure(f"{config.directory} has less than {config.record_spare >> 20} MiB free, which is left to etcd")
     work.mkdir(exist_ok=True)
-    watch = _watch(config, start, seconds, work / "changes.gz")
+    watch = _watch(source, start, seconds, work / "changes.gz")
     if watch.first and start.anchor not in (_NO_ANCHOR, _anchors(watch.first).get(start.revision)):
-        _begin_chain(config, f"etcd's revision {start.revision} differs from the recorded one")
+        _begin_chain(source, f"etcd's revision {start.revision} differs from the recorded one")
         return False
     last, anchor = max(_anchors(watch.last).items(), default=(start.revision, ""))
     if last > start.revision:
@@ -65,7 +65,7 @@ def record_round(source: Source, work: Path, seconds: float) -> bool:
     if last >= revision:
         state.set("recorded", began if watch.error else int(time.time()))
     if watch.error and "has been compacted" in watch.error.errors:
-        _begin_chain(config, f"etcd was compacted beyond revision {last}")
+        _begin_chain(source, f"etcd was compacted beyond revision {last}")
     elif watch.error:
         raise Failure(f"the watch on the etcd member of {config.host} ended: {watch.error}")
     return last > start.revision
@@ -79,25 +79,25 @@ def _header(config: Config) -> tuple[str, int]:
     return f"{response['header']['cluster_id']:x}", response["header"]["revision"]
 
 
-def _begin_chain(config: Config, reason: str) -> None:
+def _begin_chain(source: Source, reason: str) -> None:
     """Record from the current revision on. A reason is reported as a gap."""
-    (etcd_id, revision), state, now = _header(config), State(config), int(1000 * time.time())
+    (etcd_id, revision), state, now = _header(source.config), State(source.config), int(1000 * source.clock.now())
     if reason:
         report(f"there is a gap in the recorded changes: {reason}; a new snapshot closes it")
         state.record_gap(reason)
     state.set("position", *Position(etcd_id, revision, _NO_ANCHOR, now, now))
 
 
-def _watch(config: Config, start: Position, seconds: float, path: Path) -> Watch:
+def _watch(source: Source, start: Position, seconds: float, path: Path) -> Watch:
     """Write each response with its time of arrival. Only the first and the last are ever parsed."""
     revision = start.revision + 1 if start.anchor == _NO_ANCHOR else start.revision
-    command = (config.etcdctl, "watch", "--prefix", "", f"--rev={revision}", "--write-out=json")
+    command = (source.config.etcdctl, "watch", "--prefix", "", f"--rev={revision}", "--write-out=json")
     first, last, until, size, failure = b"", b"", 0, 0, None
     with gzip.open(path, "wb", compresslevel=6) as file:
         try:
             for line in lines(stream(command, seconds)):
                 if b'"kv"' in line:
-                    first, last, until = first or line, line, ceil(1000 * time.time())
+                    first, last, until = first or line, line, ceil(1000 * source.clock.now())
                     size += file.write(b"%d %s\n" % (until, line))
         except ProgramError as error:
             failure = None if error.code == TIMED_OUT else error

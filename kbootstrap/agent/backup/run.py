@@ -1,4 +1,4 @@
-"""One backup, from the snapshot to pruning. It prints `begin STAGE` for its caller, and finally the ID."""
+"""One backup, from the snapshot to pruning. It prints `begin STAGE` and `failed WHY`, and finally the ID."""
 
 from __future__ import annotations
 
@@ -8,19 +8,21 @@ from contextlib import suppress
 from pathlib import Path
 
 from kbootstrap.agent.backup.archive import capture, seal
-from kbootstrap.agent.backup.bases import base_reason, targets_without_base
+from kbootstrap.agent.backup.bases import base_reason, is_first_of_day, targets_without_base
 from kbootstrap.agent.backup.config import LAST, report
 from kbootstrap.agent.backup.hashes import compare_members
 from kbootstrap.agent.backup.images import send_images
 from kbootstrap.agent.backup.index import list_backups
 from kbootstrap.agent.backup.locations import Local, Mismatch, Target
 from kbootstrap.agent.backup.outcome import Outcome
-from kbootstrap.agent.backup.prune import NOT_PRUNED, prune
+from kbootstrap.agent.backup.prune import NOT_PRUNED, announce_deletion, prune
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.batch import ERRORS, collected
 from kbootstrap.agent.etcd import is_leader
-from kbootstrap.agent.files import chunks, content, digest, parse_object
+from kbootstrap.agent.files import Json, chunks, content, digest, parse_object
+from kbootstrap.agent.storage.names import Origin
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import Failure, log
 
 
@@ -39,20 +41,16 @@ class Run:
                 state.set("attempted", state.stamp(*source.tags()))
             status = config.member().status()
             source.require_data()
-            self._make_space(status["dbSize"])
-            log("begin snapshot")
-            manifest, stamp = capture(source, self._work, awaits_keys=unattended)
-            self._outcome.manifest = manifest
-            # Retention keeps each base. One that only a target asks for is none, or a bad target would fill the disk.
-            is_base = bool(base_reason(state, stamp))
-            manifest.update(cluster_id=f"{status['header']['cluster_id']:x}", etcd=status["version"], base=is_base)
-            log("begin compare")
-            manifest["hashkv"] = compare_members(config, manifest["revision"])
-            log("begin encrypt")
-            manifest.update(seal(config, self._work, manifest))
-            report("{id}: revision {revision}, {keys} keys, {file[bytes]} bytes".format_map(manifest))
+            if not config.member().has_quorum():
+                # It may be all that is left, so it goes to the targets even if only a leader should upload.
+                if not self._reuse_stale_backup(status):
+                    self._create(status, awaits_keys=unattended, is_stale=True)
+                self._deliver([*config.targets])
+                return
+            stamp = self._create(status, awaits_keys=unattended, is_stale=False)
+            manifest = self._outcome.manifest
             names = [*config.targets] if config.upload == "all" or is_leader(status) else []
-            if unattended and (is_base or targets_without_base(config, stamp)):
+            if unattended and (base_reason(state, stamp) or targets_without_base(config, stamp)):
                 # The host that uploads the changes also uploads the snapshots that shorten their replay.
                 names = [
                     name for name in names if not state.has(f"standby.{name}") or state.get(f"based.{name}") != stamp
@@ -76,11 +74,43 @@ class Run:
                 [name for name in config.targets if outcome.copies.get(name) or self._state.has(f"unsent.{name}")]
             )
 
+    def _create(self, status: Json, *, awaits_keys: bool, is_stale: bool) -> str:
+        """Add a backup to the host's, and return the stamp of the chain that it belongs to."""
+        config, state = self._config, self._state
+        self._make_space(status["dbSize"])
+        log("begin snapshot")
+        manifest, stamp = capture(self._source, self._work, awaits_keys=awaits_keys, is_stale=is_stale)
+        self._outcome.manifest = manifest
+        # Retention keeps each base. One that only a target asks for is none, or a bad target would fill the disk.
+        is_base = bool(stamp and (base_reason(state, stamp) or is_first_of_day(state)))
+        manifest.update(cluster_id=_cluster_id(status), etcd=status["version"], base=is_base)
+        log("begin compare")
+        # The other members may have compacted a stale revision long ago.
+        manifest["hashkv"] = compare_members(config._replace(members={}) if is_stale else config, manifest["revision"])
+        log("begin encrypt")
+        manifest.update(seal(config, self._work, manifest))
+        report("{id}: revision {revision}, {keys} keys, {file[bytes]} bytes".format_map(manifest))
+        return stamp
+
+    def _reuse_stale_backup(self, status: Json) -> bool:
+        """Find an intact backup of what a member without quorum has. Its runs prune nothing, so more would pile up."""
+        local, origin = Local(self._config), Origin(_cluster_id(status), *self._source.tags())
+        for backup in list_backups(self._config.cluster, local).values():
+            snapshot = backup.snapshot()
+            is_same = (snapshot.origin, snapshot.revision) == (origin, status["header"]["revision"])
+            is_usable = is_same and snapshot.is_stale and snapshot.state != "damaged"
+            if is_usable and local.digest(backup.archive) == backup.expected("sha256"):
+                self._outcome.manifest = backup.record()
+                return True
+        return False
+
     def _make_space(self, db_bytes: int) -> None:
         """Require space for the snapshot and its encrypted archive."""
         config, local = self._config, Local(self._config)
         backups = list_backups(config.cluster, local).values()
-        local.delete([backup.archive for backup in backups if backup.host == config.id_host and not backup.is_complete])
+        unfinished = [backup.archive for backup in backups if backup.host == config.id_host and not backup.is_complete]
+        announce_deletion(local, "is left from an unfinished backup", unfinished)
+        local.delete(unfinished)
         needed = 2 * db_bytes + config.spare
         try:
             if shutil.disk_usage(config.directory).free <= needed:
@@ -94,8 +124,8 @@ class Run:
 
     def _tell_recorder(self, stamp: str, targets: Sequence[str]) -> None:
         config, state, manifest = self._config, self._state, self._outcome.manifest
+        state.set("based.local", stamp)
         if manifest["base"]:
-            state.set("based.local", stamp)
             allowance = max(config.replay_ratio * manifest["db_bytes"], config.replay_bytes)
             state.set("due", state.number("volume") + allowance)
         for name in targets:
@@ -110,11 +140,14 @@ class Run:
             if copies[target.name]:
                 problems.append(f"{target.name}: {copies[target.name]}")
                 report(f"target {problems[-1]}")
+                log(f"failed {copies[target.name]}")
             if config.images:
                 log(f"begin images-{target.name}")
                 with collected(problems):
                     send_images(config.images, target)
-        if manifest["problem"]:
+        if manifest["problem"] == NO_QUORUM:
+            problems.append(f"{NO_QUORUM}, and {NOT_PRUNED}; `kbootstrap status` shows the state of etcd")
+        elif manifest["problem"]:
             cause = f"{manifest['problem']}; {self._source.remedy}, then back up again"
             problems.append(f"it may not be restorable by itself, so {NOT_PRUNED}: {cause}")
         else:
@@ -143,3 +176,7 @@ class Run:
             state.set(f"based.{target.name}", stamp)
         state.clear(f"unsent.{target.name}")
         return ""
+
+
+def _cluster_id(status: Json) -> str:
+    return f"{status['header']['cluster_id']:x}"

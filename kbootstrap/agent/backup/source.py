@@ -11,6 +11,7 @@ from pathlib import Path
 from kbootstrap.agent.backup.config import COPY_SECONDS, Config
 from kbootstrap.agent.files import content, digest, lines
 from kbootstrap.agent.programs import ProgramError, call, stream
+from kbootstrap.agent.storage.clock import Clock
 from kbootstrap.agent.storage.names import cluster_uid
 from kbootstrap.agent.system import read
 
@@ -24,7 +25,7 @@ class Source:
     """What repairs a damaged key file."""
 
     def __init__(self, config: Config) -> None:
-        self.config = config
+        self.config, self.clock = config, Clock(config.clocks)
 
     def kubernetes(self) -> str:
         """Return the version of Kubernetes."""

@@ -7,7 +7,7 @@
 | `recorded`, `saved.TARGET` | the time up to which the host, and a target, have the changes |
 | `gap`, `error.LOCATION` | the last gap, with its time; why changes cannot be written |
 | `volume`, `due` | the bytes recorded so far, and the figure at which a snapshot is due |
-| `based.LOCATION`, `attempted` | the stamp of the last snapshot there, and of the last attempt |
+| `based.LOCATION`, `attempted` | the stamp of the last snapshot there, written at its time, and of the last attempt |
 | `listed.TARGET` | when it was last listed, unless an upload has failed since |
 | `unsent.TARGET` | the stamp and the ID of a snapshot whose upload has failed |
 | `standby.TARGET` | exists while another host uploads the changes |

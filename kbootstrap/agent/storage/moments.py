@@ -10,10 +10,11 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Literal, NamedTuple, TypeVar
 
 from kbootstrap.agent.storage.names import DAMAGED, Origin, SegmentName, owns, parse_segments
+from kbootstrap.agent.storage.recency import Point
 
 SKEW = 2000
 """The tolerated difference between two hosts' times for one change."""
-_SAVING = 3_600_000
+SAVING = 3_600_000
 """A snapshot's revision is older than its time, by as long as it took to save."""
 _T = TypeVar("_T")
 
@@ -29,6 +30,13 @@ class Snapshot(NamedTuple):
     is_rehearsed: bool
     is_base: bool
     origin: Origin
+    is_stale: bool = False
+    """Whether its member had no quorum. That makes it doubtful."""
+
+    @property
+    def point(self) -> Point:
+        """The state of etcd that it has."""
+        return Point(self.made, self.revision, self.id, self.host, self.origin, self.is_stale)
 
     @property
     def ready(self) -> int:
@@ -88,6 +96,13 @@ class History:
     def valid(self) -> list[Snapshot]:
         """The snapshots that are neither damaged nor in doubt."""
         return [snapshot for snapshot in self.snapshots if snapshot.state == "valid"]
+
+    def window_start(self, limit: float) -> int:
+        """Return the moment of the last valid snapshot up to a Unix time in seconds; 0 if there is none.
+
+        The window of restorable moments begins there, so it does not advance while the cluster is down.
+        """
+        return max((snapshot.ready for snapshot in self.valid if snapshot.ready <= 1000 * limit), default=0)
 
     def chains(self) -> list[SegmentName]:
         """Return each unbroken chain as one segment."""
@@ -167,4 +182,4 @@ class History:
         """A snapshot from after a chain's end does not count: it may be of another history."""
         segment = link.segment
         fits = self._origin(segment) in (snapshot.origin, Origin(snapshot.origin.etcd_id))
-        return fits and segment.since - SKEW <= snapshot.ready <= min(segment.until + _SAVING, link.reach + 1000)
+        return fits and segment.since - SKEW <= snapshot.ready <= min(segment.until + SAVING, link.reach + 1000)

@@ -64,6 +64,17 @@ def segment_directory(milliseconds: int) -> str:
     return f"{milliseconds // 10**6:07}"
 
 
+def directories_from(milliseconds: int) -> str:
+    """Return a glob for the directory of a time, and for all later ones."""
+    first = segment_directory(milliseconds)
+    later = (
+        f"{first[:place]}[{int(digit) + 1}-9]{'?' * (len(first) - place - 1)}"
+        for place, digit in enumerate(first)
+        if digit != "9"
+    )
+    return f"{{{','.join((first, *later))}}}"
+
+
 def segment_path(name: str) -> str:
     """Return the path of a segment or its marker at a target. Earlier releases used no subdirectory."""
     return f"{segment_directory(int(name[14:27]))}/{name}" if "_" in name else name

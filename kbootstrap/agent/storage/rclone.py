@@ -11,6 +11,8 @@ from typing import TypedDict
 
 from kbootstrap.agent.files import content, parse_object, store
 from kbootstrap.agent.programs import ProgramError, call, stream
+from kbootstrap.agent.storage.mounts import Mount, require_mounted
+from kbootstrap.agent.system import Failure, log
 
 _NO_DIRECTORY = 3
 """rclone's exit code."""
@@ -31,6 +33,18 @@ class TargetConfig(TypedDict):
     server: Sequence[str]
     """The host and port of an SFTP server whose host keys are kept in the file `known_hosts`; else empty."""
     known_hosts: str
+    mount: Mount | None
+    """Set for a directory on the host. The configuration of an earlier release lacks the key."""
+
+
+def check_mounts(targets: Mapping[str, TargetConfig], *, records: bool) -> None:
+    """Print `TARGET PROBLEM` for each directory on the host that is not mounted. Record the others, if `records`."""
+    for name, target in targets.items():
+        try:
+            if mount := target.get("mount"):
+                require_mounted(mount, records=records)
+        except Failure as error:
+            log(f"{name} {error}")
 
 
 class Rclone:
@@ -68,6 +82,7 @@ class Rclone:
             return
         command = ("rclone", *arguments, *(("--files-from", "-") if files else ()))
         listed = "".join(f"{file}\n" for file in files or ()).encode()
+        self._require_mounted()
         try:
             yield from stream(command, self.timeout, [listed], {**self.environment, **env})
         except ProgramError as error:
@@ -78,11 +93,21 @@ class Rclone:
         return b"".join(self.stream(*arguments, files=files, **env)).decode(errors="replace")
 
     def write(self, *arguments: object, files: Sequence[str] | None = None) -> None:
-        """Run a command that uploads. At an append-only target, it neither renames nor overwrites."""
+        """Run `copy` or `copyto`. At an append-only target, it neither renames nor overwrites.
+
+        There, an interrupted upload leaves a truncated file, on which `copy` fails. A `copyto` must be read back.
+        """
         if self.is_append_only:
-            self.call(*arguments, "--ignore-existing", files=files, RCLONE_INPLACE="true")
+            existing = ("--immutable", "--size-only") if arguments[0] == "copy" else ("--ignore-existing",)
+            self.call(*arguments, *existing, files=files, RCLONE_INPLACE="true")
         else:
             self.call(*arguments, files=files)
+
+    def look_up(self, directory: str, names: Sequence[str]) -> dict[str, int]:
+        """Return the sizes of those files that exist. Each is requested by its name, so no listing can omit it."""
+        options = ("--no-traverse", "--recursive", "--files-only", "--format", "ps", "--separator", " ")
+        rows = (line.rpartition(" ") for line in self.call("lsf", *options, directory, files=names).splitlines())
+        return {name: int(size) for name, _, size in rows}
 
     def lsf(self, directory: str, *options: str) -> list[str] | None:
         """List a directory; None if it does not exist."""
@@ -100,6 +125,13 @@ class Rclone:
             features = parse_object(self.call("backend", "features", f"{self.name}:")).get("Features", {})
             return bool(features.get("BucketBased")) and self.lsf(f"{self.name}:{bucket}") is None
         return False
+
+    def _require_mounted(self) -> None:
+        try:
+            if mount := self._config.get("mount"):
+                require_mounted(mount)
+        except (Failure, OSError) as error:
+            raise ProgramError(1, "", str(error)) from error
 
     def _pin_host_keys(self) -> None:
         """Record an SFTP server's host keys on first use. rclone then accepts no others."""

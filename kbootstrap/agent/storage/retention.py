@@ -1,7 +1,8 @@
 """Which snapshots and segments of a location stay. The hosts and the control machine both prune by this module.
 
 Only valid snapshots count. A doubtful one stays as long as a valid one would, and a damaged one until there are
-`last` newer moments with a valid one.
+`last` newer moments with a valid one. Where dates and revisions contradict each other, the policy is applied to each
+way of reading them, and whatever one of those needs stays.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import NamedTuple
 from kbootstrap.agent.files import timestamp
 from kbootstrap.agent.storage.moments import SKEW, History, Link, Snapshot
 from kbootstrap.agent.storage.names import DAMAGED, parse_segments
+from kbootstrap.agent.storage.recency import FUTURE_SECONDS, consistent_subsets, latest_first
 
 PERIODS = {"hourly": "%Y%m%d%H", "daily": "%Y%m%d", "weekly": "%G%V", "monthly": "%Y%m"}
 _SAME_MOMENT_SECONDS = 600
@@ -36,18 +38,18 @@ def period_of(kind: str, seconds: int) -> str:
     return time.strftime(PERIODS[kind], time.gmtime(seconds))
 
 
-def expire(history: History, keep: Mapping[str, int], limit: float) -> Expired:
+def expire(history: History, keep: Mapping[str, int], limit: float, now: float) -> Expired:
     """Apply a policy: the counts of `last` and of PERIODS, and the Unix time from which any moment stays restorable."""
     snapshots = sorted(history.snapshots, key=lambda snapshot: (snapshot.made, snapshot.id), reverse=True)
     valid = [snapshot for snapshot in snapshots if snapshot.state == "valid"]
-    # The window begins at a snapshot, so it does not advance while the cluster is down.
-    cutoff = next((snapshot.ready for snapshot in valid if snapshot.ready <= 1000 * limit), 0)
+    intact = {snapshot.point: snapshot for snapshot in snapshots if snapshot.state != "damaged"}
+    cutoff = history.window_start(limit)
     bases = history.bases(cutoff)
     links = _needed_links(history, bases, cutoff)
     kept = {
-        *_last(snapshots, keep.get("last", 0)),
-        *(snapshot for kind in PERIODS for snapshot in _by_period(snapshots, kind, keep.get(kind, 0))),
-        max(valid, key=lambda snapshot: snapshot.revision, default=None),  # after a clock error, not the newest
+        *(snapshot for reading in _readings(snapshots, now) for snapshot in _by_policy(reading, keep)),
+        *(intact[point] for point in latest_first(intact, now)[:1]),
+        max(valid, key=lambda snapshot: snapshot.revision, default=None),
         next((snapshot for snapshot in valid if snapshot.is_rehearsed), None),
         *map(bases.get, links),
     }
@@ -57,6 +59,20 @@ def expire(history: History, keep: Mapping[str, int], limit: float) -> Expired:
     names = [str(link.segment) for link in history.links if link not in links]
     names += [f"{segment}{end}" for segment in history.damaged if segment.until < cutoff for end in ("", DAMAGED)]
     return Expired([snapshot.id for snapshot in snapshots if snapshot not in kept], sorted(names))
+
+
+def _readings(snapshots: Sequence[Snapshot], now: float) -> Iterator[list[Snapshot]]:
+    """Yield the groups in which snapshots may displace each other. Those from the future displace none of the past."""
+    yield [snapshot for snapshot in snapshots if snapshot.made > now + FUTURE_SECONDS]
+    yield (past := [snapshot for snapshot in snapshots if snapshot.made <= now + FUTURE_SECONDS])
+    for points in consistent_subsets(snapshot.point for snapshot in past if snapshot.state != "damaged"):
+        yield [snapshot for snapshot in past if snapshot.point in points]
+
+
+def _by_policy(snapshots: Sequence[Snapshot], keep: Mapping[str, int]) -> Iterator[Snapshot]:
+    yield from _last(snapshots, keep.get("last", 0))
+    for kind in PERIODS:
+        yield from _by_period(snapshots, kind, keep.get(kind, 0))
 
 
 def _last(snapshots: Sequence[Snapshot], count: int) -> Iterator[Snapshot]:

@@ -42,6 +42,8 @@ class Config(NamedTuple):
     search_path: str
     crictl: str
     kubectl: Sequence[str]
+    clocks: Sequence[str] = ()
+    """The HTTPS servers of other hosts, with whose clocks this host's is compared."""
     api_seconds: float = 60
     hook_budget: int = 1800
     """The seconds that the hooks of one namespace may take in a run."""

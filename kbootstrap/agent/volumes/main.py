@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import sys
 import time
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE, USAGE_EXIT_CODE, Exit, batch_job, collected, lock
 from kbootstrap.agent.files import content, parse_object, timestamp
+from kbootstrap.agent.storage.rclone import check_mounts
 from kbootstrap.agent.system import Failure
 from kbootstrap.agent.volumes.checks import verify
 from kbootstrap.agent.volumes.config import DAMAGED_EXIT_CODE, PREFIX, Config
@@ -28,6 +29,7 @@ volume-backup run [--scheduled]    back up this host's volumes to all targets, r
 volume-backup verify [--all]       read back the current repositories, or all that this host has written
 volume-backup prune [--dry-run]    apply the retention policy
 volume-backup finish               after a killed run: run its remaining post hooks, and record the failure
+volume-backup mounts [record]      print the local targets that are not mounted; record: remember the others' mounts
 volume-backup restore TARGET REPOSITORY SNAPSHOT DIRECTORY [CLUSTER]    with the repository's password on stdin"""
 _OPTIONS = {"run": "--scheduled", "verify": "--all", "prune": "--dry-run"}
 _BACKDATING_SECONDS = 20
@@ -48,6 +50,8 @@ def main(config: Config, arguments: list[str]) -> None:
             sys.exit(0 if restore(targets[rest[0]], sys.stdin.buffer.read(), *rest[1:]) else DAMAGED_EXIT_CODE)
         elif command in _OPTIONS and rest in ([], [_OPTIONS[command]]):
             _dispatch(config, [*targets.values()], command, has_option=bool(rest))
+        elif command == "mounts" and rest in ([], ["record"]):
+            check_mounts(config.targets, records=bool(rest))
         elif arguments != ["finish"]:
             raise Exit(_USAGE, USAGE_EXIT_CODE)
         elif config.path(RUNNING).exists():
@@ -57,7 +61,8 @@ def main(config: Config, arguments: list[str]) -> None:
 
 def _dispatch(config: Config, targets: Sequence[Target], command: str, *, has_option: bool) -> None:
     began = time.time()
-    _lock(config, config.lock_seconds)
+    with _missed_schedule_recorded(config) if command == "run" and has_option else nullcontext():
+        _lock(config, config.lock_seconds)
     end_former_repositories(config)
     last = parse_object(content(config.last))
     if command == "run":
@@ -72,10 +77,22 @@ def _dispatch(config: Config, targets: Sequence[Target], command: str, *, has_op
         for target in targets:
             with collected(problems):
                 prune(target, objects, dry_run=has_option)
-        if last:
+        if last := parse_object(content(config.last)):  # again: a scheduled run may have failed meanwhile
             record_run(config, last)
         if problems:
             raise Failure("; ".join(problems))
+
+
+@contextmanager
+def _missed_schedule_recorded(config: Config) -> Iterator[None]:
+    """Turn a timeout at the lock into a failed run, unless its holder backs up and so reports its own result."""
+    try:
+        yield
+    except Exit as error:
+        if error.code != BUSY_EXIT_CODE or config.path(RUNNING).exists():
+            raise
+        Run(config).finish(str(error))
+        raise Failure(str(error)) from error
 
 
 def _lock(config: Config, seconds: int) -> None:

@@ -63,10 +63,15 @@ def read_cluster(config: Config) -> Objects:
         time.sleep(3)
 
 
-def select_volumes(config: Config, objects: Objects) -> Iterator[Volume]:
-    """Yield the host's volumes. The first ready control-plane host also gets those that belong to no node."""
+def caretaker(config: Config, objects: Objects) -> str | None:
+    """Return the host that handles what belongs to no node: the first ready control-plane host. None on a worker."""
     ready = {node["metadata"]["name"] for node in objects.get("nodes", ()) if _is_ready(node)}
-    responsible = min(config.control_planes, key=lambda name: name not in ready, default=None)
+    return min(config.control_planes, key=lambda name: name not in ready, default=None)
+
+
+def select_volumes(config: Config, objects: Objects) -> Iterator[Volume]:
+    """Yield the host's volumes. The caretaker also gets those that belong to no node."""
+    responsible = caretaker(config, objects)
     claims = {claim["metadata"]["uid"]: claim["metadata"] for claim in objects["persistentvolumeclaims"]}
     hooks_of: dict[tuple[str, str], list[Hook]] = {}
     for pod in objects["pods"]:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Sequence
 
 from kbootstrap.agent.storage.names import owns
-from kbootstrap.backups.archives.chains import ChainIndex
+from kbootstrap.backups.archives.chains import ChainIndex, saved_states
 from kbootstrap.backups.archives.errors import BackupUnusable
 from kbootstrap.backups.archives.moments import Moment, describe_time
 from kbootstrap.errors import Advice
@@ -22,7 +22,8 @@ def several_clusters(
     )
     clusters, lines = grouped(ordered, lambda snapshot: snapshot.cluster_uid or heir), []
     for uid, own in clusters.items() if len(clusters) > 1 else ():
-        index, newest = ChainIndex(own, segments), own[-1]
+        latest = saved_states(own, ())[0].name
+        index, newest = ChainIndex(own, segments), next(snapshot for snapshot in own if snapshot.id == latest)
         chain = index.newest_chain() if moment is None else index.chain_to(moment)
         until, arguments = newest.created, newest.id
         if chain and moment is not None:

@@ -2,13 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.backups.archives.ambiguity import concurrent_clusters, several_clusters
 from kbootstrap.backups.archives.archive import check_archive
-from kbootstrap.backups.archives.chains import Chain, ChainIndex, Route, describe_gaps
+from kbootstrap.backups.archives.chains import Chain, ChainIndex, Route, describe_gaps, saved_states
 from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing, BackupUnusable
 from kbootstrap.backups.archives.moments import Moment, describe_moment, describe_time
 from kbootstrap.backups.archives.sources import (
@@ -17,10 +17,11 @@ from kbootstrap.backups.archives.sources import (
     Source,
     backup_time,
     fetch_backup,
+    list_copies,
 )
 from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.installed.backups import BackupCopy, Location
+from kbootstrap.facts.installed.backups import BackupCopy
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, Segment, parse_segment
 from kbootstrap.transport.parallel import on_all
 
@@ -46,12 +47,11 @@ class ChainSearch:
     def fetch(self, backup_id: str, moment: Moment | None, *, ask: bool) -> tuple[FetchedBackup, Chain] | None:
         """Fetch a snapshot (`backup_id`, or any for `latest`) and the segments from it to a moment, or the newest.
 
-        Return None if no moment is given and no change is newer than the newest snapshot. Raises BackupUnusable, with
-        the last good moment, if the moment cannot be reached; with `ask` also if several clusters have it.
+        Return None if no moment is given and a snapshot has the latest data. Raises BackupUnusable, with the last good
+        moment, if the moment cannot be reached; with `ask` also if several clusters have it.
         """
         listed = [(source, copy) for source in self._sources for copy in self._list_snapshots(source)]
-        times = {copy.id: copy.created for _, copy in listed}
-        if backup_id not in (LATEST, *times):
+        if backup_id not in (LATEST, *(copy.id for _, copy in listed)):
             raise BackupMissing(f"there is no backup {backup_id}", hint="with --to, the backup can be left out")
         # Files are checked when they are fetched; a copy without doubts counts for all.
         ordered = sorted(
@@ -62,9 +62,10 @@ class ChainSearch:
             if ask:
                 raise error
             self._emit(Note(f"{error.message}, and the newest is used:\n{error.output}", level="warning"))
-        end = max((segment.until for segment in self._segments), default=None)
-        if moment is None and (end is None or any(time + timedelta(seconds=1) > end for time in times.values())):
+        states = saved_states(snapshots.values(), self._segments) if moment is None else []
+        if moment is None and (not states or states[0].name in snapshots):
             return None
+        end = datetime.fromtimestamp(states[0].time, UTC) if states else None
         for lenient in (False, True):
             while True:
                 index = ChainIndex(snapshots.values(), self._segments, lenient=lenient)
@@ -81,17 +82,15 @@ class ChainSearch:
                         cause = chain.snapshot.doubt or "the keys, the recipients or the version changed after it"
                         self._emit(Note(f"this moment needs {name}, and may not restore: {cause}", level="warning"))
                     return backup, Chain(backup.listing, chain.segments)
-                del snapshots[name], times[name]
-        raise self._unreachable(snapshots, times, moment or end or 0)
+                del snapshots[name]
+            # The last changes arrived while a snapshot was being saved, and there is no earlier one for them.
+            best = next((state for state in states if state.name in snapshots), None)
+            if best and not best.is_stale and best.time + 1 > states[0].time:
+                return None
+        raise self._unreachable(snapshots, moment or end or 0)
 
     def _list_snapshots(self, source: Source) -> list[BackupCopy]:
-        try:
-            copies = Location(records=dict(source.records())).copies()
-        except BackupMissing:
-            raise
-        except KbootstrapError as error:
-            self._report(f"{source.name}: {error.message}")
-            return []
+        copies = list_copies(source, self._report)
         return [copy for copy in copies if backup_time(self._cluster, copy.id)]
 
     def _list_segments(self, source: Source) -> Mapping[str, int]:
@@ -144,15 +143,14 @@ class ChainSearch:
             if chain is None or self._fetch_segments(chain.segments):
                 return chain
 
-    def _unreachable(
-        self, snapshots: Mapping[str, BackupCopy], times: Mapping[str, datetime], moment: Moment
-    ) -> BackupUnusable:
+    def _unreachable(self, snapshots: Mapping[str, BackupCopy], moment: Moment) -> BackupUnusable:
         """Return the error for a moment that cannot be restored, with the pieces at fault and the last good moment."""
         if isinstance(moment, int):
             until = max((segment.until for segment in self._segments if segment.last < moment), default=None)
         else:
             until = moment
-        offers = [(time, f"pass {name} as the backup, without --to") for name, time in times.items()]
+        current = (copy for copy in snapshots.values() if not copy.snapshot().is_stale)
+        offers = [(copy.created, f"pass {copy.id} as the backup, without --to") for copy in current]
         if until and (chain := self._last_good_chain(snapshots, until)):
             end = chain.segments[-1].until
             offers.append((end, f"pass --to {end.astimezone().isoformat(timespec='milliseconds')}"))

@@ -1,6 +1,7 @@
 """Choose a snapshot and the segments of changes that lead from it to a moment."""
 
-from collections.abc import Collection, Iterator, Sequence
+import time
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import partial
@@ -9,6 +10,8 @@ from typing import NamedTuple
 
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.moments import SKEW, History
+from kbootstrap.agent.storage.names import parse_segments
+from kbootstrap.agent.storage.recency import Point, latest_first
 from kbootstrap.backups.archives.manifest import Listing
 from kbootstrap.backups.archives.moments import Moment, describe_time
 from kbootstrap.facts.installed.backups import BackupCopy
@@ -65,10 +68,10 @@ class ChainIndex:
         return self._first_chain(ends, moment)
 
     def newest_chain(self, until: datetime | None = None) -> Route | None:
-        """Return the chain that ends last, optionally no later than `until`; None if there is none."""
-        return self._first_chain(
-            [segment for segment in self._segments.values() if until is None or segment.until <= until], None
-        )
+        """Return the chain with the latest data, or the one that ends last up to `until`; None if there is none."""
+        if until:
+            return self._first_chain([segment for segment in self._segments.values() if segment.until <= until], None)
+        return self._first_chain([self._segments[end.name] for end in saved_states((), self._segments.values())], None)
 
     def _first_chain(self, ends: Sequence[Segment], moment: Moment | None) -> Route | None:
         visited: set[str] = set()
@@ -95,6 +98,12 @@ class ChainIndex:
             and since < segment.until
             and max(segment.since, segment.until - _ROUND) < until
         ]
+
+
+def saved_states(snapshots: Iterable[BackupCopy], segments: Iterable[Segment]) -> list[Point]:
+    """Return the snapshots and the ends of the segments, the one with the latest data first."""
+    ends = map(Point.at_end_of, parse_segments(segment.name for segment in segments))
+    return latest_first((*(copy.snapshot().point for copy in snapshots), *ends), time.time())
 
 
 def describe_gaps(segments: Collection[Segment], since: datetime) -> Iterator[str]:

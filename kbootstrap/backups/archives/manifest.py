@@ -75,6 +75,8 @@ class Listing(Manifest):
     """A backup's `ID.json`: the plaintext manifest stored next to the encrypted archive."""
 
     file: File
+    problem: str = ""
+    """What the host found wrong with the backup when it took it."""
 
     @property
     def manifest(self) -> Manifest:

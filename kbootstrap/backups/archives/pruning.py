@@ -20,7 +20,7 @@ def prune_target(target: TargetDirectory, owner: str, keep: Keep, now: datetime,
     protected = now - timedelta(days=keep.protected_days)
     limit = min(protected, now - timedelta(hours=keep.changes_hours))
     snapshots = (copy.snapshot() for copy in location.copies() if copy.created < protected)
-    expired = expire(History(snapshots, paths, owner), keep.periods, limit.timestamp())
+    expired = expire(History(snapshots, paths, owner), keep.periods, limit.timestamp(), now.timestamp())
     if not dry_run:
         dropped = set(expired.backups)
         target.delete(f"{name}.json" for name in dropped)  # first, so that a partly deleted backup is not listed

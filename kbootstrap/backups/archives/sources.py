@@ -2,22 +2,25 @@
 
 import re
 import tarfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from fnmatch import fnmatch
+from functools import partial
 from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import Protocol
 
-from kbootstrap.agent.storage.names import CHANGES
+from kbootstrap.agent.storage.names import CHANGES, Origin
+from kbootstrap.agent.storage.recency import NO_QUORUM, Point, latest_first
 from kbootstrap.backups.archives.archive import read_listing
 from kbootstrap.backups.archives.errors import BackupMissing
 from kbootstrap.backups.archives.manifest import Listing
 from kbootstrap.components.etcd.backup import DIRECTORY, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.installed.backups import BackupCopy, Location
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.model.cluster import Cluster
@@ -184,7 +187,10 @@ def fetch_backup(source: Source, backup_id: str, directory: Path, emit: Sink) ->
     for name in (f"{backup_id}.json", f"{backup_id}.tar.age"):
         (directory / name).unlink(missing_ok=True)
         source.fetch(name, directory / name)
-    return FetchedBackup(read_listing(directory, backup_id), source, directory)
+    listing = read_listing(directory, backup_id)
+    if listing.problem == NO_QUORUM:
+        emit(Note(f"{backup_id} is stale, so its data may be older than its date: {NO_QUORUM}", level="warning"))
+    return FetchedBackup(listing, source, directory)
 
 
 @contextmanager
@@ -212,7 +218,7 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
     backups = [(source, name) for source in sources for name in queried[source.name]]
     if wanted == LATEST:
         times = {name: time for _, name in backups if (time := backup_time(cluster, name))}
-        wanted = max(times, key=lambda name: times[name], default=LATEST)
+        wanted = _latest(times, [source for source in sources if queried[source.name]], emit) if times else LATEST
     for source, name in backups:
         if name == wanted:
             return source, name
@@ -227,6 +233,32 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
         output=f"looked in: {searched}\nfound: {available}",
         hint=Advice("--from takes a directory, a host or a target; {} shows the available backups", "backup list"),
     )
+
+
+def _latest(times: Mapping[str, datetime], sources: Sequence[Source], emit: Sink) -> str:
+    """Return the backup with the latest data. One whose ID.json cannot be read has only its date to go by."""
+    points = {name: Point(time.timestamp(), 0, name, "", Origin("")) for name, time in times.items()}
+    read = partial(list_copies, report=lambda fault: emit(Note(fault, level="warning")))
+    for copies in on_all({source.name: source for source in sources}, lambda _name, source: read(source)).values():
+        points |= {copy.id: copy.snapshot().point for copy in copies if copy.id in times}
+    latest, newest = latest_first(points.values(), datetime.now(UTC).timestamp())[0], max(points.values())
+    if newest.time > latest.time and newest.revision != latest.revision:
+        why = "was taken without quorum" if newest.is_stale else f"has the revision {newest.revision}"
+        emit(
+            Note(f"{newest.name} is dated later, but {why}; {latest.name} has later data (revision {latest.revision})")
+        )
+    return latest.name
+
+
+def list_copies(source: Source, report: Callable[[str], None]) -> Sequence[BackupCopy]:
+    """Describe the backups by their records, without checking their files. A source that fails is reported."""
+    try:
+        return Location(records=dict(source.records())).copies()
+    except BackupMissing:
+        raise
+    except KbootstrapError as error:
+        report(f"{source.name}: {error.message}")
+        return ()
 
 
 def backup_time(cluster: str, backup_id: str) -> datetime | None:

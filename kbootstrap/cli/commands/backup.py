@@ -102,7 +102,7 @@ def list_(
 
 
 def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
-    """Print a table of the backups, any failures, and the recovery point: the newest backup with a valid copy."""
+    """Print a table of the backups, any failures, and the recovery point: the valid one with the latest data."""
     table = Table(
         "backup",
         Column("age", right=True),
@@ -132,6 +132,8 @@ def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
         console.print(line)
     show_volumes(overview, console, wide=wide)
     console.print(_recovery_point(overview))
+    if overview.intact and (latest := overview.intact[0]).doubt:
+        console.print(f"No snapshot has later data than {escape(latest.id)}, so `latest` selects it despite its flaw.")
 
 
 def _describe_origins(overview: "Overview") -> "Iterator[str]":
@@ -158,15 +160,21 @@ def _backup_row(kept: "StoredBackup", overview: "Overview") -> tuple[Cell, ...]:
         str(kept.revision),
         f"again {kept.verified}" if kept.verified else "when written" if kept.valid else ("no", "red"),
         rehearsed.at if rehearsed else "-",
-        ("failed", "red") if kept.doubt else ("proven", "green") if kept.proven else ("unproven", "yellow"),
+        _proof(kept),
         ", ".join([*kept.valid, *(f"{place} (damaged)" for place in kept.damaged)]) or "-",
     )
+
+
+def _proof(kept: "StoredBackup") -> Cell:
+    if kept.doubt:
+        return "stale" if kept.is_stale else "failed", "red"
+    return ("proven", "green") if kept.proven else ("unproven", "yellow")
 
 
 def _recovery_point(overview: "Overview") -> str:
     point = overview.recovery_point
     if point is None:
-        return "[bold red]There is no valid backup: nothing can be recovered.[/]"
+        return f"[bold red]There is no valid backup{'' if overview.intact else ': nothing can be recovered'}.[/]"
     at, revision, changes = point.created, point.revision, ""
     if overview.windows and overview.windows[0].until > at:
         at, revision, changes = overview.windows[0].until, overview.windows[0].last_revision, " and the changes since"

@@ -9,7 +9,7 @@ from math import ceil
 from random import Random
 
 from kbootstrap.agent.renewal.config import RUN_SECONDS, Config
-from kbootstrap.components.agent import Job
+from kbootstrap.components.agent import Job, clock_servers
 from kbootstrap.components.binaries import LIBEXEC
 from kbootstrap.components.cluster.kubectl import ADMIN_KUBECTL, REQUEST_TIMEOUT
 from kbootstrap.components.context import HostContext
@@ -33,7 +33,6 @@ SERVICE = "kube-certificate-renewal.service"
 TIMER = "kube-certificate-renewal.timer"
 SCRIPT = LIBEXEC / "kube-certificate-renewal"
 JOB = Job("renewal", CONFIG_DIR / "kube-certificate-renewal.json")
-_MAX_CLOCKS = 4
 
 
 def config_of(cluster: Cluster, host: Host) -> Config:
@@ -43,7 +42,6 @@ def config_of(cluster: Cluster, host: Host) -> Config:
     due_for_up = min(timedelta(days=settings.renew_before_days), (lifetime + CLOCK_SKEW) * MAX_RENEWAL_FRACTION)
     margin = min(LONGEST_INTERVAL, lifetime / 6)
     delay = margin / 4 * Random(host.name).random()  # noqa: S311 - so that a fault shows on a few hosts first
-    clocks = _clock_hosts(cluster, host) if host.is_control_plane else []
     return Config(
         host=host.name,
         days=ceil(settings.days),
@@ -51,7 +49,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         signing_interval=ceil((margin / 4).total_seconds()),
         grace=ceil(min(timedelta(days=1), margin / 4).total_seconds()),
         clock_skew=CLOCK_SKEW.seconds,
-        clocks=[f"{node.address}:{ports.KUBELET}" for node in clocks],  # a kubelet also responds without the API
+        clocks=(clock_servers(cluster, host) or [f"{host.address}:{ports.KUBELET}"]) if host.is_control_plane else [],
         state=str(TIMER_STATE),
         stamps=str(STAMPS),
         runs=RUN_FILES,
@@ -62,12 +60,6 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         kubectl=ADMIN_KUBECTL,
         request_timeout=timeouts.scaled(REQUEST_TIMEOUT),
     )
-
-
-def _clock_hosts(cluster: Cluster, signer: Host) -> list[Host]:
-    """Return the nodes with whose clocks a signer compares its own."""
-    peers = sorted((node for node in cluster.nodes if node != signer), key=lambda node: not node.is_control_plane)
-    return (peers or [signer])[:_MAX_CLOCKS]
 
 
 def certificate_renewal(ctx: HostContext) -> list[Step]:

@@ -4,7 +4,7 @@ import shlex
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.agent.volumes.config import METRICS, Config
-from kbootstrap.components.agent import Job
+from kbootstrap.components.agent import Job, clock_servers
 from kbootstrap.components.binaries import CRICTL, LIBEXEC, RESTIC
 from kbootstrap.components.cluster.kubectl import ADMIN_KUBECTL
 from kbootstrap.components.context import HostContext
@@ -16,6 +16,7 @@ from kbootstrap.components.etcd.backup import (
     target_configs,
     target_files,
 )
+from kbootstrap.components.etcd.local_targets import mount_units, record_mounts
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.membership import IDENTITY
@@ -62,6 +63,7 @@ def volume_backup(ctx: HostContext) -> list[Step]:
         Directory(KNOWN_HOSTS, 0o700),
         *JOB.install(config_of(ctx.cluster, ctx.host)),
         backup_command(JOB, SCRIPT, wanted),
+        *record_mounts(wanted, SCRIPT, STATE),
         *target_files(ctx, wanted.model_copy(update={"targets": targets}), RCLONE, KNOWN_HOSTS),
         *_schedule(wanted),
     ]
@@ -88,6 +90,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         search_path=f"{RESTIC.current}:{SEARCH_PATH}",
         crictl=str(CRICTL.path()),
         kubectl=ADMIN_KUBECTL,
+        clocks=clock_servers(cluster, host),
     )
 
 
@@ -108,6 +111,7 @@ def _schedule(wanted: Backup) -> list[Step]:
         "volumes/volume-backup.service.j2",
         program=SCRIPT,
         on_failure=wanted.on_failure,
+        mounts=mount_units(wanted),
         busy=BUSY_EXIT_CODE,
         seconds=RUN_SECONDS,
     )

@@ -12,12 +12,13 @@ from kbootstrap.agent.backup import config as job
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.agent.storage.rclone import TargetConfig
 from kbootstrap.components import binaries
-from kbootstrap.components.agent import Job
+from kbootstrap.components.agent import Job, clock_servers
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import UNIT as ETCD_UNIT
 from kbootstrap.components.control_plane.etcd import client_url
 from kbootstrap.components.etcd import etcd_tools
+from kbootstrap.components.etcd.local_targets import local_mounts, mount_units, record_mounts
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
@@ -94,6 +95,7 @@ class _Service:
     options: Mapping[str, str]
     on_failure: tuple[str, ...] = ()
     delay: int = 0
+    mounts: tuple[str, ...] = ()
     program: PurePosixPath = SCRIPT
     busy: int = BUSY_EXIT_CODE
     seconds: int = RUN_SECONDS
@@ -162,6 +164,7 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
         *(target_files(ctx, wanted, RCLONE, KNOWN_HOSTS) if wanted.targets else [Absent(RCLONE)]),
         *JOB.install(config_of(ctx, wanted)),
         backup_command(JOB, SCRIPT, wanted),
+        *record_mounts(wanted, SCRIPT, DIRECTORY),
         Absent(FORMER_INVENTORY),
     ]
 
@@ -211,6 +214,7 @@ def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
         running_encryption=str(paths.ENCRYPTION_CONFIG if reloads else paths.RUNNING_ENCRYPTION_CONFIG),
         images=str(REGISTRY_STORAGE) if ctx.host.is_control_plane and cluster.settings.registry.backed_up else "",
         layout="" if is_own else str(etcd_tools.LAYOUT),
+        clocks=clock_servers(cluster, ctx.host),
     )
 
 
@@ -218,6 +222,7 @@ def target_configs(
     wanted: Backup, directory: str, rclone: PurePath, known_hosts: PurePath, timeout: int
 ) -> dict[str, TargetConfig]:
     """Describe the targets for a job that uses `directory` at each of them."""
+    mounts = local_mounts(wanted, known_hosts.parent)
     return {
         name: TargetConfig(
             path=remote_path(name, target, directory),
@@ -227,6 +232,7 @@ def target_configs(
             timeout=timeout,
             server=(target.options.get("host", ""), target.options.get("port", "22")) if target.has_host_key else (),
             known_hosts=str(known_hosts / name),
+            mount=mounts.get(name),
         )
         for name, target in wanted.targets.items()
     }
@@ -286,7 +292,7 @@ def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
     if wanted.schedule is None and not wanted.continuous:
         return _retire(TIMER, SERVICE, FAILURE_SERVICE)
     delay, options = ctx.cluster.etcd_members.index(ctx.host) * STAGGER_SECONDS, _sandbox(ctx, wanted)
-    service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), delay)
+    service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), delay, mount_units(wanted))
     files = [
         File(unit_path(SERVICE), render("backup/etcd-backup.service.j2", service)),
         File(unit_path(FAILURE_SERVICE), render("backup/etcd-backup-failed.service.j2", _Service(options))),
@@ -306,7 +312,7 @@ def _recorder(ctx: HostContext, wanted: Backup) -> list[Step]:
         documentation="https://etcd.io/docs/v3.6/learning/api/#watch-api",
         command=(str(SCRIPT), "record-changes"),
         limit_nofile=4096,
-        after=(ETCD_UNIT,),
+        after=(ETCD_UNIT, *mount_units(wanted)),
         restart_seconds=5,
         stop_seconds=10,
         options=_sandbox(ctx, wanted),

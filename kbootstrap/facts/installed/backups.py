@@ -1,22 +1,20 @@
 """Backups on an etcd host, and its record of the backups at the targets (see components/etcd/backup.py)."""
 
 import re
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
-from itertools import pairwise
 from pathlib import PurePosixPath
 
 from kbootstrap.agent.files import parse_object
 from kbootstrap.agent.storage.moments import Snapshot
 from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin
+from kbootstrap.agent.storage.recency import NO_QUORUM, latest_first
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.schedules import longest_pause, parse_runs
 from kbootstrap.grouping import grouped
 
 _INDEX = re.compile(rf"(?P<id>{BACKUP_ID.pattern})\.json")
-_TIME_FORMAT = "%a %Y-%m-%d %H:%M:%S UTC"
-"""The time format of systemd-analyze."""
 _UPCOMING_RUNS = 10
 """Number of upcoming timer runs used to find the longest interval: enough for a work week and the weekend."""
 
@@ -53,7 +51,7 @@ class BackupCopy:
     base: bool = False
     """Whether it was taken for changes to be replayed on."""
     problem: str = ""
-    """Why its keys may not read its data."""
+    """Why its keys may not read its data, or NO_QUORUM."""
     recipients: tuple[str, ...] = ()
 
     @property
@@ -79,7 +77,13 @@ class BackupCopy:
             is_rehearsed=bool(self.rehearsed and self.rehearsed.ok),
             is_base=self.base,
             origin=Origin(self.cluster_id, self.cluster_uid[:8], self.basis),
+            is_stale=self.problem == NO_QUORUM,
         )
+
+
+def by_latest_data(copies: Iterable[BackupCopy], now: datetime) -> list[str]:
+    """Return the IDs of backups, the one with the latest data first."""
+    return [point.name for point in latest_first((copy.snapshot().point for copy in copies), now.timestamp())]
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,8 +127,7 @@ class HostBackups(CommandFact[BackupListing]):
 printf 'next %s\\n' "$(systemctl show --value --property=NextElapseUSecRealtime {self.timer})"
 schedule=$(systemctl show --value --property=TimersCalendar {self.timer})
 schedule=$(echo "$schedule" | sed -n 's/^{{ OnCalendar=\\(.*\\) ; .*/\\1/p')
-[ -z "$schedule" ] || TZ=UTC LC_ALL=C systemd-analyze calendar --iterations={_UPCOMING_RUNS} -- "$schedule" |
-  sed -nE 's/^ *(Next elapse|Iter[a-z.]* #[0-9]+): /due /p'
+[ -z "$schedule" ] || TZ=UTC LC_ALL=C systemd-analyze calendar --iterations={_UPCOMING_RUNS} -- "$schedule"
 printf 'last %s\\n' "$(cat {self.last})"
 show() {{
   cd "$1" || return
@@ -139,14 +142,11 @@ done"""
     def value(self, output: bytes) -> BackupListing:
         locations: dict[str, Location] = {}
         last, next_run, location = None, "", Location()
-        due: list[datetime] = []
-        for line in output.decode(errors="replace").splitlines():
+        text = output.decode(errors="replace")
+        for line in text.splitlines():
             word, _, rest = line.partition(" ")
             if word == "next":
                 next_run = rest
-            elif word == "due":
-                with suppress(ValueError):  # the timer never fires
-                    due.append(datetime.strptime(rest, _TIME_FORMAT).replace(tzinfo=UTC))
             elif word == "last":
                 last = _parse_last_run(rest)
             elif word == "place":
@@ -157,8 +157,22 @@ done"""
             elif word == "record":
                 name, _, content = rest.partition(":")
                 location.records[name] = content
-        pause = max((later - sooner for sooner, later in pairwise(due)), default=None)
+        pause = longest_pause(parse_runs(text))
         return BackupListing({name: entry.copies() for name, entry in locations.items()}, last, next_run, pause)
+
+
+@dataclass(frozen=True, slots=True)
+class UnmountedTargets(CommandFact[Mapping[str, str]]):
+    """Why directories on the host cannot serve as targets, by name, according to the backup script `program`."""
+
+    program: PurePosixPath
+
+    @property
+    def command(self) -> str:
+        return f"{self.program} mounts"
+
+    def value(self, output: bytes) -> Mapping[str, str]:
+        return dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())
 
 
 @dataclass(slots=True)

@@ -23,6 +23,7 @@ from kbootstrap.health.preflight.network import (
     check_uniqueness,
     network_facts,
 )
+from kbootstrap.health.preflight.schedules import check_schedule, schedule_facts
 from kbootstrap.health.preflight.software import (
     SOFTWARE_FACTS,
     check_host_files,
@@ -52,6 +53,7 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
     check_host_files,
     check_firewalls,
     check_sysctls,
+    check_schedule,
 )
 
 
@@ -70,6 +72,7 @@ def preflight_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         *runtime_facts(cluster, host),
         *host_file_facts(cluster, host),
         *firewall_facts(cluster, host),
+        *schedule_facts(cluster, host),
         SysctlSettings(),
     ]
 

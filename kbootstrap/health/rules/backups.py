@@ -50,6 +50,15 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
         )
 
 
+def unmounted_targets(status: Status, _: Settings) -> Iterator[Problem]:
+    """Report the `local` targets whose file system an etcd host has not mounted."""
+    for host, targets in status.backups.unmounted.items() if status.backups else ():
+        for target, reason in targets.items():
+            what = f"the backup target {target} gets nothing from it: {reason}"
+            advice = Advice("mount it, then {}", f"backup run --limit {host}")
+            yield Problem.of(host, "backup-target-unmounted", what, advice)
+
+
 def lagging_recorders(status: Status, _: Settings) -> Iterator[Problem]:
     """Report hosts whose recorded changes lag, or have long had no snapshot to be replayed on."""
     for host, recorder in status.backups.recorders.items() if status.backups else ():

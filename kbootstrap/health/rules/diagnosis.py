@@ -3,7 +3,12 @@
 from collections.abc import Callable, Iterable
 
 from kbootstrap.errors import Problem
-from kbootstrap.health.rules.backups import diagnose_backups, diagnose_volume_backups, lagging_recorders
+from kbootstrap.health.rules.backups import (
+    diagnose_backups,
+    diagnose_volume_backups,
+    lagging_recorders,
+    unmounted_targets,
+)
 from kbootstrap.health.rules.causes import causes_first, is_expiry, with_explained_outcomes
 from kbootstrap.health.rules.certificates import due_certificates, failed_renewal_timers
 from kbootstrap.health.rules.control_plane import diagnose_issuers, diagnose_kms
@@ -143,6 +148,7 @@ _MAINTENANCE = (
     failed_renewal_timers,
     due_certificates,
     diagnose_issuers,
+    unmounted_targets,
     diagnose_backups,
     diagnose_volume_backups,
     lagging_recorders,

@@ -9,12 +9,14 @@ from typing import Any
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.moments import History
 from kbootstrap.agent.storage.names import LOCAL, owns
+from kbootstrap.agent.storage.recency import NO_QUORUM
+from kbootstrap.components.etcd.local_targets import local_directories
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun, by_latest_data
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder, Segment, from_milliseconds
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
-from kbootstrap.hosts.backup_program import BACKUPS, CHANGES
+from kbootstrap.hosts.backup_program import BACKUPS, CHANGES, UNMOUNTED
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 
 OVERDUE = 1.5
@@ -99,6 +101,11 @@ class StoredBackup:
     recipients: tuple[str, ...] = ()
 
     @property
+    def is_stale(self) -> bool:
+        """Whether its only flaw is that its etcd member had no quorum."""
+        return self.doubt == NO_QUORUM
+
+    @property
     def proven(self) -> bool:
         return self.rehearsed is not None and self.rehearsed.ok and self.rehearsed.compared
 
@@ -122,11 +129,21 @@ class Overview:
     """The result of each host's last backup of its volumes."""
     other_clusters: tuple[StoredBackup, ...] = ()
     """The backups of other clusters with this name, newest first."""
+    ranking: tuple[str, ...] = ()
+    """The IDs of `backups`, the one with the latest data first."""
+    unmounted: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    """What is not mounted, by host and target."""
+
+    @property
+    def intact(self) -> list[StoredBackup]:
+        """The backups with a valid copy, the one with the latest data first."""
+        by_id = {stored.id: stored for stored in self.backups}
+        return [by_id[name] for name in self.ranking if by_id[name].valid]
 
     @property
     def recovery_point(self) -> StoredBackup | None:
-        """The newest backup with a valid copy, and no doubt about its contents."""
-        return next((stored for stored in self.backups if stored.valid and not stored.doubt), None)
+        """The backup with the latest data that has a valid copy, and no doubt about its contents."""
+        return next((stored for stored in self.intact if not stored.doubt), None)
 
     @property
     def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
@@ -180,6 +197,7 @@ def summarize(
         seen_at=now,
         backups=_newest_first(copies),
         other_clusters=_newest_first(others),
+        ranking=tuple(by_latest_data((next(iter(places.values())) for places in copies.values()), now)),
         runs={host: view.last_run for host, view in listings.items() if view.last_run is not None},
         next={host: view.next_run for host, view in listings.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
@@ -230,6 +248,8 @@ def backup_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield BACKUPS
     if host.is_etcd and cluster.settings.backup.continuous:
         yield CHANGES
+    if host.is_etcd and local_directories(cluster.settings.backup):
+        yield UNMOUNTED
 
 
 def backups_on_hosts(
@@ -242,4 +262,5 @@ def backups_on_hosts(
     listings = {name: of_host[BACKUPS] for name, of_host in read.items()}
     changes = {name: of_host[CHANGES] for name, of_host in read.items() if cluster.settings.backup.continuous}
     volumes = {name: run for name, of_host in facts.items() if (run := of_host.get(LastVolumeRun(), None))}
-    return replace(summarize(listings, None, members, now, changes), volumes=volumes)
+    unmounted = {name: of_host.get(UNMOUNTED, {}) for name, of_host in read.items()}
+    return replace(summarize(listings, None, members, now, changes), volumes=volumes, unmounted=unmounted)

@@ -17,6 +17,7 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.installed.backups import by_latest_data
 from kbootstrap.hosts import backup_program
 from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.hosts.leaders import leads_etcd
@@ -134,7 +135,7 @@ def _newest_id(connections: Mapping[str, Connection]) -> str:
     copies = [copy for view in listings.values() for place in view.locations.values() for copy in place]
     if not copies:
         raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
-    return max(copies, key=lambda copy: copy.created).id
+    return by_latest_data(copies, datetime.now(UTC))[0]
 
 
 def _verify(connection: Connection, place: str, backup: str | None) -> list[CopyCheck]:

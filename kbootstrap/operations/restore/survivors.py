@@ -12,8 +12,9 @@ from datetime import UTC, datetime, timedelta
 from itertools import count
 from pathlib import PurePath, PurePosixPath
 
+from kbootstrap.backups.archives.chains import saved_states
 from kbootstrap.backups.archives.errors import Unproven
-from kbootstrap.backups.archives.sources import Source, backup_time, list_complete
+from kbootstrap.backups.archives.sources import Source, backup_time, list_copies
 from kbootstrap.backups.serving.etcd import QUICK_ELECTION, QUOTA_BYTES, START_SECONDS
 from kbootstrap.backups.serving.maintenance import COPY_SECONDS, disarm_alarms, save_compacted
 from kbootstrap.backups.serving.on_host import HostScratch
@@ -192,17 +193,14 @@ def newer_backups(cluster: str, survivor: Survivor, sources: Sequence[Source], e
 
 def _newer_at(cluster: str, survivor: Survivor, source: Source, emit: Sink) -> str:
     segments = [segment for segment in map(parse_segment, source.segments()) if segment]
-    times: list[datetime] = [segment.until for segment in segments]
-    recent = max(times, default=survivor.written) - _MARGIN  # a recreated cluster has the same ID as its predecessor
-    own = (
-        segment.last
-        for segment in segments
-        if segment.until > recent and int(segment.cluster_id, 16) == survivor.log.cluster
-    )
-    if 0 < survivor.revision < (revision := max(own, default=0)):
+    copies = list_copies(source, lambda fault: emit(Note(fault, level="warning")))
+    states = saved_states((copy for copy in copies if backup_time(cluster, copy.id)), segments)
+    if not states:
+        return ""
+    revision, is_own = states[0].revision, int(states[0].origin.etcd_id or "0", 16) == survivor.log.cluster
+    if is_own and 0 < survivor.revision < revision:
         return f"changes up to revision {revision}, {revision - survivor.revision} more than {survivor.host}"
-    times += filter(None, (backup_time(cluster, name) for name in list_complete(source, emit)))
-    newest = max(times, default=survivor.written)
+    newest = next((datetime.fromtimestamp(one.time, UTC) for one in states if not one.is_stale), survivor.written)
     return f"data from {newest:%Y-%m-%d %H:%M:%S} UTC" if newest > survivor.written + _MARGIN else ""
 
 

@@ -147,6 +147,7 @@ class World:
             targets={name: target | {"rclone": f"{here}/rclone.conf"} for name, target in config.targets.items()},
             kubectl=[f"{here}/runtime"],
             api_seconds=0,
+            clocks=(),
             **changes,
         )
         _write_script(here / "script", f'#!/bin/sh\nexec {" ".join(install(here, "volumes", config))} "$@"\n')

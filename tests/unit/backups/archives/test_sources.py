@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing
 from kbootstrap.backups.archives.finding import BackupSelection, find_backup
 from kbootstrap.backups.archives.sources import DirectoryPath, HostDirectory, choose_backup
@@ -30,6 +31,9 @@ class FakeSource:
             raise CommandFailed(self.error)
         return self.files
 
+    def records(self) -> dict[str, str]:
+        return {}
+
     def fetch(self, name: str, target: Path) -> None:
         target.write_bytes(b"")
 
@@ -48,9 +52,21 @@ def complete(*ids: str) -> tuple[str, ...]:
 OLD, NEW = "demo-20261120T060000Z-cp3", "demo-20261121T060000Z-cp2"
 
 
-def test_latest_is_chosen_by_the_timestamp_in_its_name_across_sources() -> None:
+def test_without_records_latest_is_chosen_by_the_timestamp_in_its_name_across_sources() -> None:
     places = [FakeSource("a", complete(OLD)), FakeSource("b", complete(OLD, NEW))]
     assert choose_backup("demo", "latest", places, ignore) == (places[1], NEW)
+
+
+def test_latest_is_not_a_stale_backup_unless_that_is_all(tmp_path: Path) -> None:
+    facts, events = {"cluster_uid": "02e2cad7"}, []
+    stale = {**facts, "made": "2026-11-22T06:00:00Z", "revision": 41, "problem": NO_QUORUM}
+    BackupFactory(tmp_path, facts=stale).make(name := "demo-20261122T060000Z-cp3")
+    with find_backup(cluster(), BackupSelection(Path(), origin=str(tmp_path)), events.append) as found:
+        assert found.fetched.listing.id == name
+    assert f"{name} is stale" in str(events)
+    BackupFactory(tmp_path, facts=facts).make()
+    assert choose_backup("demo", "latest", [DirectoryPath(tmp_path)], events.append)[1] == BACKUP
+    assert events[-1].text.startswith(f"{name} is dated later, but was taken without quorum")
 
 
 def test_latest_ignores_unfinished_backups_and_other_clusters() -> None:

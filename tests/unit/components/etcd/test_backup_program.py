@@ -15,6 +15,7 @@ from typing import Any
 import pytest
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from tests.support.backup_world import World, make_world
 
 pytestmark = pytest.mark.long
@@ -190,6 +191,29 @@ def test_the_wait_has_a_deadline(world: World) -> None:
     assert world.last()["error"] == "it was stopped"
     assert world.backups() == []
     world.made()
+
+
+@pytest.mark.parametrize(("holder", "code"), [("verify", 1), ("refresh", 1), ("run", BUSY_EXIT_CODE)])
+def test_a_scheduled_run_that_gets_no_lock_fails_unless_the_holder_backs_up(world: World, holder, code) -> None:
+    world.made()
+    world.configure(wait_seconds=0)
+    with (world.directory / ".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        print(f"{holder}, process 1", file=lock, flush=True)
+        assert world.run("run")[0] == BUSY_EXIT_CODE
+        assert world.run("run", "unattended")[0] == code
+    assert world.last()["ok"] == world.metrics()["last_run_ok"] == (holder == "run")
+
+
+def test_a_member_without_quorum_is_backed_up_once_and_reported(world: World) -> None:
+    good = world.made()
+    world.configure(keep={"last": 1}, upload="one")
+    world.fault("no-quorum")
+    world.fault("cp1/leader", "0")
+    for _ in range(2):
+        code, _, errors = world.run("run")
+        assert (code, f"{NO_QUORUM}, and nothing was pruned" in errors) == (1, True)
+    assert world.backups() == world.backups(world.remote("offsite")) == [good, world.last()["id"]]
 
 
 def test_a_killed_run_is_recorded_and_cleaned_up(world: World) -> None:

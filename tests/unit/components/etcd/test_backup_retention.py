@@ -9,11 +9,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kbootstrap.agent.storage.moments import History
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.storage.retention import expire
-from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy
+from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, by_latest_data
 
 PERIODS = ("last", "hourly", "daily", "weekly", "monthly")
 START = datetime(2024, 2, 20, tzinfo=UTC)  # a leap day and a turn of years follow
+NOW = (START + timedelta(days=1000)).timestamp()
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,14 +26,17 @@ class Copy:
     good: bool = True
     rehearsed: bool = False
     host: str = "cp1"
+    etcd: str = "1e5"
+    problem: str = ""
 
     def stored(self) -> BackupCopy:
         check = BackupCheck(True, "") if self.rehearsed else None
-        return BackupCopy(self.name, self.host, self.made, self.revision, 1, 1, 1, self.good, rehearsed=check)
+        more = {"rehearsed": check, "cluster_id": self.etcd, "cluster_uid": "02e2cad7", "problem": self.problem}
+        return BackupCopy(self.name, self.host, self.made, self.revision, 1, 1, 1, self.good, **more)
 
 
 def kept(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
-    expired = expire(History([copy.stored().snapshot() for copy in copies], ()), keep, 0)
+    expired = expire(History([copy.stored().snapshot() for copy in copies], ()), keep, 0, NOW)
     return {copy.name for copy in copies}.difference(expired.backups)
 
 
@@ -59,13 +64,13 @@ def model(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
 
 
 @st.composite
-def histories(draw: st.DrawFn) -> list[Copy]:
+def histories(draw: st.DrawFn, *, right_clocks: bool = True) -> list[Copy]:
     minutes = draw(st.lists(st.integers(0, 500 * 24 * 60), min_size=0, max_size=40, unique=True))
     return [
         Copy(
             f"demo-{number}",
             START + timedelta(minutes=minute),
-            draw(st.integers(1, 1_000)),
+            minute if right_clocks else draw(st.integers(1, 1_000)),
             good=draw(st.integers(0, 5)) > 0,
             rehearsed=draw(st.integers(0, 5)) == 0,
         )
@@ -83,12 +88,12 @@ def test_retention_matches_the_calendar_model(copies: list[Copy], keep: dict[str
 
 
 @settings(deadline=None, max_examples=60)
-@given(histories(), policies)
+@given(histories(right_clocks=False), policies)
 def test_protected_backups_are_never_deleted(copies: list[Copy], keep: dict[str, int]) -> None:
     good = [copy for copy in copies if copy.good]
     stays = kept(copies, keep)
     if good:
-        assert max(good, key=lambda copy: copy.made).name in stays
+        assert stays >= model(copies, keep)
         assert max(copy.revision for copy in good) == max(copy.revision for copy in good if copy.name in stays)
     rehearsed = [copy for copy in good if copy.rehearsed]
     if rehearsed:
@@ -109,7 +114,7 @@ def test_pruning_is_idempotent(copies: list[Copy], keep: dict[str, int], data: s
 @given(histories(), policies)
 def test_a_newer_backup_never_revives_an_older_one(copies: list[Copy], keep: dict[str, int]) -> None:
     """Pruning with an older listing therefore deletes nothing that a newer listing would keep."""
-    newest = Copy("demo-new", START + timedelta(days=600), 2_000)
+    newest = Copy("demo-new", START + timedelta(days=600), 10**6)
     assert kept([*copies, newest], keep) - {"demo-new"} <= kept(copies, keep)
 
 
@@ -144,3 +149,51 @@ def test_a_wrong_clock_does_not_lose_the_newest_backup() -> None:
     future = Copy("future", START + timedelta(days=3000), 10)
     present = Copy("present", START, 20)
     assert kept([future, present], {"last": 1}) == {"future", "present"}
+
+
+def daily(days, host=1, *, dated=0, frozen=None, **more):
+    """A host's backups, by the day on which it took them. The revision rises by 1,000 a day."""
+    made = {day: START + timedelta(days=day + dated, seconds=30 * host) for day in days}
+    return [Copy(f"cp{host}-{day}", made[day], frozen or 1000 * day + host, host=f"cp{host}", **more) for day in days]
+
+
+MISLEADING = {
+    "marked as stale": daily(range(4, 10), 3, frozen=3500, problem=NO_QUORUM),
+    "stale, of an earlier release": daily(range(4, 10), 3, frozen=3500),
+    "of a fast clock": daily(range(4, 9), 3, dated=3),
+    "of a slow clock": daily(range(4, 9), 3, dated=-3),
+    "of the far future": daily(range(4, 9), 3, dated=3000),
+}
+
+
+@pytest.mark.parametrize("case", MISLEADING)
+def test_a_misleading_backup_displaces_none_and_is_not_the_latest(case):
+    real, keep = [*daily(range(10)), *daily(range(10), 2)], {"last": 1, "daily": 7}
+    assert kept([*real, *MISLEADING[case]], keep) >= kept(real, keep)
+    assert latest([*real, *MISLEADING[case]]) == "cp2-9"
+
+
+def latest(copies):
+    return by_latest_data((copy.stored() for copy in copies), START + timedelta(days=10))[0]
+
+
+RESTORED = {"frozen": 10**9, "etcd": "2e5"}
+LATEST = {
+    "all members have lost the quorum": (daily([4], 3, frozen=3500, problem=NO_QUORUM), "cp3-4"),
+    "a restore": (daily([4], **RESTORED), "cp1-4"),
+    "no quorum since a restore": (daily([4], **RESTORED, problem=NO_QUORUM), "cp1-4"),
+    "a restore is undone": ([*daily([4], **RESTORED), *daily([5])], "cp1-5"),
+    "a host that a restore abandoned": (
+        [*daily([4], **RESTORED), *daily([5], 3, frozen=3500, problem=NO_QUORUM)],
+        "cp1-4",
+    ),
+    "such a host of an earlier release": ([*daily([4], **RESTORED), *daily([5], 3, frozen=2500)], "cp1-4"),
+    "all disks were rolled back": ([*daily([4], 1, frozen=1500), *daily([4], 2, frozen=1501)], "cp2-4"),
+}
+
+
+@pytest.mark.parametrize(("later", "name"), LATEST.values(), ids=LATEST)
+def test_the_latest_backup_stays(later, name):
+    copies = [*daily(range(4)), *daily(range(4), 2), *later]
+    assert latest(copies) == name
+    assert name in kept(copies, {"last": 1})

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.backups.archives.protobuf import encode
 from kbootstrap.backups.archives.sources import DirectoryPath
 from kbootstrap.components.control_plane.etcd import STATUS
@@ -26,7 +27,7 @@ from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.survivors import Survivor, choose_survivor, newer_backups
 from kbootstrap.operations.restore.validation import HAS_WAL, recovery_advice
 from kbootstrap.operations.restore.wal import LogEnd, _frame, read_log_end
-from tests.support.backup_files import manifest
+from tests.support.backup_files import BackupFactory, manifest
 from tests.support.etcd_members import listed
 from tests.support.fakes import FakeConnection
 from tests.support.guards.stage import BOUNDARY, expect_facts
@@ -160,11 +161,11 @@ def test_newer_changes_in_backups(seconds: int, last: int, cluster: str, found: 
     assert newer == (found and f"{tmp_path} has {found}")
 
 
-def test_newer_snapshot_in_backups(tmp_path: Path) -> None:
-    for suffix in ("json", "tar.age"):
-        (tmp_path / f"demo-20261121T060000Z-cp2.{suffix}").touch()
+@pytest.mark.parametrize(("problem", "found"), [("", "2026-11-21 06:00:00 UTC"), (NO_QUORUM, "")])
+def test_newer_snapshot_in_backups(tmp_path: Path, problem: str, found: str) -> None:
+    BackupFactory(tmp_path, facts={"problem": problem}).make()
     sources = [DirectoryPath(tmp_path / "missing"), DirectoryPath(tmp_path)]
-    assert newer_backups("demo", survivor("cp1", 100), sources, ignore).endswith("2026-11-21 06:00:00 UTC")
+    assert newer_backups("demo", survivor("cp1", 100), sources, ignore).partition("has data from ")[2] == found
 
 
 @pytest.mark.parametrize(
