@@ -53,9 +53,8 @@ def expire(history: History, keep: Mapping[str, int], limit: float, now: float) 
         next((snapshot for snapshot in valid if snapshot.is_rehearsed), None),
         *map(bases.get, links),
     }
-    if links:
-        begin = max(cutoff, min(link.segment.since for link in links) - SKEW)
-        kept.update(_inside_window(history, [snapshot for snapshot in reversed(valid) if snapshot.ready >= begin]))
+    if links:  # also the snapshots before the first of them: a listing may have omitted a segment
+        kept.update(_inside_window(history, [snapshot for snapshot in reversed(valid) if snapshot.ready >= cutoff]))
     names = [str(link.segment) for link in history.links if link not in links]
     names += [f"{segment}{end}" for segment in history.damaged if segment.until < cutoff for end in ("", DAMAGED)]
     return Expired([snapshot.id for snapshot in snapshots if snapshot not in kept], sorted(names))

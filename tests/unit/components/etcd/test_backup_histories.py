@@ -224,6 +224,14 @@ def test_a_listing_that_omits_a_file_of_a_monthly_backup(months, suffix):
         live(world, 3)
 
 
+def test_a_listing_that_omits_the_segment_of_the_first_snapshot(months):
+    with months(continuous=True) as world:
+        live(world, 2)
+        world.target.omits = min(file.name for file in world.target.directory.glob("changes/*/*")).__eq__
+        world.pass_time(2 * HOUR)
+        world.command(world.hosts[0], "run")
+
+
 @pytest.mark.parametrize("days", [3, -3])
 def test_a_wrong_clock(months, days):
     with months(continuous=True) as world:
