@@ -214,3 +214,11 @@ def test_a_scheduled_run_that_gets_no_lock_fails_unless_the_holder_backs_up(worl
         (world.root / "state/running").touch()
     result = world.run(f"flock {world.root}/state/lock {world.root}/script run --scheduled")
     assert (result.exit_code, bool(world.last_run().error)) == (code, not holder_backs_up)
+
+
+@pytest.mark.parametrize("is_deleted", [True, False])
+def test_a_missing_directory_fails_unless_its_claim_was_deleted_during_the_run(world: World, is_deleted) -> None:
+    world.add_volume("data").rmdir()
+    if is_deleted:
+        world.deleted_after_listing.add("PersistentVolumeClaim")
+    assert ["is missing" in error for error in world.back_up().failures] == [True] * (not is_deleted)

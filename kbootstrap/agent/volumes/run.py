@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from kbootstrap.agent.batch import ERRORS, collected
 from kbootstrap.agent.files import Json, json_line, store, timestamp
 from kbootstrap.agent.storage.metrics import write_metrics
-from kbootstrap.agent.system import read
+from kbootstrap.agent.system import Failure, read
 from kbootstrap.agent.volumes.backup import LAST_GOOD, back_up
 from kbootstrap.agent.volumes.checks import check_share
 from kbootstrap.agent.volumes.config import METRICS, Config, report
@@ -63,9 +65,13 @@ class Run:
         objects, last_error = read_cluster(self._config), ""
         volumes = [*select_volumes(self._config, objects)]
         for volume in volumes:
-            self._report(volume, "; ".join(back_up(self._config, volume, targets, self._hooks, started)))
+            problems = back_up(self._config, volume, targets, self._hooks, started)
+            if problems and self._was_deleted(volume):
+                report(f"{volume.namespace}/{volume.claim}: it was deleted during the run")
+            else:
+                self._report(volume, "; ".join(problems))
         for target in targets:
-            for volume in volumes:
+            for volume in (volume for volume in volumes if volume.name in self._results):
                 try:
                     check_share(target, volume.name)
                 except ERRORS as error:
@@ -76,6 +82,14 @@ class Run:
                 if not target.outage:  # that has been reported with each volume
                     report(last_error := str(error))
         return last_error
+
+    def _was_deleted(self, volume: Volume) -> bool:
+        """Whether both the directory and the claim are gone. The provisioner removes the former after the latter."""
+        with suppress(Failure):
+            return not os.path.isdir(volume.path) and all(
+                other.name != volume.name for other in select_volumes(self._config, read_cluster(self._config))
+            )
+        return False
 
     def _report(self, volume: Volume, error: str) -> None:
         earlier = self._results.get(volume.name, {}).get("error")

@@ -74,6 +74,8 @@ class World:
     path: str
     objects: dict[str, list[dict[str, Any]]] = field(default_factory=dict)
     name: str = "w1"
+    deleted_after_listing: set[str] = field(default_factory=set)
+    """The kinds whose objects only the first request finds."""
 
     @property
     def repositories(self) -> Path:
@@ -135,8 +137,8 @@ class World:
         return Run(self.cluster, self.connections, request, new_owner("test"), ignore, identity=identity)
 
     def items(self, path: str):
-        kinds = {f"/api/v1/{kind.lower()}s": items for kind, items in self.objects.items()}
-        return kinds.get(path.partition("?")[0], [])
+        kind = next((kind for kind in self.objects if path.partition("?")[0] == f"/api/v1/{kind.lower()}s"), "")
+        return self.objects.pop(kind) if kind in self.deleted_after_listing else self.objects.get(kind, [])
 
     def install(self, host: str = "w1", **changes: Any):
         """Install the job of a host, and return its configuration."""
