@@ -45,17 +45,27 @@ def test_nothing_is_written_beneath_a_lost_mount(tmp_path):
     assert f"vault {disk} is not mounted (if it is to stay so, remove {tmp_path}/.mounts/vault)" in done.stdout
 
 
+@pytest.mark.parametrize("name", ["a b", "link"])
 @pytest.mark.parametrize(("line", "fails"), [("{} nfs nofail", True), ("{} none bind", False), ("{}2 nfs rw", False)])
-def test_fstab_names_a_mount_that_was_never_seen(tmp_path, monkeypatch, line, fails):
+def test_fstab_names_a_mount_that_was_never_seen(tmp_path, monkeypatch, line, fails, name):
+    (tmp_path / "link").symlink_to("a b")
     (tmp_path / "fstab").write_text(f"# comment\n\nserver:/ {line.format(tmp_path)}".replace(" nfs", "/a\\040b nfs"))
     monkeypatch.setattr(mounts, "FSTAB", str(tmp_path / "fstab"))
-    mount = mounts.Mount(directory=f"{tmp_path}/a b/backups", record=f"{tmp_path}/record")
+    mount = mounts.Mount(directory=f"{tmp_path}/{name}/backups", record=f"{tmp_path}/record")
     if fails:
         with pytest.raises(Failure, match=r"/a b is not mounted \(.*fstab has it\)"):
-            mounts.require_mounted(mount)
+            mounts.require_mounted(mount, 60)
     else:
-        mounts.require_mounted(mount)
+        mounts.require_mounted(mount, 60)
     assert (tmp_path / "record").read_text().startswith(mount["directory"]), "or `up` would repeat its step"
+
+
+def test_a_directory_that_hangs_is_named_after_a_deadline(tmp_path, monkeypatch):
+    (tmp_path / "stat").write_text("#!/bin/sh\nexec sleep 600\n")
+    (tmp_path / "stat").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with pytest.raises(Failure, match="/mnt/nas cannot be read: it timed out"):
+        mounts.require_mounted(mounts.Mount(directory="/mnt/nas", record=f"{tmp_path}/record"), 0.1)
 
 
 @pytest.mark.parametrize("suffix", [".json", ".tar.age", ".rehearsed.json"])

@@ -119,6 +119,7 @@ class Months:
         hosts = [host for host in self.hosts if host.is_on and self.continuous]
         for host in hosts:
             with self._on(host):
+                host.source.clock.refresh()
                 rounds.record_round(host.source, host.config.path("changes/.work"), 1)
             with self._on(host):
                 upload.upload_changes(host.source, "disk")
@@ -158,8 +159,8 @@ class Months:
         (program, *words), data, env = [*map(str, command)], b"".join(stdin), env or {}
         if program == "rclone":
             yield self.target.rclone(words, data, env.get("RCLONE_INPLACE") == "true")
-        elif program == "sh":
-            yield self.target.stat(words[3:])
+        elif program == "stat":
+            yield self.target.stat(words[2:])
         elif program == "etcdctl":
             yield from self._etcdctl([word for word in words if "-timeout" not in word], env.get("ETCDCTL_ENDPOINTS"))
         elif program == "etcdutl":

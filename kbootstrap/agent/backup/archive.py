@@ -41,6 +41,7 @@ def capture(source: Source, work: Path, *, awaits_keys: bool, is_stale: bool) ->
             "cluster_uid": cluster_uid(config.identity),
             "host": config.host,
             "made": made,
+            "confirmed": source.clock.is_confirmed() and not is_stale,
             "revision": status["revision"],
             "keys": status["totalKey"],
             "hash": status["hash"],

@@ -13,6 +13,7 @@ from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.batch import lock, own_command
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
 from kbootstrap.agent.programs import call
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.storage.retention import period_of
 
@@ -90,6 +91,8 @@ def request_snapshot(source: Source) -> None:
         return  # the running backup may be the one
     os.close(descriptor)
     last = parse_object(content(config.path(LAST)))
+    if NO_QUORUM in str(last.get("error")) and state.has(f"error.{LOCAL}"):
+        return  # the member still has nothing new
     if state.get("attempted") == stamp and not may_retry(last, time.time(), config.retry_seconds):
         return
     if not reason and all(state.get(f"unsent.{name}") == f"{stamp} {last.get('id')}" for name in targets):

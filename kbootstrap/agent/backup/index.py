@@ -65,6 +65,7 @@ class Backup(NamedTuple):
             is_base=listing.get("base") is True,
             origin=Origin(etcd_id, uid[:8], basis),
             is_stale=listing.get("problem") == NO_QUORUM,
+            is_confirmed=listing.get("confirmed") is True,
         )
 
 

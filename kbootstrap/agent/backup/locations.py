@@ -18,6 +18,8 @@ from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, directories_
 from kbootstrap.agent.storage.rclone import Rclone
 from kbootstrap.agent.system import Failure, write
 
+MISMATCH = "differs from the original"
+
 
 class Mismatch(Failure):
     """An uploaded file does not have the expected digest."""
@@ -175,7 +177,7 @@ class Target(Location):
         with explained("cannot be read back"):
             uploaded = self.digest(name)
         if uploaded != sha256:
-            raise Mismatch(f"the uploaded copy of {name} differs from the original")
+            raise Mismatch(f"the uploaded copy of {name} {MISMATCH}")
 
     def put(self, name: str, data: bytes) -> None:
         is_record, file = not name.endswith(DAMAGED), self._work / "record"

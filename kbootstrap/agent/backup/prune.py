@@ -29,7 +29,8 @@ def prune(source: Source, location: Location, *, dry_run: bool = False) -> Expir
         raise Failure(f"{config.identity} is damaged, so {NOT_PRUNED}; {source.remedy}")
     local = list_backups(config.cluster, Local(config)).values()
     own = {backup.id: backup.made for backup in local if backup.host == config.id_host and backup.is_complete}
-    if future := [name for name, made in own.items() if made > source.clock.now() + FUTURE_SECONDS]:
+    future = [name for name, made in own.items() if made > source.clock.now() + FUTURE_SECONDS]
+    if future and not source.clock.is_confirmed():
         raise Failure(f"the clock was set back: {future[0]} is newer than the current time, so {NOT_PRUNED}")
     backups, history = index(source, location)
     if location.is_append_only:

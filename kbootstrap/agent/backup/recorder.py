@@ -32,7 +32,8 @@ def record_changes(source: Source) -> None:
     signal.signal(signal.SIGTERM, signal.SIG_DFL)  # there is nothing to clean up, and systemd takes this for success
     _prepare(config, state)
     uploads = (partial(upload_changes, source, name) for name in config.targets)
-    threads = dict.fromkeys((*uploads, partial(request_snapshot, source), partial(list_targets, config)), Thread())
+    tasks = (*uploads, partial(request_snapshot, source), partial(list_targets, config), source.clock.refresh)
+    threads = dict.fromkeys(tasks, Thread())
     seconds = 1.0  # short rounds after a start or an error, so that success shows at once
     while state.directory.is_dir():  # after its deletion, systemd starts another recorder
         shutil.rmtree(work, ignore_errors=True)

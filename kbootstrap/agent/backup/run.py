@@ -13,7 +13,7 @@ from kbootstrap.agent.backup.config import LAST, report
 from kbootstrap.agent.backup.hashes import compare_members
 from kbootstrap.agent.backup.images import send_images
 from kbootstrap.agent.backup.index import list_backups
-from kbootstrap.agent.backup.locations import Local, Mismatch, Target
+from kbootstrap.agent.backup.locations import MISMATCH, Local, Mismatch, Target
 from kbootstrap.agent.backup.outcome import Outcome
 from kbootstrap.agent.backup.prune import NOT_PRUNED, announce_deletion, prune
 from kbootstrap.agent.backup.source import Source
@@ -24,6 +24,8 @@ from kbootstrap.agent.files import Json, chunks, content, digest, parse_object
 from kbootstrap.agent.storage.names import Origin
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import Failure, log
+
+_MAX_STALE_COPIES = 3
 
 
 class Run:
@@ -94,15 +96,20 @@ class Run:
 
     def _reuse_stale_backup(self, status: Json) -> bool:
         """Find an intact backup of what a member without quorum has. Its runs prune nothing, so more would pile up."""
-        local, origin = Local(self._config), Origin(_cluster_id(status), *self._source.tags())
-        for backup in list_backups(self._config.cluster, local).values():
-            snapshot = backup.snapshot()
-            is_same = (snapshot.origin, snapshot.revision) == (origin, status["header"]["revision"])
-            is_usable = is_same and snapshot.is_stale and snapshot.state != "damaged"
-            if is_usable and local.digest(backup.archive) == backup.expected("sha256"):
-                self._outcome.manifest = backup.record()
-                return True
-        return False
+        config, local = self._config, Local(self._config)
+        wanted = (Origin(_cluster_id(status), *self._source.tags()), status["header"]["revision"], True)
+        same = [
+            backup
+            for backup in list_backups(config.cluster, local).values()
+            if ((one := backup.snapshot()).origin, one.revision, one.is_stale) == wanted and one.state != "damaged"
+        ]
+        if not same or local.digest(same[-1].archive) != same[-1].expected("sha256"):
+            return False
+        # An append-only target cannot replace a truncated copy, so that needs another name.
+        if MISMATCH in str(parse_object(content(config.path(LAST))).get("error")) and len(same) < _MAX_STALE_COPIES:
+            return False
+        self._outcome.manifest = same[-1].record()
+        return True
 
     def _make_space(self, db_bytes: int) -> None:
         """Require space for the snapshot and its encrypted archive."""

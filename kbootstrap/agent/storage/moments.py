@@ -32,11 +32,12 @@ class Snapshot(NamedTuple):
     origin: Origin
     is_stale: bool = False
     """Whether its member had no quorum. That makes it doubtful."""
+    is_confirmed: bool = False
 
     @property
     def point(self) -> Point:
         """The state of etcd that it has."""
-        return Point(self.made, self.revision, self.id, self.host, self.origin, self.is_stale)
+        return Point(self.made, self.revision, self.id, self.host, self.origin, self.is_stale, self.is_confirmed)
 
     @property
     def ready(self) -> int:

@@ -16,6 +16,8 @@ from kbootstrap.agent.system import Failure, log
 
 _NO_DIRECTORY = 3
 """rclone's exit code."""
+_MOUNT_SECONDS, _CHECK_SECONDS = 60, 5
+"""How long a directory may take to respond: for a command, and for `status`, which reads other facts with it."""
 _REFUSALS = ("Forbidden", "AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "unable to authenticate")
 
 
@@ -42,7 +44,7 @@ def check_mounts(targets: Mapping[str, TargetConfig], *, records: bool) -> None:
     for name, target in targets.items():
         try:
             if mount := target.get("mount"):
-                require_mounted(mount, records=records)
+                require_mounted(mount, _CHECK_SECONDS, records=records)
         except Failure as error:
             log(f"{name} {error}")
 
@@ -129,7 +131,7 @@ class Rclone:
     def _require_mounted(self) -> None:
         try:
             if mount := self._config.get("mount"):
-                require_mounted(mount)
+                require_mounted(mount, _MOUNT_SECONDS)
         except (Failure, OSError) as error:
             raise ProgramError(1, "", str(error)) from error
 

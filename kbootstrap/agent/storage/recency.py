@@ -6,6 +6,7 @@ only within one *history*, the life of one etcd cluster: a restore raises them, 
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -26,6 +27,8 @@ class Point(NamedTuple):
     host: str
     origin: Origin
     is_stale: bool = False
+    is_confirmed: bool = False
+    """Whether it is known to be the cluster's state at its time."""
 
     @classmethod
     def at_end_of(cls, segment: SegmentName) -> Point:
@@ -44,7 +47,8 @@ def latest_first(points: Iterable[Point], now: float) -> list[Point]:
 
     def last_use(history: Sequence[Point], trusted: Sequence[Point]) -> float:
         if trusted:
-            return max(point.time for point in _advancing(trusted))
+            since = _last_rollback(trusted)
+            return max(point.time for point in _advancing([point for point in trusted if point.time >= since]))
         # Either the cluster has just been restored, or this is a host that the restore has abandoned.
         return history[0].time if history[-1].revision > highest else 0
 
@@ -98,12 +102,20 @@ def _by_revision(history: Sequence[Point], trusted: Sequence[Point]) -> list[Poi
 def _last_rollback(oldest_first: Sequence[Point]) -> float:
     """Return when etcd's data was set back under the same ID, as by snapshots of the disks; 0 if it was not.
 
-    One host's revisions also fall after its clock was wrong, so those of two must, unless there is only one.
+    Revisions also fall after a clock was wrong. So those of confirmed points must, or of two hosts, or of the only one.
     """
+    confirmed = [point for point in oldest_first if point.is_confirmed]
+    dates, times = [point.time for point in confirmed], []
+    for point in confirmed:  # those that are close in time may have overtaken each other
+        count = bisect_left(dates, point.time - FUTURE_SECONDS)
+        if count and point.revision < confirmed[count - 1].revision:
+            times.append(point.time)
     previous: dict[str, int] = {}
     falls: dict[str, float] = {}
     for point in oldest_first:
         if point.revision < previous.get(point.host, 0):
             falls[point.host] = point.time
         previous[point.host] = point.revision
-    return min(sorted(falls.values())[-2:]) if falls and len(falls) >= min(2, len(previous)) else 0
+    if falls and len(falls) >= min(2, len(previous)):
+        times.append(min(sorted(falls.values())[-2:]))
+    return max(times, default=0)

@@ -53,6 +53,8 @@ class BackupCopy:
     problem: str = ""
     """Why its keys may not read its data, or NO_QUORUM."""
     recipients: tuple[str, ...] = ()
+    confirmed: bool = False
+    """Whether etcd's quorum has confirmed its data, and another clock its date."""
 
     @property
     def usable(self) -> bool:
@@ -78,6 +80,7 @@ class BackupCopy:
             is_base=self.base,
             origin=Origin(self.cluster_id, self.cluster_uid[:8], self.basis),
             is_stale=self.problem == NO_QUORUM,
+            is_confirmed=self.confirmed,
         )
 
 
@@ -214,6 +217,7 @@ class Location:
                 base=data.get("base") is True,
                 problem=str(data.get("problem", "")),
                 recipients=tuple(map(str, data.get("recipients", ()))),
+                confirmed=data.get("confirmed") is True,
             )
         except (LookupError, ValueError, TypeError):
             return None  # not written by the backup script, so it cannot be trusted

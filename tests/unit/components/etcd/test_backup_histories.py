@@ -183,6 +183,27 @@ def test_a_member_that_is_cut_off(months):
         assert [one.had_quorum for one in contents(world.hosts[2].directory).values()].count(False) == 1
 
 
+def test_a_stale_backup_reaches_an_append_only_target_after_a_killed_upload(months):
+    with months(append_only=True) as world:
+        host = world.hosts[0]
+        host.frozen, world.target.fault = world.etcd, "kills"
+        for _ in range(5):
+            world.pass_time(HOUR)
+            world.command(host, "run")
+        assert (len(contents(world.target.directory)), len(contents(host.directory))) == (1, 2)
+
+
+def test_a_wrong_clock_stays_corrected_while_a_peer_is_down(months):
+    with months(continuous=True) as world:
+        world.hosts[0].skew = 3 * DAY
+        live(world)
+        world.hosts[1].is_on = False
+        live(world)
+        assert max(parse_segment(file.name).until for file in world.hosts[0].directory.glob("changes/*.age")) < at(
+            world.now + 60
+        )
+
+
 def test_a_target_that_is_not_mounted(months):
     with months() as world:
         world.target.fault = "unmounted"

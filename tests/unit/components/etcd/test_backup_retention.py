@@ -28,10 +28,12 @@ class Copy:
     host: str = "cp1"
     etcd: str = "1e5"
     problem: str = ""
+    confirmed: bool = False
 
     def stored(self) -> BackupCopy:
         check = BackupCheck(True, "") if self.rehearsed else None
         more = {"rehearsed": check, "cluster_id": self.etcd, "cluster_uid": "02e2cad7", "problem": self.problem}
+        more["confirmed"] = self.confirmed
         return BackupCopy(self.name, self.host, self.made, self.revision, 1, 1, 1, self.good, **more)
 
 
@@ -188,6 +190,12 @@ LATEST = {
         "cp1-4",
     ),
     "such a host of an earlier release": ([*daily([4], **RESTORED), *daily([5], 3, frozen=2500)], "cp1-4"),
+    "a rollback to before a restore": (
+        [*daily([4], **RESTORED), *daily([5], 1, frozen=1500), *daily([5], 2, frozen=1501)],
+        "cp2-5",
+    ),
+    "one backup since a rollback": ([*daily([4], confirmed=True), *daily([5], 3, frozen=9, confirmed=True)], "cp3-5"),
+    "a slow snapshot": ([*daily([4], confirmed=True), *daily([4], 3, frozen=3999, confirmed=True)], "cp1-4"),
     "all disks were rolled back": ([*daily([4], 1, frozen=1500), *daily([4], 2, frozen=1501)], "cp2-4"),
 }
 
