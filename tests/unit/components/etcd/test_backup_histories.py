@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.agent.files import unix_time
 from kbootstrap.agent.storage.retention import period_of
 from kbootstrap.backups.archives.chains import ChainIndex
 from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing
@@ -64,9 +65,11 @@ def no_deletion_makes_it_worse(world, host):
     for place, (old, moments) in zip(places, before, strict=True):
         new = contents(place)
         assert all(name in str(world.log[logged:]) for name in old.keys() - new.keys()), "each deletion is logged"
+        # A wrong clock that only one peer contradicts is not corrected, so the day of its backups is unknown.
+        dated = [one for name, one in (old | new).items() if abs(unix_time(name[5:]) - one.taken) < 60]
         for kind in ("daily", "monthly"):
-            had, has = best_by_period((old | new).values(), kind), best_by_period(new.values(), kind)
-            periods = sorted({period_of(kind, one.taken) for one in (old | new).values() if one.had_quorum})
+            had, has = best_by_period(dated, kind), best_by_period(new.values(), kind)
+            periods = sorted({period_of(kind, one.taken) for one in dated if one.had_quorum})
             for period in periods[-KEEP[kind] :]:
                 assert has.get(period, 0) >= had[period], f"{host.name} has deleted the best of {period} in {place}"
         assert restorable_moments(world, place) >= moments, f"{host.name} has cut the window in {place}"
