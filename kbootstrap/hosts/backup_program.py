@@ -8,7 +8,7 @@ from kbootstrap.agent.backup.config import PREFIX
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.etcd.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
 from kbootstrap.errors import Advice, CommandFailed, Locked
-from kbootstrap.events import PhaseFinished, PhaseStarted, Sink
+from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.installed.backups import HostBackups, UnmountedTargets
 from kbootstrap.facts.installed.changes import HostChanges
 from kbootstrap.steps.step import quote
@@ -50,6 +50,8 @@ def take_backup(connection: Connection, emit: Sink) -> str:
                 current_phase.callback(finish, part, time.monotonic())
             elif word == "failed":
                 errors.append(part)
+            elif word == "warning":
+                emit(Note(part, connection.name, "warning"))
 
         result = _run_script(connection, ("run",), RUN_SECONDS, on_line, throttled=True)
         return _require_success(result, "the backup failed").text.splitlines()[-1]

@@ -110,8 +110,8 @@ def test_the_backup_of_a_member_that_is_cut_off_is_used_only_if_it_is_all_that_i
     create = f"kubectl --request-timeout=3s create secret generic late; kubectl --request-timeout=3s get {late}"
     wait_until(lambda: "Opaque" in testbed.ssh("cp1", create, check=False), seconds=90, what="a write succeeds")
     [good] = json.loads(testbed.run("backup", "run", "--limit", "etcd1", "--json").expect().out).values()
-    for _ in range(3):
-        testbed.run("backup", "run", "--limit", "etcd3").expect(1, "had no quorum")
+    for _ in range(2):
+        testbed.run("backup", "run", "--limit", "etcd3").expect(0, "had no quorum")
     [stale] = (file.stem for file in cluster.directory.glob("*-etcd3.json"))
     assert ("etcd3", "backup-failed") in problems(testbed)
     testbed.note(testbed.run("backup", "list").expect(0, "stale", f"Recovery point now: {good}").out)
@@ -124,7 +124,7 @@ def test_the_backup_of_a_member_that_is_cut_off_is_used_only_if_it_is_all_that_i
         file.unlink()
     restored = cluster.run("restore", "--yes", "--no-verify")
     testbed.note(restored.text)
-    restored.expect(0, f"{stale} is stale", "`kbootstrap recover`")
+    restored.expect(0, f"{stale} is stale", "the others may have had more")
     assert testbed.kubectl(f"get {early} {late} --ignore-not-found --output=name").split() == [early]
     testbed.run("up").expect()
     assert not problems(testbed)

@@ -110,6 +110,9 @@ def estimate_loss(manifest: Manifest, facts: Mapping[str, Facts], cluster: Clust
         )
     if newest.revision < manifest.revision:
         return Loss(age, running=True, why_unknown="the members that respond have less data than the backup")
+    if len(states) < len(cluster.etcd_members) and not any(state.leader for state in states):
+        ahead = f"the members that respond have {newest.revision - manifest.revision} more revisions"
+        return Loss(age, running=True, why_unknown=f"{ahead}, but no quorum: the others may have had more")
     return Loss(age, running=True, revisions=newest.revision - manifest.revision)
 
 

@@ -90,6 +90,11 @@ def test_loss_is_unknown_when_only_an_emptied_member_responds() -> None:
     assert estimate_loss(manifest(), member_facts(member(7), None, None), cluster(), MADE).revisions is None
 
 
+def test_loss_is_unknown_when_only_a_member_without_quorum_responds() -> None:
+    result = estimate_loss(manifest(), member_facts(replace(member(1000), leader=0), None, None), cluster(), MADE)
+    assert (result.revisions, "0 more revisions, but no quorum" in result.why_unknown) == (None, True)
+
+
 def test_revisions_of_a_recreated_etcd_cannot_be_compared() -> None:
     result = estimate_loss(manifest(), member_facts(member(5000, 7), member(5000, 7), None), cluster(), MADE)
     assert (result.revisions, result.running) == (None, True)
