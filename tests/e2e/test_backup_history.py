@@ -145,8 +145,6 @@ def recover(history):
     testbed = history.continuous.testbed
     testbed.on_all("systemctl stop etcd && rm -r /var/lib/etcd/member", ("cp2", "cp3"))
     wait_for_no_quorum(testbed, "cp1")
-    ready = "kubectl --request-timeout=5s get --raw /readyz"  # an apiserver caches the result of its check of etcd
-    wait_until(lambda: testbed.ssh("cp1", ready, check=False) != "ok", seconds=30, what="the API is not ready")
     testbed.run("recover", "--yes", "--no-verify").expect()
 
 

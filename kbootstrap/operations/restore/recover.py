@@ -94,6 +94,9 @@ class Recover:
         everyone, installation = Hosts(run.cluster, run.connections), installation_of(run.cluster)
         with reported_phase(run.emit, "quorum"):
             status = read_basic_status(run.cluster, run.connections, run.unreachable)
+            if status.endpoint.responded and not any(member.leader for member in status.etcd.intact_members.values()):
+                # An apiserver stays ready for a moment after etcd has lost its leader.
+                status = read_basic_status(run.cluster, run.connections, run.unreachable)
             run = abandoning(run, self.without)
             members = (member for name, member in status.etcd.members.items() if name in run.connections)
             observed = observe(run, has_leader=any(member and member.leader for member in members))
