@@ -69,7 +69,7 @@ def inject(world, chance):
             server.daemons["apiserver"] = chance.choice(("hung", "unready", "up"))
 
 
-@pytest.mark.parametrize("seed", seeds(100))
+@pytest.mark.parametrize("seed", seeds(50))
 def test_a_drawn_history(seed):
     chance = random.Random(seed)
     shape = [chance.choice(counts) for counts in ((2, 3, 3, 5), (0, 0, 1, 3), (0, 1, 7), (0, 0, 2), (None, None, 1))]

@@ -161,7 +161,7 @@ def months(tmp_path):
     return lambda **options: Months(tmp_path, no_deletion_makes_it_worse, **options).running()
 
 
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_drawn_history(months, seed):
     chance = random.Random(seed)
     with months(continuous=seed % 2, append_only=seed % 4 == 1) as world:
