@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
-from benchmarks.prepared import BEFORE_KUBERNETES, install, script_of, until_ready
+from benchmarks.prepared import BEFORE_KUBERNETES, install, script_of, wait_until_ready
 from benchmarks.testbed import Testbed
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.go.build import BuildSource
@@ -24,6 +24,7 @@ from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.components.binaries import KUBECTL, KUBELET
 from kbootstrap.components.node.images import IMPORT
 from kbootstrap.events import ignore
+from kbootstrap.hosts.connect import connect_unidentified
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Endpoint
 from kbootstrap.planning.artifacts import release_of
@@ -95,7 +96,8 @@ class Kubeadm:
                 self._kubeadm("join", host)
         for joined in workers:
             joined.result()
-        self.testbed.ssh.run(first.name, until_ready(self._cluster))
+        with connect_unidentified(self._cluster, [first]) as (connections, _):
+            wait_until_ready(self._cluster, connections)
 
     def _kubeadm(self, command: str, host: Host) -> None:
         line = f"kubeadm {command} --config={CONFIG} --ignore-preflight-errors=all </dev/null"

@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 from benchmarks.contest import Outcome
 from benchmarks.costs import Costs
-from benchmarks.report import columns, digits, times
+from benchmarks.report import columns, digits
 
 PAGE = Path(__file__).parents[1] / "docs/benchmarks.md"
 
@@ -47,7 +47,7 @@ def _ratios(outcomes: Sequence[Outcome]) -> Iterator[Sequence[str]]:
     for outcome in outcomes:
         what = [outcome.contest.title, _time(outcome, outcome.subject)]
         for name in list(outcome.seconds)[1:]:
-            ratio, span = columns(outcome.ratio(name), times)
+            ratio, span = columns(outcome.ratio(name), digits)
             yield *what, name, _time(outcome, name), f"{ratio} ({span})"
             what = ["", ""]
 

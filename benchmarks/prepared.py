@@ -1,9 +1,10 @@
 """Prepare hosts for an installer: packages, binaries, a running containerd and the images."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from benchmarks.reading import plan_ctx
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.engine.delivery import serve_artifacts
 from kbootstrap.engine.plan import Plan
 from kbootstrap.engine.playbook import Playbook
@@ -26,11 +27,12 @@ READY = "ready"
 """The phase of `up` that waits for the nodes and DNS."""
 
 
-def until_ready(cluster: Cluster) -> str:
-    """A script for the first control-plane host that waits for the same final conditions as `up`."""
-    scope = CheckContext(cluster, cluster.control_planes[0], cluster.hosts)
+def wait_until_ready(cluster: Cluster, connections: Mapping[str, Connection]) -> None:
+    """Wait for the same final conditions as `up`, on the first control-plane host."""
+    scope = CheckContext(cluster, cluster.first_control_plane, cluster.hosts)
     ready = next(phase for phase in builtin_playbook("up").phases if phase.phase == READY)
-    return "set -e\n" + "".join(f"(\n{CHECKS[name](scope).script()})\n" for name in ready.checks)
+    for name in ready.checks:
+        wait_for_check(CHECKS[name](scope), scope.host.name, connections, cluster.settings.timeouts.scale)
 
 
 def script_of(changes: Sequence[Change], fetch: str = "") -> str:

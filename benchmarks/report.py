@@ -60,7 +60,7 @@ def _table(outcome: Outcome) -> Table:
         table.add_column(heading, justify="right", no_wrap=True)
     for name in outcome.seconds:
         took = outcome.spread(name)
-        ratio = ("", "") if name == outcome.subject else columns(outcome.ratio(name), times)
+        ratio = ("", "") if name == outcome.subject else columns(outcome.ratio(name), digits)
         table.add_row(escape(name), *columns(took, digits), *ratio)
     return table
 
@@ -101,8 +101,3 @@ def columns(spread: Spread, text: Callable[[float], str]) -> tuple[str, str]:
 def digits(value: float) -> str:
     """Format with three significant digits, which exceeds the precision of the measurements."""
     return f"{value:.3g}"
-
-
-def times(ratio: float) -> str:
-    """Format a ratio; below 1 as a fraction, since 1/25 is easier to read than 0.04."""
-    return digits(ratio) if ratio >= 1 else f"1/{digits(1 / ratio)}"

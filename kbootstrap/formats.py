@@ -4,10 +4,11 @@ External names never change. Each table maps a class, by its path in this packag
 keeps a name after its attribute was renamed or moved. Classes are named as text, so that importing this is cheap.
 """
 
+import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import is_dataclass
-from functools import cache
-from operator import attrgetter
+from functools import cache, reduce
+from operator import attrgetter, or_
 from types import NoneType, UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
@@ -17,7 +18,7 @@ JSON_FIELDS = {
     "artifacts.availability.Availability": "name version lookups newer",
     "artifacts.availability.Lookup": "kind address status detail",
     "artifacts.deb.apt.Deb": "name version arch",
-    "artifacts.store.index.Entry": "name version kind sha256 size mtime_ns reference made_from",
+    "artifacts.store.cache.Entry": "name version kind sha256 size mtime_ns reference made_from",
     "drills.results.result.Limit": "what seconds probes",
     "drills.results.result.Measurement": "limit seconds detail",
     "drills.results.result.TimelineEvent": "at kind text host",
@@ -78,7 +79,7 @@ JSON_FIELDS = {
     "probes.spec.Target": "host port name",
     "probes.spec.Watch": "target path patience=timeout",
     "verify.reports.report.Reason": "message expected found command output hint",
-    "verify.reports.report.Outcome": "subject suite test title verdict seconds finding",
+    "verify.reports.report.CaseOutcome": "subject suite test title verdict seconds finding",
     "records.access.issued.IssuedKubeconfig": (
         "id user groups admin revocable issued issued_by expires ca_key revoked deferred direct"
     ),
@@ -192,12 +193,26 @@ def from_value(cls: type[T], value: object) -> T:
 
 
 def _convert(hint: Any, value: object) -> object:  # noqa: ANN401 - any type annotation
-    """Convert a parsed JSON value to the dataclass or tuple that the type annotation `hint` names, if it names one."""
-    if isinstance(hint, UnionType) and value is not None:
-        hint = next(option for option in get_args(hint) if option is not NoneType)
-    if get_origin(hint) is tuple and isinstance(value, list):
-        return tuple(_convert(get_args(hint)[0], item) for item in value)
-    return from_value(hint, value) if isinstance(hint, type) and _path(hint) in JSON_FIELDS else value
+    """Convert a parsed JSON value to the type that the annotation `hint` names. Raises ValueError."""
+    if value is None and NoneType in get_args(hint):
+        return None
+    if isinstance(hint, UnionType):
+        hint = reduce(or_, (option for option in get_args(hint) if option is not NoneType))
+    if get_origin(hint) is tuple and isinstance(value, list) and _is_declared(get_args(hint)[0]):
+        return tuple(from_value(get_args(hint)[0], item) for item in value)
+    return from_value(hint, value) if _is_declared(hint) else _validator(hint)(value)
+
+
+def _is_declared(hint: object) -> bool:
+    return isinstance(hint, type) and _path(hint) in JSON_FIELDS
+
+
+@cache
+def _validator(hint: Any) -> Callable[[object], object]:  # noqa: ANN401 - any type annotation
+    from pydantic import TypeAdapter  # noqa: PLC0415 - slow to import
+
+    adapter = TypeAdapter(hint)
+    return lambda value: adapter.validate_json(json.dumps(value), strict=True)
 
 
 _type_hints: Callable[[type], Mapping[str, Any]] = cache(get_type_hints)

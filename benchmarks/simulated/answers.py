@@ -55,8 +55,10 @@ _NO = frozenset(one.command for one in (STATIC_PODS, IS_JOINING, INSTALLED, USES
 
 _QUESTIONS = re.compile(r"\(:\n(.*?)\n\) 2>/dev/null </dev/null( \|)?", re.DOTALL)
 _END = re.compile(r"^printf '\\n%s\\n' (\w+)$", re.MULTILINE)
-_SINGLE = re.compile(r"^\( (.*?)\n\); printf '\\036'$", re.DOTALL | re.MULTILINE)
-_GUARD = re.compile(r"^if \( (.*?)\n\) >/dev/null; then echo yes; else echo no; fi$", re.DOTALL | re.MULTILINE)
+_SEPARATOR = "\n); printf '\\036'\n"
+_GUARD = re.compile(
+    r"^if (?:\( )?(.*?)(?:\n\) >/dev/null)?; then echo yes; else echo no; fi$", re.DOTALL | re.MULTILINE
+)
 _JOURNAL = re.compile(rf"tail -n (\d+) {HOST_JOURNAL}")
 _PEERS = re.compile(r"set -- .*?((?: [\d.]+:\d+)+)\nperl ")
 _UNIT_RUNS = re.compile(r"date .*NRestarts\S* (.*)")
@@ -76,18 +78,21 @@ def answer(machine: Machine, script: str) -> bytes | None:
 
 
 def _answer(machine: Machine, questions: str) -> bytes:
+    if questions.endswith("then echo yes; else echo no; fi"):
+        return _guards(machine, questions)
     for begins, answers in _BATCHES.items():
         if questions.startswith(begins):
             return answers(machine, questions)
-    if "$server" in questions and not questions.startswith("( "):
+    if "$api_time" in questions:  # the smoke test's requests are in no batch, and get no response
         return machine.api.answer(questions)
-    return b"".join(output(machine, command) + b"\x1e" for command in _SINGLE.findall(questions))
+    *first, last = questions.split(_SEPARATOR)
+    return b"\x1e".join(output(machine, command) for command in (*(one.removeprefix("( ") for one in first), last))
 
 
 def output(machine: Machine, command: str) -> bytes:
     """The output of a read-only command."""
-    if "$server" in command:
-        return machine.api.answer(command)
+    if "endpoint status --cluster" in command or "endpoint health" in command:
+        return json.dumps([{"endpoint": "", "health": True, "Status": {}}] * len(machine.cluster.etcd_members)).encode()
     if units := _UNIT_RUNS.match(command):
         started = time.strftime("%a %F %T UTC", time.gmtime())
         shown = [f"{_RUNS}\nNRestarts=0\nExecMainStartTimestamp={started}"] * len(units[1].split())
@@ -96,7 +101,8 @@ def output(machine: Machine, command: str) -> bytes:
         return "".join(f"{peer} open\n" for peer in peers[1].split()).encode()
     if journal := _JOURNAL.match(command):
         return "".join(machine.journal[-int(journal[1]) :]).encode()
-    return _SINGLES[command](machine).encode() if command in _SINGLES else b""
+    is_dns_query = command.startswith("query=") and command.endswith("\nwait")
+    return _SINGLES[command](machine).encode() if command in _SINGLES else b"host 10.96.0.10 0\n" * is_dns_query
 
 
 def _paths(machine: Machine, questions: str) -> bytes:
@@ -160,10 +166,9 @@ _BATCHES: Mapping[str, Callable[[Machine, str], bytes]] = MappingProxyType(
     {
         "tar --create": _paths,
         "systemctl show --property=Id,LoadState": _units,
-        "if ( ": _guards,
         "stat -c 'file": _deliveries,
         "curl --disable --parallel": _health,
-        "find ": _disks,
+        "find -H ": _disks,
     }
 )
 """The handlers, by the prefix of a fact class's script."""

@@ -1,6 +1,5 @@
 """The simulated Kubernetes API: nodes that are copies of a real one, and the applied objects."""
 
-import base64
 import gzip
 import json
 import re
@@ -11,8 +10,11 @@ from typing import Any
 from urllib.parse import quote_plus
 
 from benchmarks.simulated.recorded import from_api
+from kbootstrap.checks.conditions import ELECTED
 from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR
+from kbootstrap.facts.kubernetes.api import list_path
 from kbootstrap.facts.kubernetes.nodes import FLANNEL_LEASE
+from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.model.cluster import Cluster
 
 _PATCH = re.compile(r"patch node (\S+) --type=merge --patch=('.*?')(?: 2>&1)? >/dev/null")
@@ -20,11 +22,9 @@ _TAINT = re.compile(r"taint node (\S+) --overwrite (.*?)(?: 2>&1)? >/dev/null")
 _OURS = f"labelSelector={quote_plus(MANAGED_SELECTOR, safe='/')}"
 _NODES = "/api/v1/nodes"
 _ONE_NODE = re.compile(rf"{_NODES}\?fieldSelector=metadata.name%3D([\w.-]+)")
-_PODS = "/api/v1/pods?"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
-_EMPTY = {"/secrets?": "Secret", "/daemonsets?fieldSelector": "DaemonSet", "/deployments?fieldSelector": "Deployment"}
-"""The queries that find nothing, with their kinds: for Helm releases, applied objects and kubeadm's workloads."""
+_PATH = re.compile(r"""'url = "'[^']*'(/[^']*)"'""")
 
 
 class Api:
@@ -49,46 +49,41 @@ class Api:
         for name, taints in _TAINT.findall(script):
             self._nodes[name]["spec"]["taints"] = [_taint(taint) for taint in shlex.split(taints)]
 
-    def answer(self, question: str) -> bytes:
+    def answer(self, script: str) -> bytes:
         """Return the output of a script with API requests."""
-        if not question.startswith("date "):
-            return self._lists(question)
-        transfers = question.split(" --next ")
-        bodies = b"".join((self._lists(transfer) or b'{"kind":"List"}\n') + b"\x1e" for transfer in transfers)
-        return b"%d\n%b" % (time.time(), base64.b64encode(gzip.compress(bodies, 1)))
+        bodies = (json.dumps(self._respond(path)) for path in _PATH.findall(script))
+        text = "".join(f"{body}\n\x1e{number} 200 0 \n" for number, body in enumerate(bodies))
+        return b"%d\n%b" % (time.time(), gzip.compress(text.encode(), 1))
 
-    def _lists(self, question: str) -> bytes:
-        """List all objects of the requested kinds, one line per list."""
-        if "dryRun" in question:
-            return b"{}\n"
-        if "limit=" in question:
-            return b'{"kind":"List"}\n'
-        if kubelets := re.findall(r"/nodes/[^/]+/proxy/", question):
-            return "".join(f"result 200 /api/v1{path}\n" for path in kubelets).encode()
-        if "/endpointslices" in question:  # the script goes on to query the cluster DNS
-            return b"{}\nhost 10.96.0.10 0\n"
-        lists = [{"kind": f"{kind}List", "items": []} for query, kind in _EMPTY.items() if query in question]
-        if _OURS in question:
-            lists += [
-                {"kind": f"{one['kind']}List", "apiVersion": one["apiVersion"], "items": [one]} for one in self.objects
-            ]
-        if _PODS in question and "fieldSelector" in question:
-            lists.append({"kind": "PodList", "items": []})
-        if node := _ONE_NODE.search(question):
+    def _respond(self, path: str) -> Any:  # noqa: ANN401 - JSON
+        resource, _, query = path.partition("?")
+        name = resource.rpartition("/")[2]
+        now = datetime.now(UTC).isoformat()
+        if resource.startswith(f"{_LEASES}/"):
+            return {"spec": {"renewTime": now}}
+        if applied := next((one for one in self.objects if object_path(one) == resource), None):
+            status = from_api(_DNS)["status"] | {"desiredNumberScheduled": 1, "numberReady": 1}
+            return applied | {"metadata": applied["metadata"] | {"generation": 1}, "status": status}
+        if resource == f"{_NODES}/{name}":
+            return self._nodes[name]
+        if "includeObject=None" in query:
+            return {"rows": [{"cells": [node, "Ready"]} for node in self._nodes]}
+        return {"kind": "List", "metadata": {}, "items": [] if "limit=" in query else self._items(resource, query, now)}
+
+    def _items(self, resource: str, query: str, now: str) -> list[Any]:
+        if _OURS in query:
+            return [one for one in self.objects if list_path(one["apiVersion"], one["kind"]) == resource]
+        if node := _ONE_NODE.match(f"{resource}?{query}"):
             status = self._nodes[node[1]]["status"]
-            now = {"lastHeartbeatTime": datetime.now(UTC).isoformat()}
-            status["conditions"] = [condition | now for condition in status["conditions"]]
-            lists.append({"kind": "NodeList", "items": [self._nodes[node[1]]]})
-        elif _NODES in question:
-            lists.append({"kind": "NodeList", "apiVersion": "v1", "items": list(self._nodes.values())})
-        if _LEASES in question:
-            names = ("kube-controller-manager", "kube-scheduler")
-            renewed = {"renewTime": datetime.now(UTC).isoformat()}
-            leases = [{"metadata": {"name": name}, "spec": renewed} for name in names]
-            lists.append({"kind": "LeaseList", "items": leases})
-        if _DNS in question:
-            lists.append(from_api(_DNS))
-        return b"".join(json.dumps(one).encode() + b"\n" for one in lists)
+            status["conditions"] = [condition | {"lastHeartbeatTime": now} for condition in status["conditions"]]
+            return [self._nodes[node[1]]]
+        if resource == _LEASES:
+            return [{"metadata": {"name": name}, "spec": {"renewTime": now}} for name in ELECTED]
+        if resource.endswith("/endpointslices"):
+            return [
+                {"addressType": "IPv4", "endpoints": [{"addresses": ["10.244.0.2"], "conditions": {"ready": True}}]}
+            ]
+        return [*self._nodes.values()] if resource == _NODES else []
 
 
 def _taint(text: str) -> dict[str, str]:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Generator
 from select import POLLIN, POLLOUT
 from typing import TypeVar
 
-from kbootstrap.agent.results import Outcome, Result
+from kbootstrap.agent.results import CheckOutcome, Result
 from kbootstrap.agent.tls import Tls
 
 _T = TypeVar("_T")
@@ -29,7 +29,7 @@ _MAX_RESPONSE_BYTES = 65536
 _NO_PATH = (errno.EHOSTUNREACH, errno.EHOSTDOWN, errno.ENETUNREACH, errno.ENETDOWN, errno.ETIMEDOUT)
 _LENGTH = re.compile(rb"\r\n[Cc]ontent-[Ll]ength: (\d+)")
 _CLOSED = "the connection was closed"
-_OK = Result(Outcome.OK)
+_OK = Result(CheckOutcome.OK)
 
 
 class Client:
@@ -58,7 +58,7 @@ class Client:
         try:
             context = self._tls.context() if self._scheme == "https" else None
         except OSError as error:
-            return Result(Outcome.UNKNOWN, f"cannot load the certificates: {error}")
+            return Result(CheckOutcome.UNKNOWN, f"cannot load the certificates: {error}")
         try:
             return (yield from self._connect_and_request(context))
         except OSError as error:
@@ -73,8 +73,8 @@ class Client:
             is_lost = any(fcntl.ioctl(self._socket, termios.TIOCOUTQ, bytes(4)))  # unacknowledged bytes
         self.close()
         if is_lost:
-            return Result(Outcome.UNREACHED, "the connection timed out")
-        return Result(Outcome.SLOW, f"the {self._stage} timed out")
+            return Result(CheckOutcome.UNREACHED, "the connection timed out")
+        return Result(CheckOutcome.SLOW, f"the {self._stage} timed out")
 
     def close(self) -> None:
         """Close the connection, so that the next check opens a new one."""
@@ -117,7 +117,7 @@ class Client:
         if not self._keep_alive or self._responses == CHECKS_PER_CONNECTION:
             self.close()
         status = response[9:12].decode(errors="replace")
-        return _OK if status == "200" else Result(Outcome.ERROR, f"{self._path} says {status}")
+        return _OK if status == "200" else Result(CheckOutcome.ERROR, f"{self._path} says {status}")
 
     def _receive(self, stream: socket.socket) -> Waits[bytes]:
         self._stage = "response"
@@ -145,9 +145,9 @@ def _is_complete(response: bytes) -> bool:
     return bool(separator) and (len(body) >= int(length[1]) if length else response.endswith(b"\r\n0\r\n\r\n"))
 
 
-def _outcome_of(error: OSError) -> Outcome:
+def _outcome_of(error: OSError) -> CheckOutcome:
     if isinstance(error, ssl.SSLCertVerificationError):
-        return Outcome.UNTRUSTED
+        return CheckOutcome.UNTRUSTED
     if isinstance(error, (ConnectionError, ssl.SSLError)) or error.errno == errno.ENOTCONN:
-        return Outcome.REFUSED
-    return Outcome.UNREACHED if error.errno in _NO_PATH else Outcome.UNKNOWN
+        return CheckOutcome.REFUSED
+    return CheckOutcome.UNREACHED if error.errno in _NO_PATH else CheckOutcome.UNKNOWN

@@ -10,7 +10,7 @@ from contextlib import suppress
 from time import monotonic
 
 from kbootstrap.agent.client import Client
-from kbootstrap.agent.results import Outcome, Result
+from kbootstrap.agent.results import CheckOutcome, Result
 
 _SAMPLES = 5
 """Wake-ups during a check's timeout. The loop measures by how much it oversleeps each."""
@@ -43,7 +43,7 @@ class Check:
             self.result = self._client.abort()
             delay = monotonic() - self.deadline + self.timeout - self.waited
             if delay > _TOLERATED_DELAY * self.timeout:
-                self.result = Result(Outcome.LATE, "this host is too busy to check")
+                self.result = Result(CheckOutcome.LATE, "this host is too busy to check")
 
 
 class Loop:

@@ -4,7 +4,7 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 
-class Outcome(Enum):
+class CheckOutcome(Enum):
     """What a health check has shown."""
 
     OK = auto()
@@ -27,5 +27,5 @@ class Outcome(Enum):
 class Result(NamedTuple):
     """The outcome of a health check, and its reason for people."""
 
-    outcome: Outcome
+    outcome: CheckOutcome
     reason: str = ""

@@ -33,12 +33,12 @@ from kbootstrap.backups.serving.versions import restoring_release
 from kbootstrap.backups.volumes.checks import rehearse_volumes
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
-from kbootstrap.etcd.client import client_on
 from kbootstrap.events import Event, Note, PhaseFinished, Sink, reported_phase
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.formats import to_value
 from kbootstrap.hosts.connect import connect_reachable
+from kbootstrap.kube.etcd import client_on
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 

@@ -3,45 +3,24 @@
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from math import ceil
-from shlex import quote
 
-from kbootstrap.checks import endpoints, fast_path
-from kbootstrap.checks.absent_nodes import tolerating_absent
+from kbootstrap.checks import conditions, endpoints
 from kbootstrap.checks.check import Check
 from kbootstrap.checks.vip import vip_condition
 from kbootstrap.errors import Advice
-from kbootstrap.facts.curl import CURL
-from kbootstrap.layouts.catalogue import OWN, layout_of
+from kbootstrap.facts.kubernetes.pods import PodErrors, with_labels
+from kbootstrap.facts.kubernetes.workloads import Workload
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.reference.ports import ETCD_CLIENT, REGISTRY_SYNC
-from kbootstrap.model.reference.thresholds import ETCD_RAFT_LAG
+from kbootstrap.model.reference.ports import REGISTRY_SYNC
 from kbootstrap.model.sections.addons import CILIUM, PART_OF, EnabledAddon, enabled_addons
 from kbootstrap.model.sections.settings import Settings
 
-KUBECTL = OWN.kubectl
 CA = "/etc/kubernetes/pki/ca.crt"
 LIBEXEC = "/opt/kbootstrap/libexec"
 
 
 _CURL = f"{CURL} --show-error --fail"
-_IN_SYNC = (
-    'NF > 8 { column = $6 ~ /^(true|false)$/ ? 6 : 10; seen++; learners += ($column == "true");'
-    " at = $(column + 3); if (!low || at < low) low = at; if (at > high) high = at }"
-    " END { if (seen < members || learners || high - low > bound) {"
-    ' print seen + 0 " of " members " members, " learners + 0 " learners, " high - low " raft entries apart"'
-    "; exit 1 } }"
-)
-"""awk program for etcdctl's output: the learner flag is column 10 (etcd 3.5: 6), the applied index 3 further."""
-
-
-_CONTAINER_ERRORS = "{.state.waiting.reason} {.state.waiting.message} {.lastState.terminated.message}"
-_WAITING = (
-    '{range .items[*]}{.metadata.name}:{range .status.conditions[?(@.status=="False")]} {.message}{end}'
-    f"{{range .status.initContainerStatuses[*]}} {_CONTAINER_ERRORS}{{end}}"
-    f"{{range .status.containerStatuses[*]}} {_CONTAINER_ERRORS}{{end}}"
-    '{"\\n"}{end}'
-)
-"""JSONPath template that prints why each pod is not running, one line per pod."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,56 +40,31 @@ class CheckContext:
 
 def etcd_healthy(scope: CheckContext) -> Check:
     """Check that the host's etcd member serves a linearizable read, which implies a leader and a quorum."""
-    probe = f"{layout_of(scope.cluster).etcdctl} endpoint health"
-    return Check("etcd-healthy", probe, deadline=60, hint="on the host: journalctl -u etcd")
+    condition = conditions.member_is_healthy(scope.cluster, ignores_alarms=False)
+    return Check("etcd-healthy", condition, deadline=60, hint="on the host: journalctl -u etcd")
 
 
 def etcd_serving(scope: CheckContext) -> Check:
     """Check that the host's etcd member serves a linearizable read, ignoring alarms, which may be disarmed later."""
-    healthy = etcd_healthy(scope)
-    return replace(healthy, name="etcd-serving", probe=_ignoring_alarms(healthy.probe))
-
-
-def etcd_replicating(scope: CheckContext) -> Check:
-    """Check that all etcd members are healthy voters and none lags, ignoring active alarms."""
-    return _sync_check(scope, "etcd-replicating", _ignoring_alarms(_on_members(scope.cluster, "health")))
-
-
-def _ignoring_alarms(health: str) -> str:
-    """Return shell code that runs `health` (`etcdctl endpoint health`) and succeeds if its only errors are alarms.
-
-    etcdctl reports alarms only for members that have served a linearizable read.
-    """
-    return (
-        f'{{ reply=$({health} 2>&1) || {{ echo "$reply"; echo "$reply" | grep -q "Active Alarm" &&'
-        ' ! echo "$reply" | grep " is unhealthy" | grep -qv "Active Alarm"; }; }'
-    )
+    condition = conditions.member_is_healthy(scope.cluster, ignores_alarms=True)
+    return replace(etcd_healthy(scope), name="etcd-serving", test=condition)
 
 
 def etcd_in_sync(scope: CheckContext) -> Check:
     """Check that all etcd members are healthy voters and none lags. Extra members, as in a migration, are allowed."""
-    return _sync_check(scope, "etcd-in-sync", _on_members(scope.cluster, "health"))
-
-
-def _on_members(cluster: Cluster, query: str) -> str:
-    """Return the command `etcdctl endpoint QUERY` for all etcd members, except those that are away."""
-    etcdctl = layout_of(cluster).etcdctl
-    if not cluster.away_members:
-        return f"{etcdctl} endpoint {query} --cluster"
-    urls = (f"https://{host.address}:{ETCD_CLIENT}" for host in cluster.etcd_members if host.name not in cluster.away)
-    return f"ETCDCTL_ENDPOINTS={','.join(urls)} {etcdctl} endpoint {query}"
-
-
-def _sync_check(scope: CheckContext, name: str, health: str) -> Check:
-    members = len(scope.cluster.etcd_members) - len(scope.cluster.away_members)
     return Check(
-        name,
-        f"{health} && {_on_members(scope.cluster, 'status')} |"
-        f" awk -F', ' '{_IN_SYNC}' members={members} bound={ETCD_RAFT_LAG} -",
+        "etcd-in-sync",
+        conditions.members_are_in_sync(scope.cluster, ignores_alarms=False),
         deadline=60,
         hint=Advice("{} shows every etcd member; on the lagging one: journalctl -u etcd", "status"),
         run_on=tuple(member.name for member in (scope.host, *scope.cluster.etcd_members) if member.is_etcd),
     )
+
+
+def etcd_replicating(scope: CheckContext) -> Check:
+    """Check that all etcd members are healthy voters and none lags, ignoring active alarms."""
+    condition = conditions.members_are_in_sync(scope.cluster, ignores_alarms=True)
+    return replace(etcd_in_sync(scope), name="etcd-replicating", test=condition)
 
 
 def apiserver_ready(scope: CheckContext) -> Check:
@@ -131,8 +85,8 @@ def apiserver_ready_or_stopped(scope: CheckContext) -> Check:
     A rollout repairs a stopped API server first, so it must not block the rollout from starting.
     """
     ready = apiserver_ready(scope)
-    probe = f"! systemctl is-active --quiet kube-apiserver || {ready.probe}"
-    return replace(ready, name="apiserver-ready-or-stopped", probe=probe)
+    probe = f"! systemctl is-active --quiet kube-apiserver || {ready.test}"
+    return replace(ready, name="apiserver-ready-or-stopped", test=probe)
 
 
 def controllers_healthy(scope: CheckContext) -> Check:
@@ -151,18 +105,10 @@ def leaders_elected(scope: CheckContext) -> Check:
     A leader change takes seconds, plus the 12 s lease if the old leader could not release it. During that time,
     terminating pods are not removed from their Services, so draining a node would drop client requests.
     """
-    leases = (
-        f"{KUBECTL} --namespace=kube-system get lease kube-controller-manager kube-scheduler"
-        " --output=jsonpath='{.items[0].spec.renewTime} {.items[1].spec.renewTime}'"
-    )
     return Check(
         "leaders-elected",
-        f"leases() {{ {leases}; }}\n"
-        "before=$(leases) || { leases; exit 1; }\n"
-        'until now=$(leases) && [ "${now% *}" != "${before% *}" ] && [ "${now#* }" != "${before#* }" ]; do\n'
-        '  [ "$(remaining)" -gt 1 ] || { echo "not renewed since $before"; exit 1; }\n'
-        "  sleep 0.5\n"
-        "done",
+        conditions.leases_are_renewed(),
+        interval=0.5,
         deadline=60,
         hint="on the control-plane hosts: journalctl -u kube-controller-manager -u kube-scheduler",
         run_on=tuple(other.name for other in scope.cluster.control_planes),
@@ -176,12 +122,10 @@ def node_journal(settings: Settings) -> str:
 
 def node_ready(scope: CheckContext) -> Check:
     """Check that the host's node is Ready and reports the desired version."""
-    states = '{.status.nodeInfo.kubeletVersion} {.status.conditions[?(@.type=="Ready")].status}'
     version = scope.cluster.kept_versions.get(scope.host.name, {}).get("kubelet", scope.cluster.kubernetes)
     return Check(
         "node-ready",
-        f"reply=$({KUBECTL} get node {scope.host.name} --output=jsonpath='{states}') && echo \"$reply\" &&"
-        f' [ "$reply" = "v{version} True" ]',
+        conditions.node_is_ready(scope.host.name, str(version)),
         deadline=120,
         interval=0.5,
         hint=f"on the host: {node_journal(scope.cluster.settings)}",
@@ -194,8 +138,8 @@ def boot_id_reported(scope: CheckContext) -> Check:
 
     Until then, the node may still be Ready from before the reboot, for up to the node monitor grace period.
     """
-    probe = fast_path.boot_id_reported(scope.host.name)
-    return Check("boot-id-reported", probe, deadline=120, interval=0.5, hint="on the host: journalctl -u kubelet")
+    condition = conditions.boot_id_is_reported(scope.host.name)
+    return Check("boot-id-reported", condition, deadline=120, interval=0.5, hint="on the host: journalctl -u kubelet")
 
 
 def kubelet_healthy(scope: CheckContext) -> Check:
@@ -249,7 +193,7 @@ def endpoint_ready(scope: CheckContext) -> Check:
 
 def vip_held(scope: CheckContext) -> Check:
     """Check that exactly one host holds each virtual IP, and that other hosts can reach the API's virtual IP."""
-    return Check("vip-held", "", deadline=60, condition=vip_condition(scope.cluster))
+    return Check("vip-held", vip_condition(scope.cluster), deadline=60)
 
 
 def balancer_ready(scope: CheckContext) -> Check:
@@ -270,28 +214,25 @@ def balancer_ready(scope: CheckContext) -> Check:
 
 def nodes_ready(scope: CheckContext) -> Check:
     """Check that every selected host that should be a node is registered and Ready."""
-    nodes = [node.name for node in scope.hosts if node.is_node]
-    names, kubectl = " ".join(f"node/{name}" for name in nodes), layout_of(scope.cluster).kubectl
     return Check(
         "nodes-ready",
-        f"{fast_path.nodes_ready(nodes)} ||"
-        f' {{ {kubectl} wait --for=create --timeout="$(remaining)s" {names} >/dev/null &&'
-        f' {kubectl} wait --for=condition=Ready --timeout="$(remaining)s" {names} >/dev/null; }}',
+        conditions.nodes_are_ready([node.name for node in scope.hosts if node.is_node]),
         deadline=180,
+        interval=0.3,
         hint=f"on a node that is not ready: {node_journal(scope.cluster.settings)}",
     )
 
 
 def dns_ready(scope: CheckContext) -> Check:
     """Check that all CoreDNS replicas are available."""
-    kubectl = layout_of(scope.cluster).kubectl
-    rollout = f'{kubectl} --namespace=kube-system rollout status deployment/coredns --timeout="$(remaining)s"'
+    query = with_labels("kube-system", "k8s-app=kube-dns")
+    dns = conditions.WorkloadSet([Workload("kube-system", "deployments/coredns")], query, minimum=1)
     pods = "--namespace=kube-system --selector=k8s-app=kube-dns"
     return Check(
         "dns-ready",
-        f"{fast_path.deployment_complete('kube-system', 'coredns')} ||"
-        f" {tolerating_absent(rollout, kubectl, scope.excluded_nodes, pods, minimum=1)}",
+        conditions.are_available([dns], scope.excluded_nodes),
         deadline=180,
+        interval=0.3,
         hint=f"`kubectl describe pods {pods}` shows why they do not start; `kubectl logs {pods}`, an error in `dns`",
     )
 
@@ -311,30 +252,23 @@ def pod_network_ready(scope: CheckContext) -> Check:
 
 
 def _workloads_check(scope: CheckContext, check: str, addons: Iterable[EnabledAddon]) -> Check:
-    wait = f"{KUBECTL} wait --for=condition=Available"
-    probes: list[str] = []
-    for name, addon, *_ in addons:
-        probes += (_rollout_probe(scope, name, addon.namespace, workload) for workload in addon.ready)
-        probes += (f'{wait} apiservice/{api} --timeout="$(remaining)s"' for api in addon.apis)
+    applications = [
+        conditions.WorkloadSet(
+            [Workload(addon.namespace, workload) for workload in addon.ready],
+            with_labels(addon.namespace, f"{PART_OF}={name}"),
+            addon.apis,
+        )
+        for name, addon, *_ in addons
+        if addon.ready or addon.apis
+    ]
     return Check(
         check,
-        " &&\n".join(probes),
+        conditions.are_available(applications, scope.excluded_nodes) if applications else None,
         deadline=300,
+        interval=1,
         hint="see `kubectl describe pod`; fix the cause, then run the same command again to resume",
+        evidence=PodErrors(tuple(application.pods for application in applications)),
     )
-
-
-def _rollout_probe(scope: CheckContext, addon: str, namespace: str, workload: str) -> str:
-    """Return shell code that waits for a workload and, on failure, prints which add-on pods are not running and why."""
-    wait = f'{KUBECTL} --namespace={namespace} rollout status {workload} --timeout="$(remaining)s"'
-    pods = f"--selector={PART_OF}={addon} --namespace={namespace}"
-    wait = tolerating_absent(wait, KUBECTL, scope.excluded_nodes, pods)
-    return f"{{ {wait} || {{ {pod_errors_script(pods)}; false; }}; }}"
-
-
-def pod_errors_script(pods: str) -> str:
-    """Return shell code that prints which pods are not running and why. `pods` holds kubectl selection options."""
-    return f"{KUBECTL} get pods {pods} --output=jsonpath={quote(_WAITING)} | grep -v ': *$'"
 
 
 CHECKS: Mapping[str, Callable[[CheckContext], Check]] = {

@@ -1,10 +1,19 @@
-"""Checks, and the shell loop that polls them on the host."""
+"""Checks: facts with a predicate, or a probe that a shell loop polls on the host."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.resources import plain_script
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    """Facts of one host, and a function that returns what is wrong with them; nothing once the condition holds."""
+
+    facts: Sequence[Fact[Any]]
+    problem: Callable[[Facts], str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,38 +38,26 @@ class ClusterCondition:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """A state that must be reached within `deadline` seconds.
+    """A state that must be reached within `deadline` seconds, and that is tested every `interval` seconds.
 
-    `probe` is shell code that succeeds once the state is reached; its output explains a failure. An empty probe passes
-    immediately. The probe is repeated on the host every `interval` seconds, so waiting needs no round trips. A probe
-    that does its own waiting may take `$(remaining)` seconds. That value is at least 1, because kubectl treats a
-    negative timeout as one week.
+    `test` is usually a condition. It is a probe, shell code whose exit code tells and whose output explains, only for a
+    daemon that is starting: that is polled on the host, because an SSH session for each attempt would take the CPU
+    from the daemon, and a round trip from each host's turn. Without a test, there is nothing to wait for.
     """
 
     name: str
-    probe: str
+    test: Condition | ClusterCondition | str | None
     deadline: float
     hint: str = ""
     interval: float = 0.2
     run_on: tuple[str, ...] = ()
-    """Hosts that can run the probe instead of the host itself. The first connected one is used."""
-    condition: ClusterCondition | None = None
-    """A condition to wait for instead of a probe."""
+    """Hosts that can run the test instead of the host itself. The first connected one is used."""
+    evidence: Fact[str] | None = None
+    """Read after a failure, and added to its output."""
     look: Callable[[], object] | None = None
-    """Called now and then while the probe fails. It raises if waiting any longer is pointless."""
+    """Called now and then while the test fails. It raises if waiting any longer is pointless."""
 
-    def script(self, scale: float = 1.0) -> str:
-        """Return shell code that exits 0 once the probe succeeds, or 1 with its last output at the deadline.
 
-        `scale` also lengthens the interval: on a slow host, the probes would starve the daemon that they wait for.
-        """
-        return f"""\
-deadline=$(( $(date +%s) + {max(1, round(self.deadline * scale))} ))
-remaining() {{ left=$(( deadline - $(date +%s) )); [ "$left" -gt 0 ] && echo "$left" || echo 1; }}
-while :; do
-  if reply=$( ( {self.probe}
-  ) 2>&1 ); then exit 0; fi
-  if [ "$(date +%s)" -ge "$deadline" ]; then printf '%s\\n' "$reply"; exit 1; fi
-  sleep {self.interval * max(1, scale):g}
-done
-"""
+def polling_script(probe: str, seconds: float, interval: float) -> str:
+    """Return shell code that exits 0 once a probe succeeds, or 1 with its last output after `seconds`."""
+    return plain_script(__package__, "poll", probe=probe, seconds=max(1, round(seconds)), interval=f"{interval:g}")

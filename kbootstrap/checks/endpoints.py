@@ -1,6 +1,6 @@
 """The daemons' health endpoints, used by playbook checks and by `status`."""
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
 

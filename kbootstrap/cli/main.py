@@ -16,7 +16,7 @@ from kbootstrap.cli.terminal import crash
 from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
 from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.transport.log import LOG, Run, logged_run
+from kbootstrap.transport.log import LOG, LoggedRun, logged_run
 
 COLLECT_AFTER = 300_000
 """Garbage collection threshold. It exceeds the number of objects that imports allocate, since nearly all survive."""
@@ -80,7 +80,7 @@ def run(arguments: list[str]) -> int:
     return code
 
 
-def _invoke(arguments: list[str], logged: Run) -> int:
+def _invoke(arguments: list[str], logged: LoggedRun) -> int:
     try:
         outcome = build_app()(arguments, prog_name="kbootstrap", standalone_mode=False)
     except KbootstrapError as error:
@@ -103,7 +103,7 @@ def _invoke(arguments: list[str], logged: Run) -> int:
     return outcome if isinstance(outcome, int) else 0
 
 
-def _fail(error: KbootstrapError, arguments: list[str], logged: Run) -> int:
+def _fail(error: KbootstrapError, arguments: list[str], logged: LoggedRun) -> int:
     text = io.StringIO()
     show_failure(error, Output(text))
     LOG.info("%s", text.getvalue().rstrip())

@@ -26,7 +26,7 @@ from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet,
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.installed.health import Health
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import (
     Cluster,

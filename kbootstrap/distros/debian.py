@@ -9,8 +9,8 @@ from shlex import quote
 from types import MappingProxyType
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
-from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
+from kbootstrap.transport.timeouts import scaled
 
 LISTS = "/var/lib/apt/lists"
 REFRESHED = "/var/lib/apt/periodic/update-success-stamp"

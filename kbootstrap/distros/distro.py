@@ -4,8 +4,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from types import MappingProxyType
 
-from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.system.updates import Update, Updates
+from kbootstrap.resources import plain_script
+from kbootstrap.transport.timeouts import scaled
 
 LOCK_WAIT = 600
 """Seconds to wait for other package manager runs. The upgrades after a machine's first boot can take this long."""
@@ -118,35 +119,6 @@ def wait_for_lock(manager: str, *messages: str) -> str:
     It names the lock's holder if the error does, and otherwise the `manager`.
     """
     locked = " | ".join(f'*"{message}"*' for message in messages)
-    return f"""\
-waited=0 holder=
-patiently() {{
-  while :; do
-    code=0
-    {{ errors=$("$@" 2>&1 >&3 3>&-) || code=$?; }} 3>&1
-    case "$code $errors" in
-      0\\ *) break ;;
-      {locked}) ;;
-      *) break ;;
-    esac
-    pid=$(printf '%s\\n' "$errors" |
-      sed -n 's/.*\\(by process\\|with pid\\|locked by\\) \\([0-9]\\+\\).*/\\2/p' | head -n 1)
-    if [ $waited -ge {scaled(LOCK_WAIT)} ]; then
-      errors="$errors
-it did not finish within $((waited / 60)) min: inspect it with ps -fp ${{pid:-PID}}"
-      break
-    fi
-    if [ "${{pid:=unknown}}" != "$holder" ]; then
-      holder=$pid
-      who=$(ps -o comm= -p "$pid" 2>/dev/null) &&
-        who="$who (pid $pid, running for $(ps -o etime= -p "$pid" | tr -d ' '))"
-      tell "another package manager is running: ${{who:-{manager}}}; waiting for it," \\
-        "$(( ({scaled(LOCK_WAIT)} - waited) / 60 )) min at most"
-    fi
-    sleep {_RETRY_SECONDS}
-    waited=$((waited + {_RETRY_SECONDS}))
-  done
-  [ -z "$errors" ] || printf '%s\\n' "$errors" >&2
-  return $code
-}}
-"""
+    is_locked = f"is_locked() {{ case $1 in {locked}) ;; *) return 1 ;; esac; }}"
+    patiently = plain_script(__package__, "lock", lock_manager=manager, lock_pause=_RETRY_SECONDS)
+    return f"lock_wait={scaled(LOCK_WAIT)}\n{is_locked}\n{patiently}"

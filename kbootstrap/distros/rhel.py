@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from types import MappingProxyType
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
-from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.system.boot import REQUIRED
 from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
+from kbootstrap.transport.timeouts import scaled
 
 _CACHE = "/var/cache/dnf"
 _TRANSACTION_LOCK = "/var/lib/dnf/rpmdb_lock.pid"

@@ -26,7 +26,7 @@ from kbootstrap.engine.script import (
 )
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink, ignore
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.ports import RELAY
 from kbootstrap.steps.step import quote

@@ -7,20 +7,21 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from graphlib import TopologicalSorter
 from queue import SimpleQueue
 
 from kbootstrap.checks.check import Check
-from kbootstrap.engine.conditions import wait_for_condition
+from kbootstrap.engine.checks import not_yet_passed, wait_for_check, with_evidence
 from kbootstrap.engine.graph import Milestone, TaskId, task_graph
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.script import parse_message, parse_progress, task_script
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
+from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BOOT_ID
 from kbootstrap.steps.reboot import NO_REBOOT
-from kbootstrap.transport.connection import Connection, Result
+from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
 from kbootstrap.transport.parallel import raise_failures
 from kbootstrap.waiting import poll
@@ -30,12 +31,6 @@ TASK_TIMEOUT = 900.0
 
 BOOT_TIMEOUT = 600.0
 """Timeout in seconds for a host to come back from a reboot. A server's memory test can take minutes."""
-
-CHECK_GRACE_SECONDS = 60.0
-"""Grace period after a check's deadline, for its last attempt and the response."""
-
-LOOK_SECONDS = 6.0
-"""How long a check with a `look` is polled on the host at a time. Leaders renew their leases twice in that time."""
 
 MAX_PARALLEL = 64
 
@@ -71,6 +66,8 @@ class Runner:
     stop: threading.Event = field(default_factory=threading.Event)
     delivery_seconds: Callable[[], float] = lambda: 0
     """Returns the time that a task gets for its downloads, beyond its timeout."""
+    settled: Mapping[str, Facts] = field(default_factory=dict)
+    """Facts by host that need not be read again, because the plan changes nothing."""
     _failures: dict[TaskId, KbootstrapError] = field(default_factory=dict)
     _changing: frozenset[str] = field(init=False)
     """The phases that change any host."""
@@ -159,7 +156,10 @@ class Runner:
             self.emit(PhaseFinished(task.phase, task.host, time.monotonic() - started, len(task.changes), error))
 
     def _wait_for_checks(self, task: Task) -> None:
-        for check in self.checks(task):
+        checks = self.checks(task)
+        if not task.changes:  # they probably pass
+            checks = not_yet_passed(checks, task.host, self.connections, self.settled.get(task.host, Facts()))
+        for check in checks:
             wait_for_check(check, task.host, self.connections, self.scale)
 
     def _needs_checks(self, task: Task) -> bool:
@@ -200,36 +200,14 @@ class Runner:
         if not result.ok:
             change = task.changes[min(len(applied), len(task.changes) - 1)]
             LOG.info("%s: could not %s", task.host, change.title)
+            output = _without_markers(result.text, script.marker) + "\n" + result.errors
             raise CommandFailed(
                 f"could not {change.title}",
                 host=task.host,
-                output=_without_markers(result.text, script.marker) + "\n" + result.errors,
+                output=with_evidence(output, connection, change.evidence),
                 hint="fix the cause, then run the same command again to resume",
             )
         return notes
-
-
-def wait_for_check(check: Check, host: str, connections: Mapping[str, Connection], scale: float) -> None:
-    """Wait for a host's check to pass, running it on the host or on one of `check.run_on`. Raises CheckFailed."""
-    target = next((name for name in check.run_on if name in connections), host)
-    deadline = check.deadline * scale
-    message = f"{check.name} did not pass within {deadline:.0f} s"
-    if check.condition is not None:
-        if failure := wait_for_condition(check.condition, connections, deadline):
-            raise CheckFailed(f"{message}: {failure.message}", hint=failure.hint)
-        return
-    part = replace(check, deadline=min(check.deadline, LOOK_SECONDS)) if check.look else check
-
-    def attempt() -> Result:
-        with log_as(f"check {check.name} for {host}", stdout=True):
-            result = connections[target].run_script(part.script(scale), timeout=deadline + CHECK_GRACE_SECONDS)
-        if check.look and not result.ok:
-            check.look()
-        return result
-
-    result = poll(attempt, deadline if check.look else 0, 0, until=lambda result: result.ok)
-    if not result.ok:
-        raise CheckFailed(message, host=host, output=result.text or result.errors, hint=check.hint or None)
 
 
 def _without_markers(text: str, marker: str) -> str:

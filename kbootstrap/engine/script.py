@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.fact import scale_assignment
+from kbootstrap.kube.requests import CURL
 from kbootstrap.steps.step import Change, quote
+from kbootstrap.transport.timeouts import scale_assignment
 
 _PRELUDE = """\
 set -eu

@@ -5,6 +5,7 @@ import re
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, Self, TypeVar, cast
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt
@@ -13,6 +14,7 @@ from kbootstrap import grouping
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.transport.connection import CommandNotStarted, Connection, Result
 from kbootstrap.transport.log import LOG, excerpt, log_as
+from kbootstrap.transport.timeouts import scale_assignment, scaled
 
 T = TypeVar("T")
 
@@ -34,17 +36,10 @@ With autogrouping, Linux groups processes by session, and only the nice value of
 """
 
 
-_SCALE = "KBOOTSTRAP_SCALE"
-
 _WITHOUT_SECRETS = re.compile(
     r"kbootstrap\.(distros\.facts|facts\.(network\.\w+|system\.(?!paths)\w+|installed\.(health|versions)))"
 )
 """Matches the modules whose facts read no key files and no API objects. `--debug` logs only these facts' output."""
-
-
-def scaled(seconds: int) -> str:
-    """Return a shell expression for `seconds` multiplied by the host's timeout scale (set by `scale_assignment`)."""
-    return f"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))"
 
 
 def pause(seconds: int) -> str:
@@ -52,9 +47,13 @@ def pause(seconds: int) -> str:
     return f"sleep {scaled(-(-seconds // PATIENCE))}\n" if seconds else ""
 
 
-def scale_assignment(scale: float) -> str:
-    """Return the shell line that sets the timeout scale. It must precede any `scaled` expression."""
-    return f"{_SCALE}={round(scale * 100)}\n"
+@dataclass(frozen=True, slots=True)
+class Unknown(Generic[T]):
+    """A parser's result for a fact that could not be read: the `value` that indicates this, and the reason."""
+
+    value: T
+    reason: str
+    """It is logged and shown, so it holds no secret."""
 
 
 class Fact(ABC, Generic[T]):
@@ -73,13 +72,18 @@ class Fact(ABC, Generic[T]):
         return type(self)
 
     @classmethod
+    def setup(cls, facts: Sequence[Self]) -> Sequence[str]:
+        """Return the shell that must precede the script. A batch runs each part once, for all classes that need it."""
+        return ()
+
+    @classmethod
     @abstractmethod
     def script(cls, facts: Sequence[Self]) -> str:
         """Return a POSIX shell script that prints the facts. It runs as root and must not change anything."""
 
     @classmethod
     @abstractmethod
-    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T]:
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:
         """Return each fact's value. A fact that could not be read gets a value that indicates this."""
 
 
@@ -92,11 +96,17 @@ class Facts:
         self._values = dict(values or {})
 
     def __getitem__(self, fact: Fact[T]) -> T:
-        return cast(T, self._values[fact])
+        value = self._values[fact]
+        return cast(T, value.value if isinstance(value, Unknown) else value)
 
     def get(self, fact: Fact[T], default: T) -> T:
         """Return the fact's value, or `default` if it was not gathered."""
-        return cast(T, self._values.get(fact, default))
+        return self[fact] if fact in self._values else default
+
+    def reason(self, fact: Fact[Any]) -> str:
+        """Return why a fact could not be read; empty if it could, or if its class gives no reasons."""
+        value = self._values.get(fact)
+        return value.reason if isinstance(value, Unknown) else ""
 
     def __contains__(self, fact: Fact[Any]) -> bool:
         return fact in self._values
@@ -109,22 +119,30 @@ class Facts:
         return Facts({**self._values, **other._values})
 
 
+def first_reason(hosts: Iterable[Facts], *facts: Fact[Any]) -> str:
+    """Return why one of the facts could not be read on one of the hosts; empty if none has a reason."""
+    return next(filter(None, (of_host.reason(fact) for of_host in hosts for fact in facts)), "")
+
+
 class IncompleteOutput(CommandFailed):
     """The output of a fact-gathering script was cut off, as happens with sudo 1.9.13 when it logs output."""
 
 
 @retry(retry=retry_if_exception_type(IncompleteOutput), stop=stop_after_attempt(READ_TRIES), reraise=True)
-def read_facts(connection: Connection, facts: Sequence[Fact[Any]], *, patient: bool = False) -> Facts:
+def read_facts(
+    connection: Connection, facts: Sequence[Fact[Any]], *, patient: bool = False, urgent: bool = False
+) -> Facts:
     """Read facts from a host with one script. Raises CommandFailed if that script does not complete.
 
-    If `patient`, the timeouts are PATIENCE times as long, and the script does not yield the CPU to other processes.
+    If `urgent`, the script does not yield the CPU to other processes. If `patient`, it is urgent, and its timeouts are
+    PATIENCE times as long.
     """
     groups = group_by_class(facts)
     if not groups:
         return Facts()
     boundary = secrets.token_hex(16)
     scale = connection.scale * (PATIENCE if patient else 1)
-    script = batch_script(groups, boundary, scale, patient)
+    script = batch_script(groups, boundary, scale, patient or urgent)
     try:
         with log_as(
             f"read facts: {', '.join(dict.fromkeys(type(fact).__name__ for group in groups for fact in group))}"
@@ -137,6 +155,16 @@ def read_facts(connection: Connection, facts: Sequence[Fact[Any]], *, patient: b
         error.output = None  # the partial output may contain private keys
         raise
     return Facts(parse_batch(groups, boundary, result))
+
+
+def read_fact(connection: Connection, fact: Fact[T]) -> T:
+    """Read one fact from a host, like `read_facts`."""
+    return read_facts(connection, (fact,))[fact]
+
+
+def read_missing(connection: Connection, facts: Iterable[Fact[Any]], known: Facts, *, urgent: bool = False) -> Facts:
+    """Return the `known` facts, and those of the others that they lack. If they lack none, the host is not asked."""
+    return known.merged(read_facts(connection, [fact for fact in facts if fact not in known], urgent=urgent))
 
 
 def _hang_hint(groups: Sequence[Sequence[Fact[Any]]], completed: int) -> str:
@@ -161,11 +189,18 @@ def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: fl
     body = ":"
     for group in groups:
         # A class's script may be empty, and an empty subshell is a syntax error.
-        subshell = f"(:\n{type(group[0]).script(group)}\n) 2>/dev/null </dev/null"
+        subshell = f"(:\n{type(group[0]).script(group)}\n){'' if _is_debugged(group) else ' 2>/dev/null'} </dev/null"
         # Both ends of a pipe run concurrently, and the pipe buffers the output until it is read. This avoids a
         # temporary file, which would fail on a full disk.
-        body = f"{subshell} | {{\n{body}\ncat\n{end}\n}}" if group[0].concurrent else f"{body}\n{subshell}\n{end}"
-    return f"{'' if urgent else _LOW_PRIORITY}{scale_assignment(scale)}{body}\n"
+        body = f"{subshell} | {{\n{body}\nexec cat\n}}" if group[0].concurrent else f"{body}\n{subshell}"
+        body += f"\n{end}"
+    setup = "".join(dict.fromkeys(f"{part}\n" for group in groups for part in type(group[0]).setup(group)))
+    return f"{'' if urgent else _LOW_PRIORITY}{scale_assignment(scale)}{setup}{body}\n"
+
+
+def _is_debugged(group: Sequence[Fact[Any]]) -> bool:
+    """Whether the output and the errors of a group's script are logged."""
+    return LOG.isEnabledFor(logging.DEBUG) and bool(_WITHOUT_SECRETS.fullmatch(type(group[0]).__module__))
 
 
 def parse_batch(groups: Sequence[Sequence[Fact[Any]]], boundary: str, result: Result) -> dict[Fact[Any], object]:
@@ -183,9 +218,12 @@ def parse_batch(groups: Sequence[Sequence[Fact[Any]]], boundary: str, result: Re
     for group, part in zip(groups, parts, strict=False):
         kind = type(group[0])
         if LOG.isEnabledFor(logging.DEBUG):
-            output = excerpt("stdout", part, shown=bool(_WITHOUT_SECRETS.fullmatch(kind.__module__)))
+            output = excerpt("stdout", part, shown=_is_debugged(group))
             LOG.debug("%s: fact %s%s", result.host, kind.__name__, output or ": no output")
         values.update(kind.parse(group, part))
+    for fact, value in values.items():
+        if isinstance(value, Unknown):
+            LOG.debug("%s: fact %s is unknown: %s", result.host, type(fact).__name__, value.reason)
     return values
 
 
@@ -203,9 +241,11 @@ class CommandFact(Fact[T]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        return "\n".join(f"( {fact.command}\n); printf '\\036'" for fact in facts)
+        """The last command needs no subshell, since the batch gives the script one."""
+        *first, last = (fact.command for fact in facts)
+        return "\n".join((*(f"( {command}\n); printf '\\036'" for command in first), last))
 
     @classmethod
-    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T]:
-        parts = output.split(b"\x1e")
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:
+        parts = output.split(b"\x1e", len(facts) - 1)
         return {fact: fact.value(part) for fact, part in zip(facts, parts, strict=False)}

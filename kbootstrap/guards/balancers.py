@@ -8,8 +8,8 @@ from kbootstrap.components.control_plane.kube_apiserver import STOP_MARGIN_SECON
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
 from kbootstrap.components.endpoint.health import SCRIPT, SERVERS
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.curl import CURL
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import has_proxy
 from kbootstrap.pki import paths
 from kbootstrap.transport.parallel import on_all

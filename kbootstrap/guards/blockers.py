@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
-from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
+from kbootstrap.components.cluster.kubectl import FIELD_MANAGER
 from kbootstrap.components.cluster.manifests import MANAGED_BY
 from kbootstrap.errors import Advice, CheckFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts, read_facts
@@ -18,7 +18,7 @@ from kbootstrap.waiting import poll
 
 T = TypeVar("T")
 
-_BUDGETS = DisruptionBudgets(kubectl(""))
+_BUDGETS = DisruptionBudgets()
 
 SYSTEM_NAMESPACE = "kube-system"
 """The namespace of Kubernetes components. They can recreate anything that they keep in an emptyDir."""

@@ -6,7 +6,9 @@ from dataclasses import dataclass, field
 
 from kbootstrap.errors import CheckFailed
 from kbootstrap.events import Note, Sink
+from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, fetch
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.transport.connection import Connection
 
@@ -45,6 +47,11 @@ class GuardContext:
         if not names:
             raise CheckFailed("no control-plane host is connected, so the API cannot be queried", host=self.host.name)
         return self.connections[next((name for name in names if name != self.host.name), names[0])]
+
+    def read_node(self, *, may_be_missing: bool = False) -> ApiResponse:
+        """Return the API's response with the host's Node. Raises CommandFailed."""
+        request = ApiRequest(f"{NODES}/{self.host.name}")
+        return fetch(self.api, request, "the node cannot be read from the API", may_be_missing=may_be_missing)
 
     def connections_to(self, hosts: Iterable[Host]) -> dict[str, Connection]:
         """Return the connections to those of the hosts that are connected."""

@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 from kbootstrap.components.cluster.cordons import cordon, uncordon
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CheckFailed, CommandFailed, KbootstrapError, Problem
+from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.guards.blockers import data_loss_blockers, read_pods, read_workload, wait_for_blockers, webhook_blockers
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.waiting import retry
@@ -56,11 +57,8 @@ def _cordon(ctx: GuardContext) -> bool:
 
 def _is_cordoned_by_others(ctx: GuardContext) -> bool:
     """Whether the node has a cordon that is not kbootstrap's. If so, a note tells the user."""
-    jsonpath = r'{.spec.unschedulable}{"\t"}{.metadata.annotations.kbootstrap\.io/cordoned}'
-    result = ctx.api.run(kubectl(f"get node {ctx.host.name} --output=jsonpath='{jsonpath}'"))
-    hint = Advice("{} shows why", "status")
-    unschedulable, _, by = result.require("the node cannot be read from the API", hint=hint).text.partition("\t")
-    if unschedulable == "true" and not by:
+    node = ctx.read_node().body
+    if node["spec"].get("unschedulable") and not node["metadata"].get("annotations", {}).get(CORDONED):
         ctx.note("is already cordoned and stays cordoned")
         return True
     return False
@@ -123,7 +121,4 @@ def _blocking_budgets(ctx: GuardContext) -> list[str]:
 
 def has_node(ctx: GuardContext) -> bool:
     """Whether the host's Node exists. An interrupted run may have deleted it."""
-    if not ctx.host.is_node:
-        return False
-    result = ctx.api.run(kubectl(f"get node {ctx.host.name} --ignore-not-found --output=name"))
-    return bool(result.require("the node cannot be read from the API").text.strip())
+    return ctx.host.is_node and ctx.read_node(may_be_missing=True).ok

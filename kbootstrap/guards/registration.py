@@ -1,11 +1,9 @@
 """Re-register a node with a subnet of the current pod CIDR."""
 
-import json
 from collections.abc import Iterator
 from contextlib import contextmanager
 from ipaddress import IPv4Network
 
-from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.cluster.registrations import replace_node, replacement_node
 from kbootstrap.components.node.pod_cidr_migration import leave_network
@@ -24,8 +22,7 @@ _RESUME_HINT = Advice("{} starts what is stopped on the node and continues", "up
 @contextmanager
 def reregistered(ctx: GuardContext) -> Iterator[None]:
     """Stop the node's pods and re-register it with a subnet of the current pod CIDR. The caller restarts the pods."""
-    result = ctx.api.run(kubectl(f"get node {ctx.host.name} --output=json"))
-    node = json.loads(result.require("the node cannot be read from the API").stdout)
+    node = ctx.read_node().body
     subnet = _free_subnet(ctx)
     stopped = ctx.connection.run_script(leave_network(ctx.cluster, subnet), timeout=COMMAND_TIMEOUT * ctx.scale)
     stopped.require("its pods did not stop for the move to the new pod CIDR", hint=_RESUME_HINT)

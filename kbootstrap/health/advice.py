@@ -20,6 +20,11 @@ REVERT_OBJECTS = Advice("{} reverts changes to its objects; otherwise: ", "up")
 MAX_EVIDENCE = 400
 
 
+def with_reason(what: str, reason: str) -> str:
+    """Return a statement, followed by the reason for which a request has failed, if that is known."""
+    return f"{what} ({reason[:MAX_EVIDENCE]})" if reason else what
+
+
 def unknown(where: str, question: str, advice: str) -> Problem:
     """Return the problem for an answer that stayed late. `advice` must not lose data: the part may well be working."""
     return Problem.of(where, "state-unknown", f"unknown {question}", "ask again in a minute; if it stays so, " + advice)

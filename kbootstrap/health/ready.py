@@ -4,24 +4,24 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
+from typing import Any
 
 from kbootstrap.components.cluster.cordons import uncordon
 from kbootstrap.errors import Advice, KbootstrapError, Locked, Problem, Unhealthy
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink, reported_phase
-from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS
 from kbootstrap.facts.installed.renewal import RecordedCredentials
 from kbootstrap.health.rules.backups import diagnose_backups
 from kbootstrap.health.rules.diagnosis import NOT_OF_RUNS, diagnose, failed_requests, failures
 from kbootstrap.health.status.new_service import new_service_check
 from kbootstrap.health.status.runtime import without_drift
-from kbootstrap.health.status.status import Status, all_facts, build_full_status, second_facts
+from kbootstrap.health.status.status import Status, all_facts, build_full_status, complete_facts
 from kbootstrap.hosts import backup_program
-from kbootstrap.hosts.gather import SSH_HINT, ReadFailure, follow_up, gather_facts_over
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.hosts.gather import SSH_HINT, ReadFailure, gather_facts_over
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.transport.connection import Connection
@@ -58,13 +58,15 @@ def require_healthy_after(
     connections: Mapping[str, Connection],
     plan_ctx: PlanContext,
     emit: Sink,
+    settled: Mapping[str, Facts] | None = None,
     on_new_cluster: Callable[[Status], None] = lambda _status: None,
 ) -> Iterator[None]:
     """Wrap a run, and raise Unhealthy if `status` then reports a problem with the run's hosts or the cluster.
 
     Takes an etcd backup if none exists or the last one failed, because `status` would keep reporting that. A plan that
     has skipped a part of the inventory fails too: with InvalidInput if it has no changes. If no `up` has
-    finished on the hosts before, `on_new_cluster` gets the final status.
+    finished on the hosts before, `on_new_cluster` gets the final status. `settled` has facts that a plan without
+    changes lets stay true, by host.
     """
     if plan_ctx.plan.changes:
         is_new = not _has_finished_up(cluster, connections)
@@ -78,13 +80,24 @@ def require_healthy_after(
             message = "the hosts are up to date, but a part of the inventory was not applied"
             raise Unhealthy(message, problems, hint=hint, code="partly-applied")
         return
-    known = {name: without_drift(cluster, facts) for name, facts in plan_ctx.seen.items()}
-    with ThreadPoolExecutor(1) as pool:  # nothing changes, so the status can be read during the run's own checks
+    known = dict(settled or {})
+    known |= {
+        name: without_drift(cluster, facts.merged(known.get(name, Facts()))) for name, facts in plan_ctx.seen.items()
+    }
+    with ThreadPoolExecutor(
+        1
+    ) as pool:  # nothing changes, so the rest of the status can be read during the run's own checks
         first = pool.submit(_read_status, cluster, connections, known)
         yield
     _require_healthy(cluster, connections, plan_ctx, emit, first.result())
     if plan_ctx.skipped:
         raise plan_ctx.skipped
+
+
+def unplanned_status_facts(cluster: Cluster, host: Host, plan_ctx: PlanContext) -> list[Fact[Any]]:
+    """Return the facts of the health check that do not follow from a plan without changes."""
+    known = without_drift(cluster, plan_ctx.seen[host.name]) if host.name in plan_ctx.seen else Facts()
+    return [fact for fact in all_facts(cluster, host) if fact not in known]
 
 
 def _has_finished_up(cluster: Cluster, connections: Mapping[str, Connection]) -> bool:
@@ -209,15 +222,8 @@ def _poll_status(
 
 def _read_status(cluster: Cluster, connections: Mapping[str, Connection], known: Mapping[str, Facts]) -> Status:
     """Read the status, reusing the facts in `known`. Omits the lock and the last run, which are the caller's own."""
-
-    def known_facts(host: str) -> Facts:
-        return known.get(host, Facts())
-
-    responses = gather_facts_over(
-        cluster, connections, lambda h: [f for f in all_facts(cluster, h) if f not in known_facts(h.name)]
-    )
-    responses = replace(responses, seen={name: known_facts(name).merged(new) for name, new in responses.seen.items()})
-    responses = follow_up(cluster, connections, responses, partial(second_facts, cluster))
+    responses = gather_facts_over(cluster, connections, partial(all_facts, cluster), known=known)
+    responses = complete_facts(cluster, connections, responses)
     host_facts = responses.seen
     unread = {host.name: responses.unread.get(host.name, _NOT_CONNECTED) for host in cluster.hosts}
     unread = {name: why for name, why in unread.items() if name not in host_facts}

@@ -4,12 +4,11 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from dataclasses import dataclass, field, replace
-from functools import partial
 from itertools import islice
 from typing import Any, TypeVar
 
 from kbootstrap.errors import KbootstrapError, Problem
-from kbootstrap.facts.fact import PATIENCE, Fact, Facts, read_facts
+from kbootstrap.facts.fact import PATIENCE, Fact, Facts, read_facts, read_missing
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.hosts.connect import connect_unidentified
 from kbootstrap.hosts.identity import ClusterIdentity, as_failure, identify
@@ -52,15 +51,21 @@ class GatheredFacts:
     """The hosts that count as unread because their address leads to another machine."""
 
 
-def gather_facts(cluster: Cluster, facts_of: FactsOfHost, then: FollowUp = lambda _seen: {}) -> GatheredFacts:
-    """Read facts in one round trip per reachable host, and then those of `then`.
-
-    Never raises because of the cluster's state.
-    """
+def gather_facts(cluster: Cluster, facts_of: FactsOfHost) -> GatheredFacts:
+    """Read facts in one round trip per reachable host. Never raises because of the cluster's state."""
     with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
-        read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
-        outcomes = {**failures, **_query_with_timeout(cluster, connections, read)}
-        return follow_up(cluster, connections, without_mismatches(cluster, _answers(outcomes)), then)
+        return gather_and_identify(cluster, connections, failures, facts_of)
+
+
+def gather_and_identify(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    failures: Mapping[str, KbootstrapError],
+    facts_of: FactsOfHost,
+) -> GatheredFacts:
+    """Like `gather_facts`, over new connections. `failures` holds the connection errors of the other hosts."""
+    read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
+    return without_mismatches(cluster, _answers({**failures, **_query_with_timeout(cluster, connections, read)}))
 
 
 def follow_up(
@@ -73,15 +78,27 @@ def follow_up(
         if not any(wanted.values()):
             return gathered
         asked |= {(name, fact) for name, facts in wanted.items() for fact in facts}
-        hosts = {name: connections[name] for name, facts in wanted.items() if facts}
-        more = _answers(_query_with_timeout(cluster, hosts, partial(_read_patiently, wanted), PATIENCE))
-        kept = {name: facts for name, facts in gathered.seen.items() if name not in more.unread}
-        merged = {name: facts.merged(more.seen[name]) if name in hosts else facts for name, facts in kept.items()}
-        gathered = replace(gathered, seen=merged, unread={**gathered.unread, **more.unread})
+        gathered = read_more(cluster, connections, gathered, wanted, patient=True)
 
 
-def _read_patiently(wanted: Mapping[str, Sequence[Fact[Any]]], host: Connection) -> Facts:
-    return read_facts(host, wanted[host.name], patient=True)
+def read_more(
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    gathered: GatheredFacts,
+    wanted: Mapping[str, Sequence[Fact[Any]]],
+    *,
+    patient: bool = False,
+) -> GatheredFacts:
+    """Add the `wanted` facts, by host. A host that does not respond now counts as unread."""
+
+    def read(host: Connection) -> Facts:
+        return read_facts(host, wanted[host.name], patient=patient)
+
+    hosts = {name: connections[name] for name, facts in wanted.items() if facts}
+    more = _answers(_query_with_timeout(cluster, hosts, read, PATIENCE if patient else 1))
+    kept = {name: facts for name, facts in gathered.seen.items() if name not in more.unread}
+    merged = {name: facts.merged(more.seen[name]) if name in hosts else facts for name, facts in kept.items()}
+    return replace(gathered, seen=merged, unread={**gathered.unread, **more.unread})
 
 
 def without_mismatches(cluster: Cluster, facts: GatheredFacts) -> GatheredFacts:
@@ -112,9 +129,16 @@ def gather_facts_over(
     facts_of: FactsOfHost,
     failures: Mapping[str, KbootstrapError] | None = None,
     max_parallel: int = MAX_PARALLEL,
+    known: Mapping[str, Facts] | None = None,
 ) -> GatheredFacts:
-    """Read facts over existing connections. `failures` holds the connection errors of the other hosts."""
-    query = _reader(cluster, facts_of)
+    """Read facts over existing connections. `failures` holds the connection errors of the other hosts.
+
+    The `known` facts, by host, are not read again, and are part of the result.
+    """
+
+    def query(host: Connection) -> Facts:
+        return read_missing(host, facts_of(cluster.host(host.name)), (known or {}).get(host.name, Facts()))
+
     return _answers({**(failures or {}), **on_all(connections, lambda _name, host: _query(host, query), max_parallel)})
 
 

@@ -7,22 +7,23 @@ import base64
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from importlib.resources import files
 from pathlib import PurePosixPath
 from typing import Self
 
-from kbootstrap.facts.fact import CommandFact, Fact, scaled
+from kbootstrap.facts.fact import CommandFact, Fact
 from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF
 from kbootstrap.facts.system.units import UnitState, UnitStatus
+from kbootstrap.kube.requests import ADMIN_CONF, KUBELET_CONF
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
+from kbootstrap.resources import source
+from kbootstrap.transport.timeouts import scaled
 
-FUNCTIONS = files(__package__).joinpath("kubeadm.sh").read_text(encoding="utf-8")
+FUNCTIONS = source(__package__, "kubeadm.sh")
 MANIFESTS = STATIC_POD_DIRECTORY
 STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 HALT_SECONDS = 30

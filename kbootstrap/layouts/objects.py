@@ -1,13 +1,11 @@
 """The objects in which kubeadm and kubespray describe their cluster."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
-from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
-from kbootstrap.facts.kubernetes.objects import not_found
+from kbootstrap.facts.kubernetes.api import NODES, ApiFact
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse
 from kbootstrap.layouts.setup import yaml_mapping
 
 Object = Mapping[str, Any]
@@ -47,17 +45,15 @@ class SystemObjects:
 
 
 @dataclass(frozen=True, slots=True)
-class KubeadmObjects(CommandFact[SystemObjects | None]):
+class KubeadmObjects(ApiFact[SystemObjects | None]):
     """The objects; None without an API response. Read on a control-plane host."""
 
-    concurrent = True
-    command = request_script(_QUERIES, retry=True, seconds=LIST_TIMEOUT)
+    requests = tuple(ApiRequest(query, seconds=LIST_TIMEOUT) for query in _QUERIES)
 
-    def value(self, output: bytes) -> SystemObjects | None:
-        objects = {f"{item['kind']}/{item['metadata'].get('name', '')}": item for item in parse_responses(output)}
-        if not {"NodeList/", "PodList/"} <= objects.keys():
-            return None
+    def value(self, responses: Sequence[ApiResponse]) -> SystemObjects | None:
+        *named, pods, nodes = responses
         # A failed request must not look like a cluster without that object, such as kube-proxy.
-        if len(objects) + len(not_found(output)) < len(_QUERIES):
+        if not (pods.ok and nodes.ok and all(response.ok or response.is_missing for response in named)):
             return None
-        return SystemObjects(tuple(items(objects.pop("NodeList/"))), tuple(items(objects.pop("PodList/"))), objects)
+        objects = {f"{one.body['kind']}/{one.body['metadata']['name']}": one.body for one in named if one.ok}
+        return SystemObjects(tuple(nodes.items), tuple(pods.items), objects)

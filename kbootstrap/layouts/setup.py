@@ -11,10 +11,11 @@ from typing import Any
 import yaml
 
 from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import KUBELET_CONF
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.layouts.kubeadm import FUNCTIONS, MANIFESTS, STATIC_PODS
+from kbootstrap.kube.requests import KUBELET_CONF
+from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
+from kbootstrap.resources import plain_script, source
 
 ADOPTION = STATE_DIR / "adoption"
 """The host's former files. The directory exists from the host's turn in `adopt` until the last step."""
@@ -33,58 +34,9 @@ IS_FOREIGN = Succeeds(
 )
 """Whether the host belongs to kubeadm or kubespray, or to an unfinished adoption."""
 
-_DUMP = """\
-runtime=/proc/$(systemctl show --value --property=MainPID containerd)
-dump() { timeout 20 "$runtime/exe" --config "$1" config dump; }"""
-
-PRINT_SETUP = f"""{FUNCTIONS}{_DUMP}
-section() {{ printf '%s:' "$1"; base64 --wrap=0; echo; }}
-copy() {{ # DAEMON ROOT PATH
-  [ ! -f "$2$3" ] || [ "$(stat -L --format=%s "$2$3")" -gt 1048576 ] || section "file/$1$3" <"$2$3"
-}}
-for file in {MANIFESTS}/*; do [ ! -f "$file" ] || section "pod/${{file##*/}}" <"$file"; done
-if process=$(etcd_process); then
-  section etcd <"$process/cmdline"
-  grep -z ^ETCD_ "$process/environ" | section etcd-environment
-  section etcd-cgroup <"$process/cgroup"
-  for flag in trusted-ca-file peer-trusted-ca-file; do copy etcd "$process/root" "$(option "$process" $flag)"; done
-fi
-for daemon in kube-apiserver kube-controller-manager kube-scheduler kubelet; do
-  for process in $(processes $daemon); do
-    tr '\\0' '\\n' <"$process/cmdline" | while read -r word; do
-      case $word in
-        --*key=* | --*key-file=* | --*keyfile=* | --*kubeconfig=* | --*-path=* | --encryption-*) ;;
-        --*=/*) copy $daemon "$process/root" "${{word#*=}}" ;;
-      esac
-    done
-  done
-done
-for process in $(processes kubelet); do
-  section kubelet <"$process/cmdline"
-  cat "$(option "$process" config)" | section kubelet-config
-done
-sed -n 's/^ *server: //p' {KUBELET_CONF} | section kubelet-server
-for unit in $(systemctl show --value --property=DropInPaths kubelet containerd); do
-  ! grep -q '^ *ExecStart' "$unit" || echo "$unit"
-done | section drop-ins
-for unit in $(systemctl show --value --property=DropInPaths etcd); do
-  ! grep -qE '^ *(ExecStart|Environment|User)' "$unit" || echo "$unit"
-done | section etcd-drop-ins
-config=$(option "$runtime" config)
-effective=$(dump "${{config:-/etc/containerd/config.toml}}")
-printf %s "$effective" | section containerd-dump
-printf '%s\\n' 'version = 3' "imports = ['/etc/containerd/conf.d/*.toml']" |
-  dump /dev/stdin | section containerd-defaults
-roots=$(printf %s "$effective" | sed -n "s,^ *config_path = '\\(/.*\\)',\\1,p" | tr : ' ')
-registries=$(for root in $roots /etc/containerd/certs.d; do
-  for registry in "${{root%/}}"/*; do [ ! -d "$registry" ] || echo "$registry"; done
-done)
-printf %s "$registries" | section registries
-for registry in $registries; do
-  for file in "$registry/hosts.toml" "$registry"/*.crt; do copy containerd '' "$file"; done
-done
-cat /etc/haproxy/*.cfg /etc/keepalived/* | grep -oE '/(healthz|livez|readyz)/[a-z/-]*' | section health-checks
-ls /etc/kubernetes/kubelet.env | section kubespray"""
+PRINT_SETUP = plain_script(
+    __package__, "kubeadm", "containerd-dump", "setup", static_pods=MANIFESTS, kubelet_conf=KUBELET_CONF
+)
 
 Flags = Mapping[str, str]
 
@@ -218,7 +170,7 @@ class ContainerdDump(CommandFact[dict[str, Any]]):
 
     @property
     def command(self) -> str:
-        return f"{_DUMP}\nprintf %s {shlex.quote(self.config)} | dump /dev/stdin"
+        return f"{source(__package__, 'containerd-dump.sh')}printf %s {shlex.quote(self.config)} | dump /dev/stdin"
 
     def value(self, output: bytes) -> dict[str, Any]:
         return toml_mapping(output.decode(errors="replace"))

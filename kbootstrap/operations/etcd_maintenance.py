@@ -3,22 +3,25 @@
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
+from pathlib import PurePosixPath
 
 from kbootstrap.checks.catalogue import CheckContext, etcd_replicating
-from kbootstrap.checks.check import Check
+from kbootstrap.checks.check import Check, Condition
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.etcd import backup, defrag
 from kbootstrap.components.etcd.alarms import NOSPACE_THRESHOLD
 from kbootstrap.components.etcd.members import RETRY_HINT
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import Advice, CheckFailed, PreflightFailed, Problem
 from kbootstrap.events import Sink, reported_phase
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, EtcdStatus, MemberStatus
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.guards.balancers import out_of_balancers
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import OWN, layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Needs, Proposal, Stage
@@ -180,10 +183,16 @@ def _require(cluster: Cluster, hosts: Mapping[str, Connection], check: Check, fa
 
 def recorded(revision: int) -> Check:
     """Check that the host's continuous backup has recorded etcd's changes up to `revision`."""
+    position = PathState(PurePosixPath(backup.RECORDER_STATE, "position"))
+
+    def problem(facts: Facts) -> str:
+        word = b"".join(facts[position].content.split()[1:2])
+        last = int(word) if word.isdigit() else 0
+        return "" if last >= revision else f"recorded up to revision {last} of {revision}"
+
     return Check(
         "changes-recorded",
-        f'read -r _ last _ <{backup.RECORDER_STATE}/position && echo "recorded up to revision $last of {revision}"'
-        f' && [ "$last" -ge {revision} ]',
+        Condition((position,), problem),
         deadline=RECORDER_SECONDS,
         hint=Advice("{} shows why; `--allow-gap` compacts anyway, with a gap until the next snapshot", "status"),
     )
@@ -197,7 +206,7 @@ def compaction(revision: int, etcdctl: str = OWN.etcdctl) -> Change:
     return Change(
         title=f"compact etcd's history up to revision {revision}",
         script=f"sleep {CATCH_UP_SECONDS}\n"
-        f"reply=$({etcdctl} --command-timeout=10m compaction --physical {revision} 2>&1) ||\n"
+        f"reply=$({etcdctl_command(etcdctl, 'compaction', '--physical', str(revision), seconds=600)} 2>&1) ||\n"
         """  case $reply in *'has been compacted'*) ;; *) echo "$reply" >&2; exit 1 ;; esac""",
         fingerprint=fingerprint("compact", str(revision)),
     )
@@ -230,17 +239,23 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
 
 def below_quota(quota: int, wanted: Maintenance, etcdctl: str = OWN.etcdctl) -> Check:
     """Check that the host's etcd database is small enough for a NOSPACE alarm not to return at once."""
-    probe = (
-        f"""size=$({etcdctl} endpoint status --write-out=fields | sed -n 's/^"DBSize" : //p') &&"""
-        f' echo "the NOSPACE alarm stays: the database still has $size bytes, and etcd.quota_bytes is {quota}" &&'
-        f' [ "$size" -lt {int(quota * NOSPACE_THRESHOLD)} ]'
-    )
+    fact = EtcdStatus(etcdctl)
+
+    def problem(facts: Facts) -> str:
+        if (status := facts[fact]) is None:
+            return facts.reason(fact)
+        if status.db_bytes < int(quota * NOSPACE_THRESHOLD):
+            return ""
+        return (
+            f"the NOSPACE alarm stays: the database still has {status.db_bytes} bytes, and etcd.quota_bytes is {quota}"
+        )
+
     hint = etcd.larger_quota_hint(quota) if wanted.compact else etcd.quota_hint(quota)
-    return Check("below-quota", probe, deadline=2, hint=hint)
+    return Check("below-quota", Condition((fact,), problem), deadline=2, hint=hint)
 
 
 def disarm_nospace(etcdctl: str = OWN.etcdctl) -> Change:
     """The change that disarms the NOSPACE alarm. etcdctl disarms all alarms, so it fails if there is a CORRUPT one."""
     refuse = 'case $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac'
-    script = f"alarms=$({etcdctl} alarm list)\n{refuse}\n{etcdctl} --command-timeout=30s alarm disarm"
+    script = f"alarms=$({etcdctl} alarm list)\n{refuse}\n{etcdctl_command(etcdctl, 'alarm', 'disarm', seconds=30)}"
     return Change("disarm etcd's NOSPACE alarm", script, fingerprint("disarm"))

@@ -46,7 +46,7 @@ from kbootstrap.components.monitoring.watchdog import AGENT_UNITS, watchdog
 from kbootstrap.components.node.cni_migration import cni_migration
 from kbootstrap.components.node.containerd import containerd
 from kbootstrap.components.node.drop_ins import DropIns
-from kbootstrap.components.node.flannel import flannel, pod_cidr_fact
+from kbootstrap.components.node.flannel import flannel, pod_cidr_facts
 from kbootstrap.components.node.images import images
 from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.kubelet import kubelet
@@ -80,7 +80,7 @@ def _packages(ctx: HostContext) -> list[Step]:
 
 
 def _former_pod_cidr(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-    return (pod_cidr_fact(host),) if host.is_node and cluster.settings.network.former_pods else ()
+    return pod_cidr_facts(host) if host.is_node and cluster.settings.network.former_pods else ()
 
 
 COMPONENTS: Mapping[str, Component] = MappingProxyType(

@@ -15,7 +15,7 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import Cache, default_cache, sha256_of
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
-from kbootstrap.facts.fact import Fact, Facts, read_facts
+from kbootstrap.facts.fact import Fact, Facts, read_missing
 from kbootstrap.hosts.download import download
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.artifacts import source_settings
@@ -45,8 +45,7 @@ class InstalledArtifacts:
         """Add the facts that have not been read yet to `facts`, by host."""
 
         def read(name: str, facts: Iterable[Fact[Any]]) -> Facts:
-            known = self.facts.get(name, Facts())
-            return known.merged(read_facts(self.connections[name], [fact for fact in facts if fact not in known]))
+            return read_missing(self.connections[name], facts, self.facts.get(name, Facts()))
 
         self.facts.update(on_all(wanted, read))
 

@@ -18,7 +18,7 @@ from kbootstrap.engine.playbook import Phase
 from kbootstrap.engine.selectors import is_selected
 from kbootstrap.errors import InvalidInput, UnusableFiles
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Fact, Facts, read_facts
+from kbootstrap.facts.fact import Fact, Facts, read_facts, read_missing
 from kbootstrap.facts.installed.pki import gather_pki, key_files
 from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.identity import Identity
@@ -40,7 +40,7 @@ from kbootstrap.planning.installed import InstalledArtifacts
 from kbootstrap.planning.local_files import InstalledCopies, require_files
 from kbootstrap.planning.order import batch_groups, in_recorded_order, with_batch_settings
 from kbootstrap.planning.space import require_space
-from kbootstrap.planning.supply import cache_test_image, fetch_cluster_artifacts
+from kbootstrap.planning.supply import cache_test_image, delivered_among, fetch_cluster_artifacts
 from kbootstrap.planning.user_steps import to_step
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.step import Step
@@ -122,7 +122,8 @@ def _build_plan(scope: Scope) -> PlanContext:
     for prepare in dict.fromkeys(chain.from_iterable(component.prepare for component in components_of(scope.playbook))):
         draft = prepare(draft)
     architectures = {name: architecture_of(name, facts[name][Identity()].arch) for name in scope.connections}
-    installed = InstalledArtifacts(cluster, scope.connections, architectures, emit)
+    delivered = {name: delivered_among(facts[name]) for name in scope.connections}
+    installed = InstalledArtifacts(cluster, scope.connections, architectures, emit, facts=delivered)
     artifacts = _fetch_artifacts(draft, installed, is_new=existing is None)
     contexts = _contexts(draft, artifacts, now)
     steps, step_facts = _read_steps(scope, contexts, installed)
@@ -216,7 +217,7 @@ def _reusable(initial: Facts) -> Facts:
 
 
 def _gather_step_facts(connection: Connection, known: Facts, steps: HostSteps, *, api_failed: bool = False) -> Facts:
-    facts = known.merged(read_facts(connection, [fact for fact in needed_facts(steps) if fact not in known]))
+    facts = read_missing(connection, needed_facts(steps), known)
     if api_failed and facts.get(ClusterNodes(), {}) is None:
         return facts  # still down; without etcd's quorum, the lookups would delay its repair until they time out
     while more := follow_up_facts(steps, facts):

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from pathlib import Path, PurePosixPath
+from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef, Origin
 from kbootstrap.artifacts.obtain import get_artifacts
@@ -13,9 +14,9 @@ from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages
 from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.events import Note
-from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredState
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.sections.addons import images as images_of_addons
 from kbootstrap.planning.artifacts import (
@@ -46,6 +47,17 @@ class _HostArtifacts(dict[str, Artifact]):
     def __missing__(self, name: str) -> Artifact:
         hosts, ref = self._hosts, release_of(self._hosts.cluster).ref(name)
         return self.setdefault(name, get_artifacts([ref], hosts.settings(self._arch), hosts.cache, hosts.emit)[ref])
+
+
+def delivery_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
+    """Return the facts that `fetch_cluster_artifacts` begins with. Reading them earlier saves it a round trip."""
+    return (*map(DeliveredState, _binary_files(cluster, host.name).values()), ImportedImages())
+
+
+def delivered_among(facts: Facts) -> Facts:
+    """Return those of a host's facts that tell which artifacts it has."""
+    wanted: list[Fact[Any]] = [fact for fact in facts if isinstance(fact, DeliveredState | ImportedImages)]
+    return Facts({fact: facts[fact] for fact in wanted})
 
 
 def fetch_cluster_artifacts(

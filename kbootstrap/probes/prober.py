@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TextIO
 
-from kbootstrap.probes.http.exchange import ConnectionPool, Destination, Outcome, destination_for, send_once
+from kbootstrap.probes.http.exchange import ConnectionPool, Destination, RequestOutcome, destination_for, send_once
 from kbootstrap.probes.http.watch import Watcher
 from kbootstrap.probes.replicas import ready_replicas
 from kbootstrap.probes.samples import CUT, LIMIT, REPLICAS, SEEN, event_line, sample_line
@@ -38,7 +38,7 @@ LAST_EVENTS_PAUSE = 0.05
 Action = Callable[[int], Coroutine[Any, Any, None]]
 """A function that performs the scheduled action with the given serial number."""
 
-Sender = Callable[[int, float], Awaitable[Outcome]]
+Sender = Callable[[int, float], Awaitable[RequestOutcome]]
 """A function that sends request number n of a probe with a deadline, and returns its outcome."""
 
 
@@ -162,7 +162,7 @@ class Prober:
         ways = [destination_for(probe, target, self.tls, self.spec.credentials.server_name) for target in probe.targets]
         kept = [self._new_pool(way) for _ in range(probe.connections) for way in ways]
 
-        def ask(serial: int, deadline: float) -> Awaitable[Outcome]:
+        def ask(serial: int, deadline: float) -> Awaitable[RequestOutcome]:
             way = ways[serial % len(ways)]
             request = way.request(probe.path, probe.content(serial), keep=bool(kept))
             return kept[serial % len(kept)].send(request, deadline) if kept else send_once(way, request, deadline)

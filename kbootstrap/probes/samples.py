@@ -11,7 +11,7 @@ from array import array
 from collections.abc import Iterable, Iterator, MutableSequence
 from dataclasses import dataclass, field
 
-from kbootstrap.probes.http.exchange import Outcome
+from kbootstrap.probes.http.exchange import RequestOutcome
 from kbootstrap.probes.kinds import RELAY
 
 REPLICAS = "ready"
@@ -79,7 +79,7 @@ class Samples:
         return min((*before[-1:], *(limit for at, limit in self.limits if at > since)), default=math.inf)
 
 
-def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: Outcome) -> str:
+def sample_line(probe: int, serial: int, began: float, seconds: float, outcome: RequestOutcome) -> str:
     """Return the JSON line that records one request of probe number `probe`."""
     line = f"[{probe},{serial},{began:.6f},{seconds:.6f}"
     if not (outcome.error or outcome.retry_reason):
@@ -117,9 +117,9 @@ def sample_lines(samples: Samples) -> Iterator[str]:
     for number, track in enumerate(samples.tracks):
         moved = {move.serial: move.reason for move in track.retries}
         for serial, began, seconds in zip(track.serials, track.began, track.seconds, strict=True):
-            yield sample_line(number, serial, began, seconds, Outcome(retry_reason=moved.get(serial, "")))
+            yield sample_line(number, serial, began, seconds, RequestOutcome(retry_reason=moved.get(serial, "")))
         for failure in track.failures:
-            outcome = Outcome(failure.reason, moved.get(failure.serial, ""), failure.maybe_executed)
+            outcome = RequestOutcome(failure.reason, moved.get(failure.serial, ""), failure.maybe_executed)
             yield sample_line(number, failure.serial, failure.began, failure.seconds, outcome)
     sightings = [(at, name) for name, at in samples.seen.items()]
     for kind, events in (

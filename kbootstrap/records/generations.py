@@ -42,7 +42,7 @@ class _Stored(BaseModel):
     model_config = ConfigDict(frozen=True, extra="ignore")
 
 
-class Member(_Stored):
+class RecordedHost(_Stored):
     """A host of the cluster. An unknown address is empty."""
 
     address: str = ""
@@ -52,7 +52,7 @@ class Member(_Stored):
 class Summary(_Stored):
     """What matters to the cluster in an inventory: its hosts, and a digest of each setting, by dotted key."""
 
-    hosts: Mapping[str, Member]
+    hosts: Mapping[str, RecordedHost]
     settings: Mapping[str, str] = {}
     unrestored: tuple[str, ...] = ()
     """The hosts that a restore's inventory lacked. They belong to the cluster even if its API has forgotten them."""
@@ -65,7 +65,7 @@ class Generation(_Stored):
     who: str = ""
     at: str = ""
     command: str = ""
-    hosts: Mapping[str, Member | None] = {}
+    hosts: Mapping[str, RecordedHost | None] = {}
     settings: Mapping[str, str | None] = {}
     removed: tuple[str, ...] = ()
     """The hosts that `node remove` took out."""
@@ -94,7 +94,9 @@ class History(_Stored):
 
 def summarize(cluster: Cluster) -> Summary:
     """Return the summary of a cluster's inventory."""
-    hosts = {host.name: Member(address=str(host.address), roles=tuple(sorted(host.roles))) for host in cluster.hosts}
+    hosts = {
+        host.name: RecordedHost(address=str(host.address), roles=tuple(sorted(host.roles))) for host in cluster.hosts
+    }
     return Summary(hosts=hosts, settings={**_digests(cluster.inventory), "cluster.kubernetes": str(cluster.kubernetes)})
 
 
@@ -193,14 +195,14 @@ def _reconstruct(holders: Sequence[Facts]) -> History | None:
             first = change
         elif entry.command.startswith(Kind.NODE_REMOVE):
             names = tuple(word for word in entry.command.split()[2:] if word[0] != "-" and word not in current.hosts)
-            removals.append(change.model_copy(update={"hosts": dict.fromkeys(names, Member()), "removed": names}))
+            removals.append(change.model_copy(update={"hosts": dict.fromkeys(names, RecordedHost()), "removed": names}))
     return History(current=current, generations=(first, *removals))
 
 
 def _listed_hosts(facts: Facts) -> Summary | None:
     text = facts.get(PathState(HOSTS_FILE), ABSENT).content.decode(errors="replace")
     lines = re.findall(r"(\S+) (\S+)", "".join(re.findall(r"(?s)# BEGIN kbootstrap\n(.*?)# END", text)))
-    return Summary(hosts={name: Member(address=address, roles=()) for address, name in lines}) if lines else None
+    return Summary(hosts={name: RecordedHost(address=address, roles=()) for address, name in lines}) if lines else None
 
 
 @lru_cache(maxsize=4)

@@ -13,7 +13,7 @@ from kbootstrap.model.cluster import Cluster, Host, PasswordKind, Role, Sudo
 from kbootstrap.records.generations import (
     HISTORY_FACTS,
     History,
-    Member,
+    RecordedHost,
     Summary,
     current_history,
     differing,
@@ -35,7 +35,7 @@ _REVERT = Advice("{} applies this one on purpose", "up --revert")
 class Comparison:
     """How an inventory falls behind the history. It is false if the inventory is current, or has only new changes."""
 
-    lacking: Mapping[str, Member]
+    lacking: Mapping[str, RecordedHost]
     """The cluster's hosts that it does not list."""
     removed: Sequence[str] = ()
     """The hosts that it lists although they were removed."""
@@ -116,11 +116,11 @@ def compare(summary: Summary, history: History, facts: Mapping[str, Facts], igno
     return Comparison(lacking, removed, edited if is_earlier else (), settings)
 
 
-def _is_node(member: Member) -> bool:
+def _is_node(member: RecordedHost) -> bool:
     return not member.roles or Role.WORKER in member.roles or Role.CONTROL_PLANE in member.roles
 
 
-def _was_removed(history: History, name: str, listed: Member) -> bool:
+def _was_removed(history: History, name: str, listed: RecordedHost) -> bool:
     """Whether `node remove` took out this very host. With a new address or new roles, it is listed on purpose."""
     change = history.last_change_of(name)
     former = change.hosts[name] if change and name in change.removed else None
@@ -131,7 +131,7 @@ def _was_removed(history: History, name: str, listed: Member) -> bool:
 
 
 def _lacking(
-    cluster: Cluster, history: History, hosts: Mapping[str, Member], request: Request, recover: str
+    cluster: Cluster, history: History, hosts: Mapping[str, RecordedHost], request: Request, recover: str
 ) -> Iterator[Problem]:
     """Yield the lacking hosts. One that every known inventory had was deleted on purpose, as for a dead host."""
     kind, is_whole_up = request.kind, request.kind == Kind.UP and not request.hosts
@@ -160,7 +160,7 @@ def _origin(history: History, host: str) -> str:
     return change.origin if (change := history.last_change_of(host)) else ""
 
 
-def _entry(name: str, member: Member) -> str:
+def _entry(name: str, member: RecordedHost) -> str:
     return f"{name}: {{address: {member.address}, roles: [{', '.join(member.roles) or '...'}]}}"
 
 

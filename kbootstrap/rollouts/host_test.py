@@ -1,6 +1,9 @@
-"""The smoke test of one host's change: what is run before it, and what must still hold after it."""
+"""The smoke test of one host's change: what is run before it, and what must still hold after it.
 
-from collections.abc import Callable, Collection, Iterator, Sequence
+A changed controller-manager or scheduler is made to lead: a standby does none of its work, so nothing else tests it.
+"""
+
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
@@ -12,7 +15,6 @@ from kbootstrap.grouping import named
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Host
 from kbootstrap.rollouts.baselines import SmokeBaseline
-from kbootstrap.rollouts.handover import leading
 from kbootstrap.rollouts.subjects import Subject
 from kbootstrap.rollouts.terms import SmokeTestFailed, Terms
 from kbootstrap.smoke import apiserver, controllers
@@ -24,6 +26,14 @@ from kbootstrap.transport.connection import Connection
 
 ELECTION_FACTOR = 1.5
 """Lengthens the controllers' test: a new leader is elected, and fills its caches, first."""
+
+
+HOLD_SECONDS = 60
+"""After this time, before scaling, the hosts end a handover by themselves. A laptop that sleeps closes no session."""
+ELECTION_SECONDS = 20
+"""More than the longest failover, which `LEADER_ELECTION` derives."""
+
+_UNTESTED = "/run/kbootstrap/untested-leader"
 
 
 @dataclass(slots=True)
@@ -140,3 +150,27 @@ class HostTest:
             return controllers.check_controllers(
                 self.tester, replace(patience, scale=self.terms.scale * ELECTION_FACTOR)
             )
+
+
+@contextmanager
+def leading(host: Connection, others: Mapping[str, Connection], units: Collection[str]) -> Iterator[None]:
+    """Keep `units` stopped on the other hosts during the block.
+
+    If the run dies meanwhile, they start again, and `host` steps down until one of them leads.
+    """
+    names, wait = " ".join(units), f"timeout --foreground {round(HOLD_SECONDS * host.scale)} cat >/dev/null"
+    start = f"systemctl start --no-block {names}"
+    step_down = f"systemctl stop {names}; sleep {round(ELECTION_SECONDS * host.scale)}; {start}"
+    with ExitStack() as holds:
+        if others:
+            watch = f"touch {_UNTESTED}; echo; {wait}; if rm {_UNTESTED}; then {step_down}; fi"
+            holds.enter_context(host.hold(f"trap '' HUP PIPE; {watch} 2>/dev/null"))
+            holds.callback(_confirm, host)
+        for other in others.values():
+            holds.enter_context(other.hold(f"trap '' HUP PIPE; systemctl stop {names}; echo; {wait}; {start}"))
+        yield
+
+
+def _confirm(host: Connection) -> None:
+    with suppress(KbootstrapError):
+        host.run(f"rm -f {_UNTESTED}")

@@ -11,11 +11,11 @@ from urllib.parse import urlencode
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, read_facts
-from kbootstrap.facts.kubernetes.api import items, list_path
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.api import list_path
 from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
 from kbootstrap.facts.network.pod_network import CNI_RESULTS
 from kbootstrap.hosts.connected import Hosts
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, send
 from kbootstrap.smoke.results import Item, Result, Verdict
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -30,7 +30,6 @@ TEST_ID = "kbootstrap.io/smoke-test-id"
 
 VERIFY = "verify"
 
-REQUEST_SECONDS = 10
 TEARDOWN_SECONDS = 5
 NO_RESPONSE = "the API does not respond"
 
@@ -51,17 +50,17 @@ def path_of(api_version: str, kind: str) -> str:
     return f"{base}/namespaces/{NAMESPACE}/{plural}"
 
 
-def get(path: str, server: str = "") -> Request:
+def get(path: str, server: str = "") -> ApiRequest:
     """Build a GET request."""
-    return Request(path, "GET", "", server, REQUEST_SECONDS, ends_batch=True)
+    return ApiRequest(path, server=server, repeats=False)
 
 
-def post(path: str, body: Object, server: str = "") -> Request:
+def post(path: str, body: Object, server: str = "") -> ApiRequest:
     """Build a POST request."""
-    return Request(path, "POST", json.dumps(body), server, REQUEST_SECONDS, ends_batch=True)
+    return ApiRequest(path, "POST", json.dumps(body), server=server, repeats=False)
 
 
-def untested(item: Item, host: str, response: Response) -> Result:
+def untested(item: Item, host: str, response: ApiResponse) -> Result:
     """Return the result of an item whose object the API has not created."""
     return Result(item, host, Verdict.EXCUSED, response.error or NO_RESPONSE)
 
@@ -88,15 +87,15 @@ class Tester(Hosts):
             self._silent.add(host.name)
         return None
 
-    def send(self, *requests: Request) -> list[Response]:
+    def send(self, *requests: ApiRequest) -> list[ApiResponse]:
         """Send requests in order, from the first control-plane host that gets a response."""
         for host in self._api_hosts():
             with suppress(KbootstrapError):
-                facts = read_facts(host, requests)
-                if requests[0].server or facts[requests[0]].status:
-                    return [facts[request] for request in requests]
+                responses = send(host, *requests)
+                if requests[0].server or responses[0].status:
+                    return responses
             self._silent.add(host.name)
-        return [Response() for _ in requests]
+        return [ApiResponse() for _ in requests]
 
     def delete_leftovers(self) -> bool:
         """Delete the objects of earlier tests, and return whether that has succeeded.
@@ -152,7 +151,7 @@ class TestObjects:
         metadata = {"name": f"{self.prefix}-{suffix}", "labels": self.labels}
         return {"apiVersion": api_version, "kind": kind, "metadata": metadata, **fields}
 
-    def create(self, *manifests: Object) -> list[Response]:
+    def create(self, *manifests: Object) -> list[ApiResponse]:
         """Create objects. One that exists is from a request that curl has repeated, and is read instead."""
         paths = [path_of(manifest["apiVersion"], manifest["kind"]) for manifest in manifests]
         responses = self.tester.send(*map(post, paths, manifests))
@@ -167,4 +166,4 @@ class TestObjects:
         """List this test's objects of each API version and kind; None for a list that has failed."""
         query = urlencode({"labelSelector": f"{TEST_ID}={self.id}"})
         responses = self.tester.send(*(get(f"{path_of(*kind)}?{query}") for kind in kinds))
-        return [items(response.body) if response.ok else None for response in responses]
+        return [response.items if response.ok else None for response in responses]

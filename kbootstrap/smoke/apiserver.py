@@ -3,11 +3,12 @@
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from itertools import count
 
 from kbootstrap.facts.kubernetes.admission import NEW_POD, admission_of
 from kbootstrap.facts.kubernetes.api import NODES, list_path
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.kube.requests import TEXT, ApiRequest, ApiResponse
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.smoke.api import NAMESPACE, Tester, TestObjects, get, path_of, post
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
@@ -55,7 +56,7 @@ def _url(cluster: Cluster, host: Host) -> str:
     return f"https://{host.address}:{cluster.apiserver_port}"
 
 
-def _requests(objects: TestObjects, host: Host, attempt: int) -> Mapping[Item, Sequence[Request]]:
+def _requests(objects: TestObjects, host: Host, attempt: int) -> Mapping[Item, Sequence[ApiRequest]]:
     """Return each item's requests. Each attempt has another kubelet, in case that one is down."""
     cluster = objects.tester.cluster
     server, nodes = _url(cluster, host), [node for node in cluster.nodes if node.name in objects.tester.connections]
@@ -65,11 +66,11 @@ def _requests(objects: TestObjects, host: Host, attempt: int) -> Mapping[Item, S
         Item.ADMISSION: [post(f"{NEW_POD.path}?dryRun=All", json.loads(NEW_POD.manifest), server)],
         Item.RESOURCES: [get(path, server) for path in _LISTS],
         Item.AUTHORIZATION: [*_access_reviews(host, server)],
-        Item.KUBELETS: [get(f"{NODES}/{kubelet}/proxy/healthz", server)],
+        Item.KUBELETS: [replace(get(f"{NODES}/{kubelet}/proxy/healthz", server), accept=TEXT)],
     }
 
 
-def _access_reviews(host: Host, server: str) -> Iterator[Request]:
+def _access_reviews(host: Host, server: str) -> Iterator[ApiRequest]:
     """Yield a review for the node authorizer, and one for RBAC. The administrator needs neither."""
     for user, groups, attributes in (
         (f"system:node:{host.name}", ["system:nodes"], {"verb": "get", "resource": "nodes", "name": host.name}),
@@ -79,7 +80,7 @@ def _access_reviews(host: Host, server: str) -> Iterator[Request]:
         yield post("/apis/authorization.k8s.io/v1/subjectaccessreviews", {"spec": spec}, server)
 
 
-def _judge(item: Item, host: str, responses: Sequence[Response]) -> Result:
+def _judge(item: Item, host: str, responses: Sequence[ApiResponse]) -> Result:
     error = next(filter(None, (one.error if one.status else _NO_RESPONSE for one in responses)), "")
     admission = admission_of(responses[0].body)
     if admission and admission.denial and (item is Item.ADMISSION or _POLICY.search(admission.denial)):

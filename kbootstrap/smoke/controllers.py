@@ -5,7 +5,6 @@ from contextlib import suppress
 from typing import cast
 
 from kbootstrap.facts.fact import Fact
-from kbootstrap.facts.kubernetes.api import items
 from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.grouping import named
@@ -50,7 +49,7 @@ def _published_ca(tester: Tester) -> Result:
     own = tester.read(cast("Fact[PathStat | None]", PathState(CA_CERTIFICATE)))
     if not (listed.ok and own and (trusted := _certificates(own.content))):
         return Result(Item.ROOT_CA, "", Verdict.UNKNOWN, listed.error or NO_RESPONSE)
-    bundles = {item["metadata"]["namespace"]: item.get("data", {}).get("ca.crt", "") for item in items(listed.body)}
+    bundles = {item["metadata"]["namespace"]: item.get("data", {}).get("ca.crt", "") for item in listed.items}
     wrong = [name for name, text in bundles.items() if trusted.isdisjoint(_certificates(text.encode()))]
     return Result.of(Item.ROOT_CA, "", f"kube-root-ca.crt lacks it in {named(wrong)}" if wrong else "")
 

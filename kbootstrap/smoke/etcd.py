@@ -1,6 +1,7 @@
 """Test one etcd member."""
 
 from kbootstrap.facts.fact import read_facts
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 from kbootstrap.transport.connection import Connection
@@ -17,7 +18,7 @@ def check_member(host: Connection, layout: Layout, patience: Patience) -> list[R
     """Test that a host's member accepts a request of the size of a large object, and that there is no alarm."""
 
     def attempt() -> list[Result]:
-        done = host.run(f"{layout.etcdctl} --command-timeout={round(5 * host.scale)}s txn", stdin=_TRANSACTION)
+        done = host.run(etcdctl_command(layout.etcdctl, "txn", seconds=round(5 * host.scale)), stdin=_TRANSACTION)
         error = "" if done.ok else (done.errors or "etcdctl txn fails").splitlines()[-1]
         request = Result.of(Item.LARGE_REQUEST, host.name, error)
         if (status := read_facts(host, (layout.etcd_status,))[layout.etcd_status]) is None:

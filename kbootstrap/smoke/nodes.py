@@ -6,11 +6,11 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 
 from kbootstrap.components.binaries import CRICTL
-from kbootstrap.facts.fact import read_facts, scaled
-from kbootstrap.facts.kubernetes.api import items
+from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.node_reports import NodeReport, NodeReports, Reports
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.restarts import LastError
+from kbootstrap.kube.requests import TEXT
 from kbootstrap.model.sections.runtimes import RUNC_SHIM
 from kbootstrap.smoke.api import NAMESPACE, NO_RESPONSE, TEST_ID, Tester, TestObjects, get, path_of, untested
 from kbootstrap.smoke.controllers import ENDPOINT_SLICE
@@ -19,6 +19,7 @@ from kbootstrap.smoke.pods import LOGGER, POD, RunningPod, pause_image, pause_sp
 from kbootstrap.smoke.probes import NOT_ENTERED, Probe, probe_from
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 from kbootstrap.transport.parallel import on_all
+from kbootstrap.transport.timeouts import scaled
 from kbootstrap.waiting import poll
 
 NETWORK_ITEMS = (Item.DNS, Item.API, Item.SERVICE, Item.PEER)
@@ -115,7 +116,8 @@ class NodeTest:
 
         def read(_name: str, some: Sequence[RunningPod]) -> list[Result]:
             requests = (
-                replace(get(f"{path_of(*POD)}/{pod.name}/log?container={LOGGER}"), ends_batch=False) for pod in some
+                replace(get(f"{path_of(*POD)}/{pod.name}/log?container={LOGGER}"), accept=TEXT, ends_batch=False)
+                for pod in some
             )
             responses = self.objects.tester.send(get("/version"), *requests)[1:]
             errors = (
@@ -230,7 +232,7 @@ def harmless_policies(tester: Tester, working: Collection[Item]) -> tuple[str, .
 def _selecting_policies(tester: Tester) -> Iterator[str]:
     """Yield the kind and name of each network policy that may select the test's pods."""
     for response in tester.send(*map(get, _POLICIES)):
-        for policy in items(response.body) if response.ok else ():
+        for policy in response.items:
             spec = policy.get("spec", {})
             if not (spec.get("podSelector") or spec.get("endpointSelector") or {}).get("matchLabels"):
                 yield f"{response.body['kind'].removesuffix('List')} {policy['metadata']['name']}"

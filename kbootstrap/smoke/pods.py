@@ -10,9 +10,9 @@ from urllib.parse import urlencode
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.kubernetes.api import items
 from kbootstrap.facts.kubernetes.node_reports import NodeReport
 from kbootstrap.facts.kubernetes.pods import RESTRICTED_CONTAINER, RESTRICTED_POD
+from kbootstrap.kube.requests import TEXT
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.smoke.api import NO_RESPONSE, Object, Tester, TestObjects, get, path_of, untested
 from kbootstrap.smoke.results import PAUSE_SECONDS, Item, Patience, Result, Verdict
@@ -136,10 +136,10 @@ def _error(status: Object) -> str:
 def _last_warning(tester: Tester, pod: str) -> str:
     query = urlencode({"fieldSelector": f"involvedObject.name={pod},type=Warning"})
     [response] = tester.send(get(f"{path_of('v1', 'Event')}?{query}"))
-    return next((f"{event['reason']}: {event['message']}" for event in reversed(items(response.body))), "")
+    return next((f"{event['reason']}: {event['message']}" for event in reversed(response.items)), "")
 
 
 def last_log_line(tester: Tester, pod: str) -> str:
     """Return the last line of a pod's log; empty if there is none."""
-    [response] = tester.send(get(f"{path_of(*POD)}/{pod}/log?tailLines=1"))
+    [response] = tester.send(replace(get(f"{path_of(*POD)}/{pod}/log?tailLines=1"), accept=TEXT))
     return response.text if response.ok else ""

@@ -9,11 +9,12 @@ from functools import cache
 from importlib.resources import files
 
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.fact import CommandFact, read_facts, scaled
+from kbootstrap.facts.fact import CommandFact, read_facts
 from kbootstrap.facts.system.containers import find_container
 from kbootstrap.facts.system.python import PYTHON
 from kbootstrap.smoke.api import Tester
 from kbootstrap.smoke.pods import RunningPod
+from kbootstrap.transport.timeouts import scaled
 
 Probe = tuple[str | int, ...]
 """The name of a function of in_pod.py, and its arguments."""

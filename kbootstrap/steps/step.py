@@ -76,6 +76,8 @@ class Change:
     """Whether the rest of the plan depends on the losses. If so, the run is refused unless they are confirmed."""
     undo: Undo | None = None
     """None if it is not safe to take back, as for keys, versions, packages and commands."""
+    evidence: Fact[str] | None = None
+    """Read after a failure, and added to its output."""
 
 
 class Step(Protocol):

@@ -15,10 +15,9 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.transport.channel import OrderedTransport
 from kbootstrap.transport.failure import translate_error
 from kbootstrap.transport.host_certificate import SUFFIX, read_certificate
-from kbootstrap.transport.jump import Jump, Jumps, close_chain, close_quietly
+from kbootstrap.transport.jump import Jump, Jumps, ProxySocket, close_chain, close_quietly
 from kbootstrap.transport.known_hosts import CA_MARKER, HostKey, HostKeyVerifier
 from kbootstrap.transport.login import Login
-from kbootstrap.transport.proxy import ProxySocket
 from kbootstrap.transport.route import Routes, Target
 from kbootstrap.transport.timeouts import Timeouts
 

@@ -1,15 +1,21 @@
-"""Jump host connections, each shared by all hosts behind it."""
+"""Connections through others: jump hosts, each shared by all hosts behind it, and the process of a ProxyCommand."""
 
+import os
+import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, field
+from subprocess import Popen, TimeoutExpired
+from tempfile import TemporaryFile
 
 import fabric
 from paramiko import SSHException
 
 from kbootstrap.transport.route import Target
+
+END_SECONDS = 1.0
 
 
 @dataclass(slots=True, eq=False)
@@ -75,3 +81,31 @@ def close_quietly(connection: fabric.Connection) -> None:
     """Close one connection, ignoring errors if it or its gateway is already dead."""
     with suppress(SSHException, OSError, EOFError):
         connection.client.close()
+
+
+class ProxySocket(socket.socket):
+    """A socket connected to the stdin and stdout of an SSH ProxyCommand, which the user's shell runs, as in OpenSSH.
+
+    paramiko's own class uses no shell, and busy-waits on a command that has exited.
+    """
+
+    def __init__(self, command: str) -> None:
+        ours, theirs = socket.socketpair()
+        super().__init__(fileno=ours.detach())
+        self._errors = TemporaryFile()  # noqa: SIM115 - stays open for the life of the socket
+        shell = os.environ.get("SHELL") or "/bin/sh"
+        with theirs:
+            end = theirs.fileno()
+            self._process = Popen([shell, "-c", f"exec {command}"], stdin=end, stdout=end, stderr=self._errors)
+
+    def close(self) -> None:
+        """Close the socket and terminate the ProxyCommand process."""
+        super().close()
+        self._process.terminate()
+        with suppress(TimeoutExpired):
+            self._process.wait(END_SECONDS)
+
+    def stderr(self) -> str:
+        """Return the standard error of the ProxyCommand process."""
+        self._errors.seek(0)
+        return self._errors.read().decode(errors="replace").strip()

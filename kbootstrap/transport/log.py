@@ -65,22 +65,22 @@ class _PrivateFile(RotatingFileHandler):
 
 
 @dataclass(slots=True)
-class Run:
+class LoggedRun:
     """One kbootstrap invocation: the header of its log, and the log file's path once it has contacted hosts."""
 
     header: str
     path: Path | None = None
 
 
-_runs: list[Run] = []
+_runs: list[LoggedRun] = []
 
 
 @contextmanager
-def logged_run(header: str) -> Iterator[Run]:
+def logged_run(header: str) -> Iterator[LoggedRun]:
     """Enable logging for one run. `header` is the first line of its log file."""
     before = list(LOG.handlers)
     LOG.setLevel(logging.INFO)
-    _runs.append(Run(header))
+    _runs.append(LoggedRun(header))
     try:
         yield _runs[-1]
     finally:

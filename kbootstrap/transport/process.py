@@ -26,7 +26,7 @@ STOPPING_SECONDS = GRACE_SECONDS + 2.0
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class ProcessOutcome:
     """The result of a process. `exit_code` is None if it was killed by a signal or the connection was lost.
 
     If the command never started, the output is what the SSH login printed.
@@ -59,7 +59,7 @@ def execute(
     payload: Iterable[bytes],
     timeout: float,
     on_line: Callable[[str], None] | None = None,
-) -> Outcome:
+) -> ProcessOutcome:
     """Run an invocation with its payload, for at most `timeout` seconds. Raises Unreachable (with no host set)."""
     with _translate_errors(), closing(_session(transport)) as channel:
         channel.exec_command(invocation.line)
@@ -67,7 +67,7 @@ def execute(
 
 
 @contextmanager
-def hold_open(transport: Transport, invocation: Invocation, timeout: float) -> Iterator[Outcome]:
+def hold_open(transport: Transport, invocation: Invocation, timeout: float) -> Iterator[ProcessOutcome]:
     """Start an invocation that blocks on its input, yield its output up to the first line, and stop it afterward.
 
     Raises Unreachable (with no host set).
@@ -155,7 +155,7 @@ class Process:
         self._stdout, self._stderr = Capture(), Capture()
         self._lines = LineSplitter(on_line) if on_line else None
 
-    def finish(self, invocation: Invocation, payload: Iterable[bytes]) -> Outcome:
+    def finish(self, invocation: Invocation, payload: Iterable[bytes]) -> ProcessOutcome:
         """Send the command's input and return its outcome once it exits. Stop the command at the deadline.
 
         The wrapper on the host (see shell.py) prints only its markers until it has read all input, so sending first
@@ -171,7 +171,7 @@ class Process:
             self._read()
         return self._outcome()
 
-    def first_line(self, invocation: Invocation) -> Outcome:
+    def first_line(self, invocation: Invocation) -> ProcessOutcome:
         """Send the invocation, and return the outcome so far once the command prints a line, exits or times out."""
         lines: list[str] = []
         self._lines = LineSplitter(lines.append)
@@ -182,11 +182,11 @@ class Process:
             self._timed_out = True
         return self._outcome()
 
-    def _outcome(self) -> Outcome:
+    def _outcome(self) -> ProcessOutcome:
         self._capture(self._out.finish(), self._err.finish())
         if self._lines:
             self._lines.finish()
-        return Outcome(
+        return ProcessOutcome(
             self._out.begun,
             self._exit_code(),
             self._stdout.content(),

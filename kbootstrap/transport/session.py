@@ -21,7 +21,7 @@ from kbootstrap.transport.dial import Dialer, Link
 from kbootstrap.transport.forward import ReverseTunnels, open_stream, tunnel
 from kbootstrap.transport.known_hosts import HostKeyRefused
 from kbootstrap.transport.log import logged_command
-from kbootstrap.transport.process import CHUNK, Outcome, SessionRefused, execute, hold_open
+from kbootstrap.transport.process import CHUNK, ProcessOutcome, SessionRefused, execute, hold_open
 from kbootstrap.transport.shell import Invocation, Shell
 from kbootstrap.transport.sudo import diagnose_login, root_shell
 
@@ -233,7 +233,7 @@ class SshConnection:
             truncated=outcome.truncated,
         )
 
-    def _require_started(self, outcome: Outcome, title: str) -> None:
+    def _require_started(self, outcome: ProcessOutcome, title: str) -> None:
         if not outcome.begun:
             user = self._require_link().target.user
             message, hint = (text.format(user=user) for text in diagnose_login(outcome.output))
@@ -252,7 +252,7 @@ class SshConnection:
         payload: Iterable[bytes],
         timeout: float,
         on_line: Callable[[str], None] | None = None,
-    ) -> Outcome:
+    ) -> ProcessOutcome:
         with self._sessions, self._with_host_name():
             return self._in_session(link, lambda free: execute(free, invocation, payload, timeout, on_line))
 

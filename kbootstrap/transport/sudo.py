@@ -5,7 +5,7 @@ from typing import TypeAlias
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.model.cluster import Sudo
-from kbootstrap.transport.process import Outcome
+from kbootstrap.transport.process import ProcessOutcome
 from kbootstrap.transport.shell import Become, Invocation, Shell
 
 _Diagnosis: TypeAlias = tuple[tuple[str, ...], tuple[str, str]]
@@ -13,7 +13,7 @@ _Diagnosis: TypeAlias = tuple[tuple[str, ...], tuple[str, str]]
 
 
 def root_shell(
-    host: str, user: str, sudo: Sudo, password: str | None, execute: Callable[[Invocation], Outcome]
+    host: str, user: str, sudo: Sudo, password: str | None, execute: Callable[[Invocation], ProcessOutcome]
 ) -> Shell:
     """Return the shell that runs commands as root for `user`. Raises Unreachable, with a hint.
 

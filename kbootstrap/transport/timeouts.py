@@ -1,9 +1,21 @@
-"""Timeouts for opening SSH connections and for detecting dead ones."""
+"""Timeouts for opening SSH connections and for detecting dead ones, and the scaling of those in scripts."""
 
 from dataclasses import dataclass
 from typing import Self
 
 from kbootstrap.model.cluster import Cluster
+
+_SCALE = "KBOOTSTRAP_SCALE"
+
+
+def scaled(seconds: int) -> str:
+    """Return a shell expression for `seconds` multiplied by the host's timeout scale (set by `scale_assignment`)."""
+    return f"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))"
+
+
+def scale_assignment(scale: float) -> str:
+    """Return the shell line that sets the timeout scale. It must precede any `scaled` expression."""
+    return f"{_SCALE}={round(scale * 100)}\n"
 
 
 @dataclass(frozen=True, slots=True)

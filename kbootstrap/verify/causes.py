@@ -16,7 +16,7 @@ from kbootstrap.smoke.api import NAME_PREFIX
 from kbootstrap.smoke.controllers import NO_REPLICA_SET
 from kbootstrap.smoke.nodes import NETWORK_ITEMS
 from kbootstrap.smoke.results import Item
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus, Reason
 
 _OF_UPKEEP = ("backup-", "recorder-", "volume-backup-", "renewal-", "drill-", "boot-", "unit-disabled", "chart-")
 """The beginnings of the codes of problems that make no test fail."""
@@ -44,7 +44,7 @@ _FOLLOWERS = {
 }
 
 
-def with_causes(cluster: Cluster, outcomes: Sequence[Outcome]) -> list[Outcome]:
+def with_causes(cluster: Cluster, outcomes: Sequence[CaseOutcome]) -> list[CaseOutcome]:
     """Give each failed test a finding of `status`, or else the evidence on what should have done the work."""
     failed = {one: one.finding for one in outcomes if one.verdict is OutcomeStatus.FAILED and one.finding}
     failed = {outcome: reason for outcome, reason in failed.items() if outcome.suite != "ssh"}
@@ -57,7 +57,7 @@ def with_causes(cluster: Cluster, outcomes: Sequence[Outcome]) -> list[Outcome]:
     stalls = dict([(outcome, stall) for outcome, stall in suspects if stall][:MAX_EXAMINED])
     examined = dict(zip(stalls, examine(cluster, [*stalls.values()]) if stalls else (), strict=True))
 
-    def explained(outcome: Outcome, reason: Reason) -> Reason:
+    def explained(outcome: CaseOutcome, reason: Reason) -> Reason:
         if cause := causes[outcome]:
             return replace(reason, hint=f"`status` finds on {cause.text} [{cause.code}]; {cause.hint}")
         if outcome in examined:
@@ -71,16 +71,16 @@ def with_causes(cluster: Cluster, outcomes: Sequence[Outcome]) -> list[Outcome]:
     return [replace(one, finding=explained(one, failed[one])) if one in failed else one for one in outcomes]
 
 
-def _item(outcome: Outcome) -> Item:
+def _item(outcome: CaseOutcome) -> Item:
     """The test that the API responds at all has the name of that item."""
     return next(item for item in Item if outcome.test == f"test_{item}")
 
 
-def _part(outcome: Outcome) -> str:
+def _part(outcome: CaseOutcome) -> str:
     return "API" if outcome.suite == "api" else _PARTS.get(_item(outcome), "the apiserver")
 
 
-def _cause(status: Status, problems: Sequence[Problem], outcome: Outcome) -> Problem | None:
+def _cause(status: Status, problems: Sequence[Problem], outcome: CaseOutcome) -> Problem | None:
     """Return the first problem of the test's host or part, or else of something that all tests need."""
     own = (outcome.subject, _part(outcome))
     others = {*status.hosts.names, *_OF_OWN_ITEMS}
@@ -90,13 +90,13 @@ def _cause(status: Status, problems: Sequence[Problem], outcome: Outcome) -> Pro
     return next((problem for problem in problems if problem.where in own), next(shared, None))
 
 
-def _is_cut_off(outcome: Outcome, failed: Collection[Outcome]) -> bool:
+def _is_cut_off(outcome: CaseOutcome, failed: Collection[CaseOutcome]) -> bool:
     """Whether a test needs the pod network of a node whose pods reach no other pod."""
     is_lost = any((one.subject, _item(one)) == (outcome.subject, Item.PEER) for one in failed)
     return is_lost and _item(outcome) in NETWORK_ITEMS
 
 
-def _stall(cluster: Cluster, outcome: Outcome, reason: Reason, failed: Collection[Outcome]) -> Stall | None:
+def _stall(cluster: Cluster, outcome: CaseOutcome, reason: Reason, failed: Collection[CaseOutcome]) -> Stall | None:
     """Return the follower that a failure points to."""
     follower = followers.DEPLOYMENTS if reason.found == NO_REPLICA_SET else _FOLLOWERS.get(_item(outcome))
     if follower is followers.SERVICE_RULES:

@@ -21,7 +21,7 @@ from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
-from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason, Report
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome, OutcomeStatus, Reason, Report
 from kbootstrap.verify.support.api import USER, ApiAccess, open_api
 
 NAMESPACE = "kbootstrap-conformance"
@@ -136,7 +136,7 @@ def _write_kubeconfig(cluster: Cluster, api: ApiAccess, directory: Path) -> Path
     return path
 
 
-def read_results(directory: Path) -> Iterator[Outcome]:
+def read_results(directory: Path) -> Iterator[CaseOutcome]:
     """Yield the selected tests, and the failures of the suite's setup; nothing if there is no complete report."""
     try:
         root = ElementTree.parse(directory / _RESULTS)  # noqa: S314 - expat limits entity expansion
@@ -155,4 +155,6 @@ def read_results(directory: Path) -> Iterator[Outcome]:
             verdict, reason = OutcomeStatus.FAILED, Reason(text.strip()[:1000], hint=f"see {directory / 'e2e.log'}")
         elif skipped is not None:
             verdict, reason = OutcomeStatus.SKIPPED, Reason(skipped.removeprefix("skipped - "))
-        yield Outcome(CLUSTER, sig[1] if sig else "setup", name, name, verdict, float(case.get("time") or 0), reason)
+        yield CaseOutcome(
+            CLUSTER, sig[1] if sig else "setup", name, name, verdict, float(case.get("time") or 0), reason
+        )

@@ -22,7 +22,7 @@ from kbootstrap.smoke.nodes import check_nodes
 from kbootstrap.smoke.results import Item, Patience, Result
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.verify.causes import with_causes
-from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason, Report, failed
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome, OutcomeStatus, Reason, Report, failed
 
 NODES_AT_ONCE = 50
 SUITE = "smoke"
@@ -58,7 +58,7 @@ def verify_quickly(cluster: Cluster, limit: Sequence[str], emit: Sink) -> Report
     return Report(cluster.name, tuple(outcomes), time.monotonic() - began, left_out)
 
 
-def _run(tester: Tester, hosts: Sequence[Host], emit: Sink, *, is_whole: bool) -> Iterator[Outcome]:
+def _run(tester: Tester, hosts: Sequence[Host], emit: Sink, *, is_whole: bool) -> Iterator[CaseOutcome]:
     """Test the nodes in groups of the same size, and the control plane beside the first group."""
     patience = Patience(tester.cluster.settings.timeouts.scale, frozenset(Item))
     parts: list[Part] = [partial(check_controllers, tester, patience)] if is_whole else []
@@ -77,13 +77,13 @@ def _run(tester: Tester, hosts: Sequence[Host], emit: Sink, *, is_whole: bool) -
         parts = []
 
 
-def _outcomes(tester: Tester, _name: str, part: Part) -> list[Outcome]:
+def _outcomes(tester: Tester, _name: str, part: Part) -> list[CaseOutcome]:
     began, results = time.monotonic(), part()
     seconds = (time.monotonic() - began) / max(1, len(results))
     return [_outcome(tester.cluster, result, seconds) for result in results]
 
 
-def _outcome(cluster: Cluster, result: Result, seconds: float) -> Outcome:
+def _outcome(cluster: Cluster, result: Result, seconds: float) -> CaseOutcome:
     item, verdict, reason = result.item, OutcomeStatus.PASSED, None
     if result.fails:
         hint = start_advice(result.evidence, layout_of(cluster), cluster.settings) if item is Item.POD else None
@@ -92,4 +92,4 @@ def _outcome(cluster: Cluster, result: Result, seconds: float) -> Outcome:
         verdict, reason = OutcomeStatus.FAILED, Reason(item.failure, found=result.evidence, hint=hint).masked()
     elif not result.works:
         verdict, reason = OutcomeStatus.SKIPPED, Reason(result.evidence).masked()
-    return Outcome(result.host or CLUSTER, SUITE, f"test_{item}", item.success, verdict, seconds, reason)
+    return CaseOutcome(result.host or CLUSTER, SUITE, f"test_{item}", item.success, verdict, seconds, reason)

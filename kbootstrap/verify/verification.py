@@ -22,7 +22,7 @@ from kbootstrap.probes.cluster.image import Image, serve_image
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.verify.catalogue import cluster_suites, host_suites, live_suites
-from kbootstrap.verify.reports.report import CLUSTER, LIVE, USER, Outcome, OutcomeStatus, Reason, Report, failed
+from kbootstrap.verify.reports.report import CLUSTER, LIVE, USER, CaseOutcome, OutcomeStatus, Reason, Report, failed
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import CLEANUP_SECONDS, SessionPool, prepare
 from kbootstrap.verify.support.api import open_api
@@ -98,12 +98,12 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
     return replace(report, outcomes=_sort_outcomes(cluster, (*health, *report.outcomes)), seconds=seconds)
 
 
-def _health(cluster: Cluster, connections: Mapping[str, Connection], scope: Scope) -> tuple[Outcome, ...]:
+def _health(cluster: Cluster, connections: Mapping[str, Connection], scope: Scope) -> tuple[CaseOutcome, ...]:
     """Run the health checks of `status`. Return a failed outcome per problem, with its advice, or one that passed."""
     began = time.monotonic()
     problems = persistent_failures(cluster, connections, ends_run=scope.ends_run)
     findings = [Reason(problem.text, hint=problem.hint) for problem in problems]
-    passed = Outcome(
+    passed = CaseOutcome(
         CLUSTER, "health", "test_health", "`status` finds no failure", OutcomeStatus.PASSED, time.monotonic() - began
     )
     return tuple(replace(passed, verdict=OutcomeStatus.FAILED, finding=finding) for finding in findings) or (passed,)
@@ -117,7 +117,7 @@ class _ProgressReporter:
     done: int = 0
     failures: int = 0
 
-    def __call__(self, outcome: Outcome) -> None:
+    def __call__(self, outcome: CaseOutcome) -> None:
         self.done += 1
         self.emit(Progress("tests", self.done, None, "steps"))
         if outcome.verdict is OutcomeStatus.FAILED and self.failures < MAX_LIVE_FAILURES:
@@ -131,7 +131,7 @@ def verify(
     connections: Mapping[str, Connection],
     unreachable: Mapping[str, KbootstrapError],
     image: Callable[[], AbstractContextManager[Image]],
-    on_outcome: Callable[[Outcome], None],
+    on_outcome: Callable[[CaseOutcome], None],
 ) -> Report:
     """Run the test suites in `scope`, pass each outcome to `on_outcome` once it is known, and return the report.
 
@@ -141,7 +141,7 @@ def verify(
     began = time.monotonic()
     outcomes, lock = [], Lock()
 
-    def collect(outcome: Outcome) -> None:
+    def collect(outcome: CaseOutcome) -> None:
         if outcome.finding and outcome.suite.startswith(USER):
             # A user's test may read anything, and only this process knows the inventory's secrets.
             outcome = replace(outcome, finding=outcome.finding.masked())
@@ -175,7 +175,7 @@ def verify(
     return Report(cluster.name, _sort_outcomes(cluster, outcomes), time.monotonic() - began, left_out)
 
 
-def _usable_tests(cluster: Cluster, on_outcome: Callable[[Outcome], None]) -> list[Path]:
+def _usable_tests(cluster: Cluster, on_outcome: Callable[[CaseOutcome], None]) -> list[Path]:
     """Return the entries of `verify.tests` that have test modules, and report each of the others as a failure."""
     usable = []
     for path in dict.fromkeys(cluster.settings.verify.tests):
@@ -214,7 +214,7 @@ def _run_live_checks(
     pool: SessionPool,
     connections: Mapping[str, Connection],
     provide_image: Callable[[], AbstractContextManager[Image]],
-    on_outcome: Callable[[Outcome], None],
+    on_outcome: Callable[[CaseOutcome], None],
     scope: Scope,
 ) -> None:
     try:
@@ -258,7 +258,7 @@ def _wait(sessions: Sequence[Future[None]], pool: SessionPool) -> None:
         raise
 
 
-def _sort_outcomes(cluster: Cluster, outcomes: Sequence[Outcome]) -> tuple[Outcome, ...]:
+def _sort_outcomes(cluster: Cluster, outcomes: Sequence[CaseOutcome]) -> tuple[CaseOutcome, ...]:
     """Sort outcomes by subject: the hosts in inventory order, then the cluster, then the live checks."""
     places = {name: place for place, name in enumerate([*(host.name for host in cluster.hosts), CLUSTER, LIVE])}
     # The user's suites run at the same time as the built-in ones. They are listed after those, by name.

@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.agent.client import Client
 from kbootstrap.agent.loop import Loop
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 from kbootstrap.agent.tls import Tls
 from kbootstrap.pki.issue import create_ca
 from tests.support.agent_servers import CA, Server
@@ -44,7 +44,9 @@ def client(server, tmp_path):
     made.close()
 
 
-@pytest.mark.parametrize(("status", "result"), [(200, (Outcome.OK, "")), (500, (Outcome.ERROR, "/readyz says 500"))])
+@pytest.mark.parametrize(
+    ("status", "result"), [(200, (CheckOutcome.OK, "")), (500, (CheckOutcome.ERROR, "/readyz says 500"))]
+)
 def test_one_check_in_ten_makes_a_handshake(server, client, status, result):
     server.status = status
     assert {check(client) for _ in range(21)} == {result}
@@ -53,25 +55,25 @@ def test_one_check_in_ten_makes_a_handshake(server, client, status, result):
 
 def test_a_closed_idle_connection_is_no_failure(server, client):
     server.closes = True
-    assert [check(client).outcome for _ in range(3)] == [Outcome.OK] * 3
+    assert [check(client).outcome for _ in range(3)] == [CheckOutcome.OK] * 3
 
 
 def test_a_slow_server_is_not_a_dead_host(server, client):
     check(client)
     server.response_delay = server.handshake_delay = 5
-    assert check(client, 1) == (Outcome.SLOW, "the response timed out")
-    assert check(client, 1) == (Outcome.SLOW, "the TLS handshake timed out")
+    assert check(client, 1) == (CheckOutcome.SLOW, "the response timed out")
+    assert check(client, 1) == (CheckOutcome.SLOW, "the TLS handshake timed out")
 
 
 def test_a_dead_host_is_recognized_on_an_open_connection_and_on_a_new_one(server, client):
     check(client)
     drop_packets(server.latest)
     drop_packets(server.socket)
-    assert [check(client, 1).outcome for _ in range(2)] == [Outcome.UNREACHED] * 2
+    assert [check(client, 1).outcome for _ in range(2)] == [CheckOutcome.UNREACHED] * 2
 
 
 def test_a_closed_port():
-    assert check(Client(f"tcp://127.0.0.1:{free_port()}", Tls())) == (Outcome.REFUSED, "Connection refused")
+    assert check(Client(f"tcp://127.0.0.1:{free_port()}", Tls())) == (CheckOutcome.REFUSED, "Connection refused")
 
 
 def test_a_timeout_does_not_count_if_the_agent_did_not_run(server, client):
@@ -80,12 +82,12 @@ def test_a_timeout_does_not_count_if_the_agent_did_not_run(server, client):
     pending = loop.start(client, 0.1)
     time.sleep(0.1)
     loop.sleep(0)
-    assert pending.result.outcome is Outcome.LATE
+    assert pending.result.outcome is CheckOutcome.LATE
 
 
 def test_a_certificate_for_another_address_is_not_trusted(tmp_path):
     with Server(tmp_path, name="127.0.0.2") as server:
-        assert check(client_of(server, tmp_path)).outcome is Outcome.UNTRUSTED
+        assert check(client_of(server, tmp_path)).outcome is CheckOutcome.UNTRUSTED
 
 
 def test_the_ca_file_is_followed(tmp_path):
@@ -96,4 +98,4 @@ def test_the_ca_file_is_followed(tmp_path):
             (tmp_path / "ca.crt").write_bytes(content)
             outcomes.append(check(client).outcome)
         client.close()
-    assert outcomes == [Outcome.UNTRUSTED, Outcome.UNKNOWN, Outcome.OK]
+    assert outcomes == [CheckOutcome.UNTRUSTED, CheckOutcome.UNKNOWN, CheckOutcome.OK]

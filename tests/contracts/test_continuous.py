@@ -25,9 +25,9 @@ from kbootstrap.backups.archives.opening import open_backup
 from kbootstrap.backups.serving.replay import read_keys, require_same_keys
 from kbootstrap.backups.serving.scratch import free_ports
 from kbootstrap.backups.serving.serve import scratch_etcd
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
 from kbootstrap.model.versions import Version

@@ -13,8 +13,8 @@ import yaml
 
 from kbootstrap.components.cluster.corefile import corefile
 from kbootstrap.components.node.markers import DNS_PORT
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.facts.network.dns import dns_query
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.model.sections.dns import Plugin
 from kbootstrap.planning.dns_port import dns_port
 from tests.support.contracts.cached import program

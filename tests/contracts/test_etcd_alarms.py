@@ -3,15 +3,19 @@
 import json
 import subprocess
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
+import pytest
+
+from kbootstrap.checks import conditions
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.etcd.alarms import DISARM
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from kbootstrap.layouts.catalogue import OWN
 from tests.support.contracts.cached import program
 from tests.support.contracts.etcd import Etcd, command
-from tests.support.local_host import shell
+from tests.support.local_host import problem_here, shell
 from tests.support.rollouts import ctx
 from tests.support.ssh.server import free_port
 from tests.support.waiting import until
@@ -65,15 +69,16 @@ def test_a_corrupt_alarm_and_the_hashes_name_the_diverged_member(tmp_path: Path)
         assert cluster.ask("put", "other", "2").returncode == 0
 
 
-def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(tmp_path: Path) -> None:
+def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     cluster, single = Etcd({}), ctx(1, 0)
-    etcdctl = f"{program('etcdctl')} --endpoints={client}"
+    layout = replace(OWN, etcdctl=f"{program('etcdctl')} --endpoints={client}")
+    monkeypatch.setattr(conditions, "layout_of", lambda _cluster: layout)
 
     def passes(check: str) -> bool:
-        return shell(
-            CHECKS[check](CheckContext(single, single.hosts[0], single.hosts)).probe.replace(OWN.etcdctl, etcdctl)
-        ).ok
+        return not problem_here(CHECKS[check](CheckContext(single, single.hosts[0], single.hosts)))
 
     def start(quota: int) -> None:
         line = command(tmp_path, "m0", client, peer, f"m0={peer}", f"--quota-backend-bytes={quota}")
@@ -90,6 +95,6 @@ def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(tmp_path: Path)
         assert passes("etcd-replicating")
         assert not passes("etcd-healthy")
         assert not passes("etcd-in-sync")
-        assert shell(DISARM.replace(OWN.etcdctl, etcdctl)).ok
+        assert shell(DISARM.replace(OWN.etcdctl, layout.etcdctl)).ok
         assert passes("etcd-in-sync")
         assert cluster.ask("put", "key", "x" * 100_000).returncode == 0

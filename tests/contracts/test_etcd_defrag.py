@@ -22,7 +22,7 @@ from kbootstrap.operations import etcd_maintenance
 from kbootstrap.transport.connection import Result
 from tests.support.contracts.cached import program
 from tests.support.contracts.etcd import command
-from tests.support.local_host import GROUP, USER, shell
+from tests.support.local_host import GROUP, USER, problem_here, shell
 from tests.support.rollouts import ctx
 from tests.support.ssh.server import free_port
 from tests.support.waiting import until
@@ -76,7 +76,6 @@ class World:
         local = {
             "min_unused_percent": 10,
             "min_unused_bytes": 0,
-            "members_healthy": variables.members_healthy.replace(OWN.etcdctl, f"{here}/etcdctl --command-timeout=1s"),
             "apiservers": (),
             "ca": "",
             "etcdctl": [f"{here}/etcdctl"],
@@ -196,11 +195,11 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
     assert "NOSPACE" in world.script("cp1", "scheduled").errors
     world.compact()
     wanted, size = etcd_maintenance.Maintenance(defrag=True), world.status("cp1").db_bytes
-    below_quota = etcd_maintenance.below_quota(size, wanted).probe.replace(OWN.etcdctl, f"{world.root}/cp1/etcdctl")
-    assert not shell(below_quota).ok
+    below_quota = etcd_maintenance.below_quota(size, wanted, f"{world.root}/cp1/etcdctl")
+    assert "still has" in problem_here(below_quota)
     for host in HOSTS:
         world.script(host, "run", apiservers=DOWN).require()
-    assert shell(below_quota).ok
+    assert not problem_here(below_quota)
     assert world.calls() == []
     shell(etcd_maintenance.disarm_nospace(f"{world.root}/cp1/etcdctl").script, "-eu").require()
     world.etcdctl("cp1", "put key value").require()

@@ -45,7 +45,7 @@ def test_the_pod_of_a_ready_node_is_replaced_and_its_successor_spared(
     wait_for_pods(ctx, force=True)
     assert [pod.name for pod in read_node(ctx)[1].pods] == ["tolerant"]
     api.kubectl("--namespace=fence wait --for=create pod/db-0")
-    assert "409" in api.run_script(out_of_service._delete_script(before.pods)).errors
+    assert "the UID in the precondition" in out_of_service._delete(api, before.pods)
     remove_taint(ctx)
     assert not may_be_fenced(ctx)
     api.kubectl("delete node/w1 namespace/fence --wait=false")

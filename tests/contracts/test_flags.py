@@ -9,7 +9,7 @@ import pytest
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT
-from kbootstrap.operations.upgrade.flags import flag_trials
+from kbootstrap.operations.upgrade.compatibility import flag_trials
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from tests.support.contracts.cached import programs

@@ -17,8 +17,8 @@ from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed import kms
 from kbootstrap.facts.installed.kms import ABSENT, DENIED, NOT_V2, KmsFailures
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.kube.client import ApiError
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.sections.settings import ApiServer
 from kbootstrap.operations.rotation.api import RotationHosts

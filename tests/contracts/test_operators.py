@@ -19,7 +19,7 @@ from kbootstrap.components.cluster.charts import Release, Uninstall, charts
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.facts.kubernetes.api_requests import Resources
+from kbootstrap.facts.kubernetes.discovery import Resources
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.model.objects.manifests import CLUSTER_SCOPED, Object
 from kbootstrap.planning.charts import ChartPlanner

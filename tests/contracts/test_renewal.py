@@ -8,9 +8,9 @@ import pytest
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane.apiserver_config import ANONYMOUS_PATHS
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.renewal import OFFERS, RenewalObjects
+from kbootstrap.kube.requests import CURL
 from kbootstrap.operations.runner.renewal import changes_script
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file

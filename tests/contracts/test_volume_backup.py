@@ -16,7 +16,7 @@ from kbootstrap.backups.archives.errors import WrongKey
 from kbootstrap.backups.volumes.index import parse_indexes
 from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed, InvalidInput
-from kbootstrap.operations.backup.volume_pruning import prune_volumes
+from kbootstrap.operations.backup.operations import prune_volumes
 from tests.support.contracts.volume_world import UID, World, errors, pytestmark, world
 
 __all__ = ["pytestmark", "world"]

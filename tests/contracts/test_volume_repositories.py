@@ -16,7 +16,7 @@ from kbootstrap.components.cluster import volume_backup
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import ignore
 from kbootstrap.facts.kubernetes.volumes import parse_volume
-from kbootstrap.operations.backup.volume_pruning import prune_volumes
+from kbootstrap.operations.backup.operations import prune_volumes
 from kbootstrap.operations.restore.claims import volume_stage
 from tests.support.contracts.seaweed import seaweed_server
 from tests.support.contracts.volume_world import UID, World, errors, pytestmark, world

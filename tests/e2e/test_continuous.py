@@ -13,8 +13,8 @@ from kbootstrap.backups.archives.opening import open_backup
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.serving.replay import require_same_keys
 from kbootstrap.backups.serving.serve import scratch_etcd
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import ignore
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.model.load import load_inventory
 from tests.support.e2e.waiting import wait_until, wait_until_healthy
 

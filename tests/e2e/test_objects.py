@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
 from tests.support.contracts.cached import program
 from tests.support.e2e import postgresql
 from tests.support.e2e.applications import APPLICATION, AtNodes

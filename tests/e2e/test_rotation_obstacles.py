@@ -6,7 +6,7 @@ from ipaddress import IPv4Network
 
 import pytest
 
-from kbootstrap.facts.kubernetes.api import with_credentials
+from kbootstrap.kube.requests import ApiRequest, setup
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.certificate import parse_certificate
 from kbootstrap.pki.issue import create_ca
@@ -22,9 +22,9 @@ from tests.support.e2e.waiting import wait_until
 INVALID, STOPPED = 3, 7
 MANY = 10_000
 CREATE_SECRETS = (
-    f"curl --no-progress-meter --parallel --parallel-max 4 --cacert {PKI}/ca.crt --cert /dev/fd/3"
+    f"curl --no-progress-meter --parallel --parallel-max 4 --cacert {PKI}/ca.crt --cert $api/api_admin"
     """ --json '{"metadata": {"generateName": "many-"}}'"""
-    f' "$server/api/v1/namespaces/default/secrets?number=[1-{MANY}]" >/dev/null'
+    f' "$api_admin/api/v1/namespaces/default/secrets?number=[1-{MANY}]" >/dev/null'
 )
 COUNT_SECRETS = "kubectl get secrets --no-headers | wc -l"
 KEEP_CHANGING = "while sleep 1; do date | xargs -I{} kubectl annotate --overwrite secret busy at={}; done"
@@ -86,7 +86,8 @@ def require_serving(testbed: Testbed, image: str) -> None:
 def test_a_secret_that_cannot_be_rewritten_keeps_the_old_key(testbed: Testbed) -> None:
     testbed.kubectl("create secret generic frozen --from-literal=value=ice")
     testbed.ssh("cp1", "kubectl create -f -", stdin=json.dumps(FROZEN) + json.dumps(BINDING))
-    testbed.ssh("cp1", "sh", stdin=with_credentials(CREATE_SECRETS), timeout=600, check=False)  # curl does not retry
+    script = "\n".join((*setup([ApiRequest("")]), CREATE_SECRETS))
+    testbed.ssh("cp1", "sh", stdin=script, timeout=600, check=False)  # curl does not retry
     testbed.kubectl("create secret generic busy")
     secrets = testbed.ssh("cp1", COUNT_SECRETS, timeout=120)
     assert int(secrets) > MANY * 0.9

@@ -4,7 +4,13 @@ import json
 
 import pytest
 
-from kbootstrap.checks.absent_nodes import tolerating_absent
+from kbootstrap.checks.check import Check
+from kbootstrap.checks.conditions import WorkloadSet, are_available
+from kbootstrap.engine.checks import wait_for_check
+from kbootstrap.facts.kubernetes.pods import with_labels
+from kbootstrap.facts.kubernetes.workloads import Workload
+from kbootstrap.hosts.connect import connect_unidentified
+from kbootstrap.model.load import load_inventory
 from tests.support.e2e.observe import running_units
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.upgrades import cordoned, report, versions
@@ -47,7 +53,12 @@ def test_hosts_that_are_away_catch_up_later(testbed: Testbed) -> None:
         assert f"Left behind: cp1 ({DEFAULT}), w2 ({DEFAULT})" in done.text
         rollout = "kubectl rollout status daemonset/everywhere --timeout=2s"
         assert testbed.ssh("cp2", f"{rollout} >/dev/null || echo incomplete") == "incomplete"
-        testbed.ssh("cp2", tolerating_absent(rollout, "kubectl", ["cp1", "w2"], "--selector=app=everywhere", minimum=3))
+        pods = WorkloadSet(
+            [Workload("default", "daemonsets/everywhere")], with_labels("default", "app=everywhere"), minimum=3
+        )
+        cluster = load_inventory(testbed.inventory)
+        with connect_unidentified(cluster, [cluster.host("cp2")]) as (connections, _):
+            wait_for_check(Check("everywhere", are_available([pods], ["cp1", "w2"]), 10), "cp2", connections, 1)
         testbed.note(testbed.run("status").expect(7, f"runs Kubernetes {DEFAULT}", f"upgrade --to {NEWER}").text)
     wait_until(lambda: "w2" in testbed.ready_nodes(host="cp2"), seconds=120, what="w2 is Ready with its old version")
     before = running_units(testbed)

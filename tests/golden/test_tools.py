@@ -7,6 +7,7 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
+import kbootstrap
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.endpoint import edge, fitness, keepalived, nginx
@@ -220,13 +221,16 @@ def test_shellcheck_accepts_facts_and_checks(tmp_path: Path) -> None:
         host = cluster.host(name)
         of_steps = (fact for _, wanted in steps(cluster, name) for step in wanted for fact in step.needs())
         for group in group_by_class((*of_steps, *preflight_facts(cluster, host), *all_facts(cluster, host))):
-            scripts.setdefault(type(group[0]).__name__, type(group[0]).script(group))
+            kind = type(group[0])
+            scripts.setdefault(kind.__name__, "\n".join((*kind.setup(group), kind.script(group))))
         for check in applicable_checks(CheckContext(cluster, host, cluster.hosts), [*CHECKS]):
-            scripts |= {check.name: check.script()} if check.probe else {}
+            scripts |= {check.name: check.test} if isinstance(check.test, str) else {}
+    plain = Path(kbootstrap.__file__).parent.rglob("*.sh")
+    scripts |= {file.name: file.read_text() for file in plain if file.parent.name not in ("shell", "bundles")}
     assert len(scripts) > 60
     for name, script in scripts.items():
         (tmp_path / name).write_text(script)
-    intended = "--exclude=SC2010,SC2046,SC2154"  # ls for fixed names, word splitting, variables that are set by eval
+    intended = "--exclude=SC2010,SC2034,SC2046,SC2154"  # ls for fixed names, word splitting, variables of other scripts
     run("shellcheck", "--shell=dash", "--severity=warning", intended, *(str(tmp_path / name) for name in scripts))
 
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from shlex import quote
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,6 +15,8 @@ import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.events import Note, ignore
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.kube.requests import ADMIN_CONF, ApiResponse, decompressed
 from kbootstrap.operations.certificates import kubeconfig
 from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
 from kbootstrap.operations.certificates.revocation import Revocation, Revoke
@@ -21,10 +24,12 @@ from kbootstrap.operations.runner import runner
 from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.pki.issue import create_ca
 from kbootstrap.records.access import listing, store
+from kbootstrap.records.access.enforcement import REVIEWS
 from kbootstrap.records.access.issued import IssuedKubeconfig
 from kbootstrap.transport.connection import Result
+from tests.support import responses
 from tests.support.fakes import FakeConnection
-from tests.support.local_host import GROUP, USER, api_says, shell
+from tests.support.local_host import GROUP, USER, shell
 from tests.support.preflight_facts import cluster
 
 CLUSTER = cluster()
@@ -52,8 +57,11 @@ class World:
         self.ca = directory / "ca.crt"
         self.ca.write_bytes(CA.certificate)
         (directory / "ca.key").write_bytes(CA.key)
+        (directory / "admin.conf").write_text("server: https://api.test\n")
         monkeypatch.setenv("XDG_STATE_HOME", str(directory / "local"))
-        monkeypatch.setattr(store, "CA_CERTIFICATE", self.ca)
+        facts = tuple(PathState(self.ca) if isinstance(fact, PathState) else fact for fact in store.RECORD_FACTS)
+        monkeypatch.setattr(store, "RECORD_FACTS", facts)
+        monkeypatch.setattr(store, "_BUNDLE", PathState(self.ca))
         monkeypatch.setattr(kubeconfig, "paths", SimpleNamespace(CA_CERTIFICATE=self.ca, CA_KEY=directory / "ca.key"))
         monkeypatch.setattr(listing, "connect_reachable", self._connect)
         monkeypatch.setattr(runner, "connect_unidentified", self._connect)
@@ -87,6 +95,12 @@ class World:
         return "\n".join(event.text for event in events if isinstance(event, Note))
 
 
+def _fake_curl(*answers: ApiResponse) -> str:
+    """Return a shell prelude in which curl prints these responses."""
+    output = decompressed(responses.printed(*answers).partition(b"\n")[2]).decode()
+    return f'timeout() {{ shift; "$@"; }}\ncurl() {{ printf %s {quote(output)}; }}\n'
+
+
 class Host(FakeConnection):
     def __init__(self, name: str, world: World) -> None:
         super().__init__(name)
@@ -106,7 +120,10 @@ class Host(FakeConnection):
             world.objects = {key: one for key, one in world.objects.items() if key[1] not in script}
             return shell("")
         bindings = [one for (kind, _), one in world.objects.items() if kind == "ClusterRoleBinding"]
-        api = api_says(json.dumps({"kind": "List", "items": bindings}) if world.has_api else "")
+        reviews = [responses.ok({"status": {"allowed": False}})] * script.count(REVIEWS)
+        answers = reviews or [responses.listing(*bindings)]
+        api = _fake_curl(*answers) if world.has_api else _fake_curl(responses.NO_RESPONSE)
+        script = script.replace(str(ADMIN_CONF), str(world.directory / "admin.conf"))
         script = script.replace(store.UNCHECKED.command, "true" if self.name in world.without_webhook else "false")
         for directory in (str(store.DIRECTORY), "/var/log/kbootstrap"):
             script = script.replace(directory, str(world.directory / self.name))

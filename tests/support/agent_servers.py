@@ -12,7 +12,7 @@ from ipaddress import IPv4Address
 from socketserver import ThreadingTCPServer
 from threading import Thread
 
-from kbootstrap.agent.results import Outcome, Result
+from kbootstrap.agent.results import CheckOutcome, Result
 from kbootstrap.components.agent import Job
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
@@ -21,7 +21,7 @@ PYTHON = os.environ.get("AGENT_PYTHON", sys.executable)
 CA = create_ca("kubernetes-ca", "demo", datetime.now(UTC), 365)
 
 
-RESULTS = {".ERTSUL?"[index]: Result(outcome, outcome.name.lower()) for index, outcome in enumerate(Outcome)}
+RESULTS = {".ERTSUL?"[index]: Result(outcome, outcome.name.lower()) for index, outcome in enumerate(CheckOutcome)}
 
 
 def install(directory, name, config):

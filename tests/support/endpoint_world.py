@@ -14,7 +14,7 @@ from kbootstrap.agent.endpoint import rules
 from kbootstrap.agent.endpoint.health import Health, choose
 from kbootstrap.agent.fitness import main as fitness_job
 from kbootstrap.agent.fitness.rules import rules_of
-from kbootstrap.agent.results import Outcome, Result
+from kbootstrap.agent.results import CheckOutcome, Result
 from kbootstrap.components.endpoint import fitness
 from kbootstrap.model.cluster import Role
 from kbootstrap.model.reference import ports
@@ -39,7 +39,7 @@ class Check:
     """What the agent's loop returns for a started check."""
 
     world: "World"
-    outcome: Outcome
+    outcome: CheckOutcome
     ends: float
 
     @property
@@ -110,13 +110,13 @@ class World:
 
     def readyz(self, client, server):
         if not self.reaches(client, server):
-            return Outcome.UNREACHED
+            return CheckOutcome.UNREACHED
         members = [self.machines[host.name] for host in self.cluster.etcd_members]
         has_quorum = 2 * sum(self.reaches(server, one) and one.daemons["etcd"] == "up" for one in members) > len(
             members
         )
-        outcomes = {"dead": Outcome.REFUSED, "hung": Outcome.SLOW, "unready": Outcome.ERROR}
-        return outcomes.get(server.daemons["apiserver"], Outcome.OK if has_quorum else Outcome.ERROR)
+        outcomes = {"dead": CheckOutcome.REFUSED, "hung": CheckOutcome.SLOW, "unready": CheckOutcome.ERROR}
+        return outcomes.get(server.daemons["apiserver"], CheckOutcome.OK if has_quorum else CheckOutcome.ERROR)
 
     def upstreams(self, machine):
         """The apiservers that may get a new connection. nginx passes it on until one accepts, last to the backups."""
@@ -162,15 +162,15 @@ class World:
             address, port = location.split(":")
             is_reached = self.reaches(machine, self.at[address])
             self.connections[int(port)] += is_reached
-            return Outcome.OK if is_reached else Outcome.UNREACHED
+            return CheckOutcome.OK if is_reached else CheckOutcome.UNREACHED
         if machine.daemons["nginx"] != "up":
-            return Outcome.SLOW if machine.daemons["nginx"] == "hung" else Outcome.REFUSED
+            return CheckOutcome.SLOW if machine.daemons["nginx"] == "hung" else CheckOutcome.REFUSED
         if scheme == "greeting":
-            return Outcome.OK
-        if client.server is None or self.readyz(machine, client.server) is Outcome.REFUSED:
+            return CheckOutcome.OK
+        if client.server is None or self.readyz(machine, client.server) is CheckOutcome.REFUSED:
             client.server = self.chance.choice(self.upstreams(machine) or [None])
-        outcome = self.readyz(machine, client.server) if client.server else Outcome.REFUSED
-        return Outcome.SLOW if outcome is Outcome.UNREACHED else outcome
+        outcome = self.readyz(machine, client.server) if client.server else CheckOutcome.REFUSED
+        return CheckOutcome.SLOW if outcome is CheckOutcome.UNREACHED else outcome
 
     def _vrrp(self, machine):
         """RFC 9568, section 6.4, without preemption. A failed check is keepalived's state FAULT."""
@@ -186,13 +186,13 @@ class World:
             yield self.now + ADVERT_SECONDS
 
 
-_REJECTED = (Outcome.REFUSED, Outcome.UNREACHED)
+_REJECTED = (CheckOutcome.REFUSED, CheckOutcome.UNREACHED)
 LOGGED_PORTS = (ports.KUBELET, ports.ETCD_CLIENT, 6443)
 """Their servers log each connection that ends without a TLS handshake."""
 
 
 def _seconds(outcome, timeout):
-    return timeout if outcome in (Outcome.SLOW, Outcome.UNREACHED) else 0.001
+    return timeout if outcome in (CheckOutcome.SLOW, CheckOutcome.UNREACHED) else 0.001
 
 
 def _client(url, _tls):

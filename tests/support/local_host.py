@@ -5,9 +5,10 @@ import grp
 import os
 import subprocess
 from collections.abc import Callable
-from shlex import quote
 from typing import Any
 
+from kbootstrap.checks.check import Check
+from kbootstrap.engine.checks import find_problem
 from kbootstrap.facts.fact import Fact, Facts, group_by_class, parse_batch
 from kbootstrap.facts.fact import batch_script as script_of
 from kbootstrap.steps.step import Change, Step
@@ -27,13 +28,9 @@ def shell(script: str, *options: str) -> Result:
     return Result("here", "sh", done.returncode, done.stdout, done.stderr, 0.0)
 
 
-def api_says(answer: str) -> str:
-    """A shell prelude that fakes a kubeconfig, and the API's response to curl (facts/kubernetes/api.py)."""
-    return f"""\
-sed() {{ echo aG9zdA==; }}
-timeout() {{ shift; "$@"; }}
-curl() {{ printf '%s\\n' {quote(answer)}; }}
-"""
+def problem_here(check: Check) -> str:
+    """Test a check once on this machine, and return what is wrong."""
+    return find_problem(check, LocalConnection(), 0)
 
 
 def read_here(*facts: Fact[Any]) -> Facts:

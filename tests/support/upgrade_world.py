@@ -9,7 +9,6 @@ from typing import cast
 
 import pytest
 
-from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.endpoint.keepalived import ENDPOINT_VIP
 from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.journal import JournalEntry
@@ -19,9 +18,10 @@ from kbootstrap.events import Event
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.maintenance import Maintenance
 from kbootstrap.facts.installed.versions import BinaryVersions
-from kbootstrap.facts.kubernetes.deprecations import METRIC, DeprecatedRequests
+from kbootstrap.facts.kubernetes.discovery import METRIC, DeprecatedRequests
 from kbootstrap.facts.kubernetes.nodes import ApiView, NodeState
 from kbootstrap.formats import to_value
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
@@ -37,6 +37,7 @@ from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change
 from tests.support.fakes import FakeConnection
 from tests.support.guards.stage import BOUNDARY, expect_facts
+from tests.support.responses import printed
 from tests.support.rollouts import ctx, everywhere, tasks_of
 
 OLD, NEW = Version(1, 36, 4), Version(1, 37, 1)
@@ -76,8 +77,8 @@ class World:
 
     def plan(self, options: UpgradeOptions) -> Rollout:
         for host in self.cluster.control_planes:
-            fact = DeprecatedRequests(kubectl(f"--server=https://{host.address}:6443"))
-            expect_facts(self.hosts[host.name], {fact: self.counted.get(host.name, "").encode()})
+            fact = DeprecatedRequests(f"https://{host.address}:6443")
+            expect_facts(self.hosts[host.name], {fact: printed(ApiResponse(200, text=self.counted.get(host.name, "")))})
         operation, cluster = Upgrade(options), replace(self.cluster, away=frozenset(self.maintenance))
         connections = {name: self.hosts[name] for name in self.present}
         limit = (*options.limit, *(f"!{name}" for name in cluster.away))

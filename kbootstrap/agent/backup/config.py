@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kbootstrap.agent.batch import ERRORS, warn
-from kbootstrap.agent.etcd import Member
+from kbootstrap.agent.etcd import EtcdMember
 from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.agent.storage.rclone import TargetConfig
@@ -93,9 +93,9 @@ class Config(NamedTuple):
         """Return a path in the directory of the backups."""
         return Path(self.directory, *names)
 
-    def member(self, host: str = "") -> Member:
+    def member(self, host: str = "") -> EtcdMember:
         """Return a host's etcd member; by default, the local one."""
-        return Member(host or self.host, (self.etcdctl,), self.status_seconds, self.members.get(host, ""))
+        return EtcdMember(host or self.host, (self.etcdctl,), self.status_seconds, self.members.get(host, ""))
 
     @property
     def id_host(self) -> str:

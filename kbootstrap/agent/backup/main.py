@@ -16,10 +16,10 @@ from kbootstrap.agent.backup.images import fetch_images
 from kbootstrap.agent.backup.index import index
 from kbootstrap.agent.backup.kubeadm import KubeadmSource
 from kbootstrap.agent.backup.locations import Local, Location, Target
-from kbootstrap.agent.backup.outcome import Outcome, record_killed_run
+from kbootstrap.agent.backup.outcome import BackupOutcome, record_killed_run
 from kbootstrap.agent.backup.prune import prune
 from kbootstrap.agent.backup.recorder import record_changes, show_changes
-from kbootstrap.agent.backup.run import Run
+from kbootstrap.agent.backup.run import BackupRun
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.batch import BUSY_EXIT_CODE, ERRORS, USAGE_EXIT_CODE, Exit, batch_job, explained, lock
 from kbootstrap.agent.files import content, parse_object, timestamp
@@ -96,8 +96,8 @@ def _dispatch(source: Source, work: Path, command: str, first: str = "", second:
         _for_each(everywhere, lambda location: note(location, first, second, record))
 
     commands: dict[str, Callable[[], None]] = {
-        "run": lambda: Run(source, work).back_up(unattended=bool(first)),
-        "resend": lambda: Run(source, work).resend(),
+        "run": lambda: BackupRun(source, work).back_up(unattended=bool(first)),
+        "resend": lambda: BackupRun(source, work).resend(),
         "refresh": lambda: _for_each(selected or [*targets.values()], lambda location: index(source, location)),
         "verify": lambda: _for_each(selected, lambda location: verify(source, location, second)),
         "prune": lambda: _for_each(selected, prune_and_print),
@@ -146,7 +146,7 @@ def _locked(config: Config, command: str, option: str = "") -> Iterator[Path]:
             is_locked = lock(file) is not None
     except Failure as error:
         if command == "run":  # the metrics must show a read-only disk
-            Outcome(config).record(str(error))
+            BackupOutcome(config).record(str(error))
         raise
     if not is_locked and command == "run":
         log("begin wait")
@@ -156,7 +156,7 @@ def _locked(config: Config, command: str, option: str = "") -> Iterator[Path]:
         message = f"another etcd-backup is running on {config.host} ({holder}); nothing was done in {seconds} s"
         # The unit takes the exit code for success, which needs another run that reports its own result.
         if option == "unattended" and not holder.startswith("run,") and content(config.path(LAST)) == last:
-            Outcome(config).record(message)
+            BackupOutcome(config).record(message)
             raise Failure(message)
         raise Exit(message, BUSY_EXIT_CODE)
     for leftover in config.path().glob(".new.*"):

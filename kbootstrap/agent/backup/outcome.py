@@ -23,7 +23,7 @@ _RESERVE = ".reserve"
 """Holds the space to record the result on a full disk."""
 
 
-class Outcome:
+class BackupOutcome:
     """What a run has achieved so far."""
 
     def __init__(self, config: Config, began: int = 0) -> None:
@@ -89,5 +89,5 @@ def record_killed_run(config: Config) -> None:
     """Record the failure of a run that could not do that itself, and log the last error."""
     if config.path(_RUNNING).exists():
         began, cause = content(config.path(_RUNNING)), os.environ.get("MONITOR_SERVICE_RESULT", "cause unknown")
-        Outcome(config, int(began) if began.isdigit() else 0).record(f"it was killed ({cause})")
+        BackupOutcome(config, int(began) if began.isdigit() else 0).record(f"it was killed ({cause})")
     report(f"FAILED: {parse_object(content(config.path(LAST))).get('error') or 'unknown reason'}")

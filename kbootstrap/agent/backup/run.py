@@ -14,7 +14,7 @@ from kbootstrap.agent.backup.hashes import compare_members
 from kbootstrap.agent.backup.images import send_images
 from kbootstrap.agent.backup.index import list_backups
 from kbootstrap.agent.backup.locations import MISMATCH, Local, Mismatch, Target
-from kbootstrap.agent.backup.outcome import Outcome
+from kbootstrap.agent.backup.outcome import BackupOutcome
 from kbootstrap.agent.backup.prune import NOT_PRUNED, announce_deletion, prune
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
@@ -32,12 +32,12 @@ class _OnlyStale(Failure):
     """A backup has reached all locations, but its etcd member had no quorum."""
 
 
-class Run:
+class BackupRun:
     """A run under the host's lock, with `work` as its private directory. Its methods raise Failure or OSError."""
 
     def __init__(self, source: Source, work: Path) -> None:
         self._source, self._config, self._work = source, source.config, work
-        self._state, self._outcome = State(source.config), Outcome(source.config)
+        self._state, self._outcome = State(source.config), BackupOutcome(source.config)
 
     def back_up(self, *, unattended: bool) -> None:
         """Create a backup, copy it to the targets, and prune. A stale one is recorded as a failure."""

@@ -8,10 +8,11 @@ from collections.abc import Callable
 
 from kbootstrap.agent.client import Client
 from kbootstrap.agent.defrag.config import Config
+from kbootstrap.agent.etcd import health_problems, sync_problems
 from kbootstrap.agent.files import Json
 from kbootstrap.agent.loop import Loop
-from kbootstrap.agent.programs import ProgramError, call
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.programs import call
+from kbootstrap.agent.results import CheckOutcome
 from kbootstrap.agent.system import Failure
 from kbootstrap.agent.tls import Tls
 
@@ -65,14 +66,15 @@ def _wait(failure: str, find: Callable[[], list[str]], seconds: int) -> None:
 
 
 def _member_problems(config: Config) -> list[str]:
+    """The gate that every operation on etcd uses."""
     try:
-        call(("sh", "-c", f"exec >&2; {config.members_healthy}"), config.recovery_seconds)
-    except ProgramError as error:  # without etcdctl's JSON log
-        return [line for line in error.errors.splitlines() if not line.startswith("{")] or [str(error)]
-    return []
+        unhealthy = health_problems(config.member.of_all("health"), ignores_alarms=True)
+        return unhealthy or sync_problems(config.member.of_all("status"), config.members)
+    except Failure as error:
+        return [str(error)]
 
 
 def _apiserver_problems(config: Config) -> list[str]:
     clients = {url: Client(url, Tls(config.ca), keep_alive=False) for url in config.apiservers}
     results = Loop().check(clients, config.check_seconds)
-    return [f"{url}: {result.reason}" for url, result in results.items() if result.outcome is not Outcome.OK]
+    return [f"{url}: {result.reason}" for url, result in results.items() if result.outcome is not CheckOutcome.OK]

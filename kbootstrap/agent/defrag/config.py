@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from kbootstrap.agent.etcd import Member
+from kbootstrap.agent.etcd import EtcdMember
 from kbootstrap.agent.runs import RunFiles
 
 
@@ -24,8 +24,6 @@ class Config(NamedTuple):
     apiservers: Sequence[str]
     """The URLs that must all be ready before an apiserver is stopped."""
     ca: str
-    members_healthy: str
-    """The shell command of the gate that every operation on etcd uses."""
     min_unused_percent: int
     min_unused_bytes: int
     spare: int
@@ -35,6 +33,10 @@ class Config(NamedTuple):
     recovery_seconds: int
     """The timeouts of the health checks before and after the change."""
     member_seconds: int
+    members: int = 1
+    """The number of etcd members in the inventory."""
+    members_healthy: str = ""
+    """Unused. Up to 0.7.0, the shell command that checked the members."""
     leader_delay: int = 20
     """The seconds by which the leader lets the followers go first."""
     settle_seconds: int = 4
@@ -43,5 +45,5 @@ class Config(NamedTuple):
     """Lists the units that a run has stopped."""
 
     @property
-    def member(self) -> Member:
-        return Member(self.host, self.etcdctl, self.check_seconds)
+    def member(self) -> EtcdMember:
+        return EtcdMember(self.host, self.etcdctl, self.check_seconds)

@@ -11,7 +11,7 @@ from kbootstrap.agent.endpoint.proxy import Proxy
 from kbootstrap.agent.endpoint.rules import CHECK_TIMEOUT, SUCCESSES
 from kbootstrap.agent.endpoint.store import Store
 from kbootstrap.agent.loop import Loop
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 from kbootstrap.agent.system import Failure, log
 from kbootstrap.agent.tls import Tls
 
@@ -77,7 +77,7 @@ class Commands:
         reasons = ""
         for _ in range(ATTEMPTS if clients else 0):
             results = self._loop.check(clients, self._timeout)
-            if any(result.outcome is Outcome.OK for result in results.values()):
+            if any(result.outcome is CheckOutcome.OK for result in results.values()):
                 return
             reasons = f" ({', '.join(f'{address}: {result.reason}' for address, result in results.items())})"
             self._loop.sleep(RETRY_INTERVAL)
@@ -87,7 +87,7 @@ class Commands:
         client, deadline, successes = Client(self._store.url(address), self._tls), monotonic() + seconds, 0
         while True:
             result = self._loop.check({address: client}, self._timeout)[address]
-            successes = successes + 1 if result.outcome is Outcome.OK else 0
+            successes = successes + 1 if result.outcome is CheckOutcome.OK else 0
             if successes == SUCCESSES:
                 return
             if monotonic() >= deadline:

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from kbootstrap.agent.endpoint.health import LAST_RESORT, READY, RECOVERING, Health
-from kbootstrap.agent.results import Outcome, Result
+from kbootstrap.agent.results import CheckOutcome, Result
 
 CHECK_TIMEOUT = 1.0
 """With seven runnable processes per core, the slowest of 900 checks took 0.4 s; with twenty, 0.7 s was too short."""
@@ -80,15 +80,15 @@ class Actions(NamedTuple):
 def decide(state: State, seen: Round, now: float, interval: float, scale: float) -> tuple[State, Actions]:
     """Classify the apiservers after a round of checks."""
     ready = [seen.results[address].outcome for address, health in seen.health.items() if health.is_ready]
-    has_healthy = Outcome.OK in ready
+    has_healthy = CheckOutcome.OK in ready
     evidence = _evidence([result.outcome for result in seen.results.values()], has_healthy)
     is_needed = not has_healthy and state.bad_rounds + 1 >= FAILURES
     histories, changes, close, final_checks = {}, {}, {}, []
     for address, result in seen.results.items():
         history, health = state.histories[address], seen.health[address]
-        if result.outcome is Outcome.UNKNOWN:
+        if result.outcome is CheckOutcome.UNKNOWN:
             history, health = History(), Health(True, f"not checked: {result.reason}")
-        elif result.outcome is Outcome.OK:
+        elif result.outcome is CheckOutcome.OK:
             history, health = _after_success(history, health, now, is_needed=is_needed)
         else:
             history, health = _after_failure(history, health, result, result.outcome in evidence, now)
@@ -98,7 +98,7 @@ def decide(state: State, seen: Round, now: float, interval: float, scale: float)
         if state.histories[address].unreached < history.unreached == FAILURES:
             close[address] = "is gone"
         elif _may_close(history, result) and has_healthy and address not in seen.in_maintenance:
-            if address in seen.final and seen.final[address].outcome is Outcome.ERROR:
+            if address in seen.final and seen.final[address].outcome is CheckOutcome.ERROR:
                 close[address] = "does not recover"
             elif history.unready_at is not None and now - history.unready_at > UNREADY_LIMIT * scale:
                 history = history._replace(unready_at=now)
@@ -109,15 +109,15 @@ def decide(state: State, seen: Round, now: float, interval: float, scale: float)
     return state, Actions(changes, close, final_checks, pause)
 
 
-def _evidence(outcomes: list[Outcome], has_healthy: bool) -> list[Outcome]:
+def _evidence(outcomes: list[CheckOutcome], has_healthy: bool) -> list[CheckOutcome]:
     """The outcomes that count against an apiserver in this round. A fault that all share excludes none.
 
     Without a healthy apiserver, etcd may have no leader. If no host responds, this one is disconnected.
     """
-    evidence = [Outcome.REFUSED, Outcome.UNTRUSTED, *([Outcome.ERROR] if has_healthy else [])]
-    if Outcome.LATE in outcomes or outcomes.count(Outcome.UNREACHED) == len(outcomes):
+    evidence = [CheckOutcome.REFUSED, CheckOutcome.UNTRUSTED, *([CheckOutcome.ERROR] if has_healthy else [])]
+    if CheckOutcome.LATE in outcomes or outcomes.count(CheckOutcome.UNREACHED) == len(outcomes):
         return evidence
-    return [*evidence, Outcome.UNREACHED, *([Outcome.SLOW] if has_healthy else [])]
+    return [*evidence, CheckOutcome.UNREACHED, *([CheckOutcome.SLOW] if has_healthy else [])]
 
 
 def _after_success(history: History, health: Health, now: float, *, is_needed: bool) -> tuple[History, Health]:
@@ -133,14 +133,14 @@ def _after_success(history: History, health: Health, now: float, *, is_needed: b
 def _after_failure(
     history: History, health: Health, result: Result, counts: bool, now: float
 ) -> tuple[History, Health]:
-    if result.outcome is Outcome.LATE:
+    if result.outcome is CheckOutcome.LATE:
         return history, health
-    unreached = history.unreached + counts if result.outcome is Outcome.UNREACHED else 0
+    unreached = history.unreached + counts if result.outcome is CheckOutcome.UNREACHED else 0
     history, unready = history._replace(successes=0, unreached=unreached), Health(False, result.reason)
     if not health.is_ready:
         since = now if history.unready_at is None else history.unready_at
         return history._replace(unready_at=since), unready if health.reason == RECOVERING else health
-    is_error = result.outcome is Outcome.ERROR
+    is_error = result.outcome is CheckOutcome.ERROR
     failures = history.failures + counts * (FAILURES if is_error else 1)
     if failures < FAILURES:
         health = Health(True, result.reason + LAST_RESORT) if is_error else health
@@ -151,7 +151,11 @@ def _after_failure(
 
 def _may_close(history: History, result: Result) -> bool:
     """Whether an apiserver is unready, but runs and still has its connections."""
-    return history.unready_at is not None and not history.is_closed and result.outcome in (Outcome.ERROR, Outcome.SLOW)
+    return (
+        history.unready_at is not None
+        and not history.is_closed
+        and result.outcome in (CheckOutcome.ERROR, CheckOutcome.SLOW)
+    )
 
 
 def _next_interval(
@@ -160,7 +164,7 @@ def _next_interval(
     """Check sooner while a verdict is about to change, and later while that would only add to an overload."""
     outcomes = [result.outcome for result in results.values()]
     is_lasting = state.bad_rounds > URGENT_ROUNDS
-    if Outcome.LATE in outcomes or (is_lasting and Outcome.SLOW in outcomes):
+    if CheckOutcome.LATE in outcomes or (is_lasting and CheckOutcome.SLOW in outcomes):
         return interval + 2 * CHECK_TIMEOUT * scale
     if not is_lasting and (state.bad_rounds or any(history.failures for history in state.histories.values())):
         return min(interval, FAILING_INTERVAL * scale)

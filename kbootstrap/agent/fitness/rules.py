@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Optional
 
 from kbootstrap.agent.fitness.config import ALIVE, OTHERS, USEFUL, Config
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 
-Outcomes = Mapping[str, Optional[Outcome]]
+Outcomes = Mapping[str, Optional[CheckOutcome]]
 """The outcomes of an attempt by URL; None is a pending check."""
 
 _WITNESS_SHARE, _PLAIN_SHARE = 2 / 7, 1 / 7
@@ -69,19 +69,23 @@ def next_attempt(rule: Rule, verdict: Verdict) -> tuple[Sequence[str], float]:
 
 def passes(rule: Rule, outcomes: Outcomes) -> bool:
     """Whether an attempt has succeeded."""
-    return bool(_responding(outcomes)) if rule.plain else all(outcome is Outcome.OK for outcome in outcomes.values())
+    return (
+        bool(_responding(outcomes)) if rule.plain else all(outcome is CheckOutcome.OK for outcome in outcomes.values())
+    )
 
 
 def is_blind(rule: Rule, outcomes: Outcomes) -> bool:
     """Whether an attempt says nothing about the host. All hosts are likely to share such an error."""
-    return not passes(rule, outcomes) and not {Outcome.UNKNOWN, Outcome.UNTRUSTED}.isdisjoint(outcomes.values())
+    return not passes(rule, outcomes) and not {CheckOutcome.UNKNOWN, CheckOutcome.UNTRUSTED}.isdisjoint(
+        outcomes.values()
+    )
 
 
 def decide(rule: Rule, verdict: Verdict, outcomes: Outcomes) -> tuple[Verdict, float]:
     """Return the verdict after an attempt, and the pause before the next. A blind one counts as a success."""
     is_good = passes(rule, outcomes) or is_blind(rule, outcomes)
     is_early = rule.plain and verdict.is_fit and verdict.streak + 1 < rule.fall  # it only widens the search
-    if not is_good and Outcome.LATE in outcomes.values() and not is_early:
+    if not is_good and CheckOutcome.LATE in outcomes.values() and not is_early:
         return verdict, rule.interval
     witness = next(iter(_responding(outcomes)), verdict.witness) if rule.plain else ""
     if is_good == verdict.is_fit or verdict.streak + 1 >= (rule.rise if is_good else rule.fall):
@@ -91,4 +95,4 @@ def decide(rule: Rule, verdict: Verdict, outcomes: Outcomes) -> tuple[Verdict, f
 
 def _responding(outcomes: Outcomes) -> list[str]:
     """Return the servers whose host has responded. A refusal shows a working path to a host that boots."""
-    return [url for url, outcome in outcomes.items() if outcome in (Outcome.OK, Outcome.REFUSED)]
+    return [url for url, outcome in outcomes.items() if outcome in (CheckOutcome.OK, CheckOutcome.REFUSED)]

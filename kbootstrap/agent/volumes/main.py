@@ -20,7 +20,7 @@ from kbootstrap.agent.volumes.mounts import enter_mount_namespace
 from kbootstrap.agent.volumes.prune import prune
 from kbootstrap.agent.volumes.repositories import end_former_repositories
 from kbootstrap.agent.volumes.restore import restore
-from kbootstrap.agent.volumes.run import RUNNING, Run, record_run
+from kbootstrap.agent.volumes.run import RUNNING, VolumeBackupRun, record_run
 from kbootstrap.agent.volumes.selection import read_cluster
 from kbootstrap.agent.volumes.target import Target
 
@@ -56,7 +56,7 @@ def main(config: Config, arguments: list[str]) -> None:
             raise Exit(_USAGE, USAGE_EXIT_CODE)
         elif config.path(RUNNING).exists():
             _lock(config, 0)
-            Run(config).finish("it was killed")
+            VolumeBackupRun(config).finish("it was killed")
 
 
 def _dispatch(config: Config, targets: Sequence[Target], command: str, *, has_option: bool) -> None:
@@ -67,7 +67,7 @@ def _dispatch(config: Config, targets: Sequence[Target], command: str, *, has_op
     last = parse_object(content(config.last))
     if command == "run":
         started = timestamp(began - _BACKDATING_SECONDS if has_option else began)
-        sys.exit(0 if Run(config).execute(targets, started) else 1)
+        sys.exit(0 if VolumeBackupRun(config).execute(targets, started) else 1)
     elif command == "verify":
         for target in targets:
             verify(target, [volume["name"] for volume in last.get("volumes", ())], everything=has_option)
@@ -91,7 +91,7 @@ def _missed_schedule_recorded(config: Config) -> Iterator[None]:
     except Exit as error:
         if error.code != BUSY_EXIT_CODE or config.path(RUNNING).exists():
             raise
-        Run(config).finish(str(error))
+        VolumeBackupRun(config).finish(str(error))
         raise Failure(str(error)) from error
 
 

@@ -24,7 +24,7 @@ RUNNING = "running"
 """This file remains if a run is killed."""
 
 
-class Run:
+class VolumeBackupRun:
     """A run under the host's lock."""
 
     def __init__(self, config: Config) -> None:

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from kbootstrap.agent.client import Client
 from kbootstrap.agent.loop import Check, Loop
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 from kbootstrap.agent.system import Failure, children, log, read, remove, write
 from kbootstrap.agent.tls import Tls
 from kbootstrap.agent.watchdog.config import Config
@@ -67,7 +67,7 @@ class Daemon:
         processes = [main, *filter(None, map(sample_process, workers))]
         self._rounds += 1
         if self._probe and self._probe.result:
-            self._times_out, self._probe = self._probe.result.outcome is Outcome.SLOW, None
+            self._times_out, self._probe = self._probe.result.outcome is CheckOutcome.SLOW, None
         if self._url and not self._probe and (self._times_out or self._rounds % PROBE_INTERVAL == 0):
             self._probe = self._check(self._url, self._tls)
         is_on_timer = self._unit in self._config.on_timer

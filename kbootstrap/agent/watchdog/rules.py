@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 
 FROZEN = 3
 """Short enough for a kubelet or its proxy to be back within the node's grace period."""
@@ -77,23 +77,25 @@ def assess(before: Suspicion, sample: Sample) -> Suspicion:
     return after._replace(overdue=before.overdue + 1) if after.reason else after
 
 
-def may_kill_etcd(suspicion: Suspicion, own: Outcome | None, peers: Sequence[Outcome | None]) -> bool:
+def may_kill_etcd(suspicion: Suspicion, own: CheckOutcome | None, peers: Sequence[CheckOutcome | None]) -> bool:
     """Whether the other members are a healthy quorum, or none is healthy and this one has hung for long.
 
     None is a pending check. A frozen member does not vote, so one healthy peer proves a quorum. An unresponsive one may
     vote, or have just recovered.
     """
-    if healthy := peers.count(Outcome.OK):
-        return suspicion.frozen > 0 or (2 * healthy > len(peers) + 1 and own is Outcome.SLOW)
+    if healthy := peers.count(CheckOutcome.OK):
+        return suspicion.frozen > 0 or (2 * healthy > len(peers) + 1 and own is CheckOutcome.SLOW)
     return suspicion.overdue > WITHOUT_QUORUM and _are_known(peers)
 
 
-def may_kill_apiserver(suspicion: Suspicion, own: Outcome | None, peers: Sequence[Outcome | None]) -> bool:
+def may_kill_apiserver(suspicion: Suspicion, own: CheckOutcome | None, peers: Sequence[CheckOutcome | None]) -> bool:
     """Whether an apiserver's hang is its own. If all that run hang, as behind a hung authorizer, no restart helps."""
     if suspicion.frozen:
         return True
-    return own is Outcome.SLOW and (Outcome.OK in peers or (Outcome.SLOW not in peers and _are_known(peers)))
+    return own is CheckOutcome.SLOW and (
+        CheckOutcome.OK in peers or (CheckOutcome.SLOW not in peers and _are_known(peers))
+    )
 
 
-def _are_known(outcomes: Sequence[Outcome | None]) -> bool:
-    return {None, Outcome.LATE, Outcome.UNKNOWN}.isdisjoint(outcomes)
+def _are_known(outcomes: Sequence[CheckOutcome | None]) -> bool:
+    return {None, CheckOutcome.LATE, CheckOutcome.UNKNOWN}.isdisjoint(outcomes)

@@ -19,14 +19,14 @@ class _LenientModel(BaseModel):
     model_config = ConfigDict(frozen=True, extra="ignore")
 
 
-class Member(_LenientModel):
+class ArchivedFile(_LenientModel):
     """The SHA-256 and the length in bytes of one of a backup's files."""
 
     sha256: Digest
     bytes: Size
 
 
-class File(Member):
+class File(ArchivedFile):
     """The name, SHA-256 and length of a backup's encrypted archive."""
 
     name: str
@@ -63,7 +63,7 @@ class Manifest(_LenientModel):
     db_bytes: Size
     etcd: str
     kubernetes: str
-    files: Mapping[str, Member]
+    files: Mapping[str, ArchivedFile]
     recipients: tuple[str, ...] = ()
 
     def age(self, now: datetime) -> float:

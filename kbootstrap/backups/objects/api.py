@@ -10,7 +10,8 @@ from urllib.parse import quote
 from kbootstrap.backups.serving.apiserver import COUNTED, RESPONSE_SECONDS
 from kbootstrap.backups.serving.scratch import LOOPBACK
 from kbootstrap.errors import KbootstrapError, Unreachable
-from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, items
+from kbootstrap.facts.kubernetes.api import is_builtin
+from kbootstrap.facts.kubernetes.discovery import AS_DISCOVERY
 from kbootstrap.kube.access import api_tunnel
 from kbootstrap.kube.client import ApiAccess, ApiError, Client, Object
 from kbootstrap.model.cluster import Cluster
@@ -163,7 +164,8 @@ class ObjectApi(Client):
         raise errors[0]
 
     def _builtin_resources(self) -> Iterator[Resource]:
-        groups = [group for path in ("/api", "/apis") for group in items(self.send("GET", path, accept=AS_DISCOVERY))]
+        lists = (self.send("GET", path, accept=AS_DISCOVERY) for path in ("/api", "/apis"))
+        groups = [group for listed in lists for group in listed.get("items") or ()]
         for group in groups:
             name = group["metadata"].get("name", "")
             # The preferred version is listed first, and must be yielded last.

@@ -18,9 +18,9 @@ from kbootstrap.backups.serving.etcd import CERTIFICATE_DAYS
 from kbootstrap.backups.serving.scratch import LOOPBACK, LocalScratch
 from kbootstrap.backups.serving.serve import scratch_apiserver, scratch_etcd
 from kbootstrap.errors import InvalidInput
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.kube.client import ApiError
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate

@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from kbootstrap.backups.archives.protobuf import stored_field
 from kbootstrap.backups.volumes.restore import PROVISIONER
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
+from kbootstrap.kube.etcd import EtcdClient
 
 _PREFIX = "/registry/persistentvolumes/"
 

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.backups.archives.errors import Unproven
-from kbootstrap.backups.serving.etcd import CERTIFICATE_DAYS, Member
+from kbootstrap.backups.serving.etcd import CERTIFICATE_DAYS, TemporaryMember
 from kbootstrap.backups.serving.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment, wait_until_ready
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.kube.client import ApiAccess, ApiError, Client
@@ -117,7 +117,7 @@ def start_apiserver(
     binary: Path,
     keys: Mapping[PurePosixPath, bytes],
     pki: Pki,
-    member: Member,
+    member: TemporaryMember,
     *,
     read_only: bool = False,
 ) -> Client:

@@ -11,7 +11,7 @@ from kbootstrap.backups.archives.errors import BackupDamaged, Unproven
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.serving.maintenance import disarm_alarms
 from kbootstrap.backups.serving.scratch import LOOPBACK, Rejected, ScratchEnvironment
-from kbootstrap.etcd.client import EtcdClient
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.kube.tls import Credentials
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.issue import issue_certificate
@@ -50,7 +50,7 @@ def require_snapshot(scratch: ScratchEnvironment, etcdutl: Path, database: Path,
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class TemporaryMember:
     """An etcd member in the scratch environment. Clients need a certificate from the backup's etcd CA."""
 
     url: str
@@ -69,7 +69,7 @@ def start_member(
     manifest: Manifest,
     pki: Pki,
     bump: int = 0,
-) -> Member:
+) -> TemporaryMember:
     """Restore the snapshot in the scratch environment, and return a one-member etcd running on it. Raises Unproven.
 
     `bump` is added to its revision. It has no alarms, and replaces a member that was started before.
@@ -113,7 +113,7 @@ def start_member(
     return member
 
 
-def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> Member:
+def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> TemporaryMember:
     spec = CertificateSpec(NAME, addresses=(IPv4Address(LOOPBACK),), server=True, client=True)
     pem = (pki.etcd.certificate, *issue_certificate(pki.etcd, spec, datetime.now(UTC), CERTIFICATE_DAYS))
     ca, certificate, key = map(scratch.write, ("etcd-ca.crt", "etcd.crt", "etcd.key"), pem)
@@ -128,7 +128,7 @@ def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Pa
         return scratch.run((etcdctl, *arguments), seconds=seconds * 2, environment=environment)
 
     credentials = Credentials(LOOPBACK, *map(bytes.decode, pem))
-    return Member(url, ca, certificate, key, credentials, EtcdClient(run, COMMAND_SECONDS))
+    return TemporaryMember(url, ca, certificate, key, credentials, EtcdClient(run, COMMAND_SECONDS))
 
 
 def require_contents(etcd: EtcdClient, manifest: Manifest) -> bool:

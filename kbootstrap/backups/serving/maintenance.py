@@ -4,7 +4,7 @@ from typing import Any
 
 from kbootstrap.backups.serving.scratch import ScratchEnvironment, wait_until_ready
 from kbootstrap.errors import CommandFailed
-from kbootstrap.etcd.client import EtcdClient
+from kbootstrap.kube.etcd import EtcdClient
 
 COPY_SECONDS = 900.0
 _MARKER = "kbootstrap-compaction"

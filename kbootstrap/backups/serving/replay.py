@@ -10,10 +10,10 @@ from typing import Any
 
 from kbootstrap.backups.archives.changes import Changes, Value
 from kbootstrap.backups.archives.errors import Unproven
-from kbootstrap.backups.serving.etcd import COMMAND_SECONDS, Member
+from kbootstrap.backups.serving.etcd import COMMAND_SECONDS, TemporaryMember
 from kbootstrap.backups.serving.scratch import INCONCLUSIVE, LOOPBACK, ScratchEnvironment
 from kbootstrap.errors import CommandFailed
-from kbootstrap.etcd.client import EtcdClient
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.kube.tls import tls_context
 
 APISERVER_LEASES = "/registry/masterleases/"
@@ -29,7 +29,7 @@ PAGE_KEYS = 200
 """Keys per read. With objects of the usual size, a page stays far below a connection's output limit."""
 
 
-def replay(scratch: ScratchEnvironment, member: Member, changes: Changes) -> None:
+def replay(scratch: ScratchEnvironment, member: TemporaryMember, changes: Changes) -> None:
     """Write the last value of each changed key to the member. Raises CommandFailed.
 
     The keys get new revisions. Kubernetes does not store those in its objects, and the work is bounded by the size of

@@ -18,7 +18,7 @@ from kbootstrap.backups.serving.apiserver import read_objects, start_apiserver
 from kbootstrap.backups.serving.etcd import (
     COMMAND_SECONDS,
     ETCD_BINARIES,
-    Member,
+    TemporaryMember,
     require_contents,
     require_snapshot,
     start_member,
@@ -51,7 +51,7 @@ class ScratchEtcd:
 
     scratch: ScratchEnvironment
     binaries: Mapping[str, Path]
-    member: Member
+    member: TemporaryMember
     pki: Pki
     revision: int
     keys: int

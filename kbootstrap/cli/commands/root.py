@@ -1,13 +1,33 @@
-"""The root of the command line, which imports a command's module only when that command is used."""
+"""The root of the command line. It imports only the command that is used, and has hints for those of other tools."""
 
 import importlib
+from collections.abc import Sequence
 from typing import Any
 
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from kbootstrap.cli.arguments.registration import USAGE
 from kbootstrap.cli.commands.catalogue import COMMANDS, SECTIONS
-from kbootstrap.cli.commands.suggestions import reject_foreign_command
+
+UP = "`kbootstrap up` applies the inventory to the hosts"
+RESET = "`kbootstrap reset` removes the cluster from its hosts"
+ADD = "add the host to the inventory, then run `kbootstrap up`"
+HINTS = {
+    "apply": UP,
+    "install": UP,
+    "create": "`kbootstrap init` writes an inventory, and `kbootstrap up` creates the cluster",
+    "join": ADD,
+    "destroy": RESET,
+    "uninstall": RESET,
+    "delete": f"{RESET}, and `kbootstrap node remove` removes one host",
+    "backup restore": "`kbootstrap restore` restores a backup",
+    "backup create": "`kbootstrap backup run` creates a backup",
+    "certs check-expiration": "`kbootstrap certs check` lists the certificates of all hosts",
+    "node add": ADD,
+    "node delete": "`kbootstrap node remove` removes a host from the cluster",
+}
+"""These are no commands, so that a typo is never corrected to one of them."""
 
 
 class Root(TyperGroup):
@@ -37,3 +57,11 @@ class Root(TyperGroup):
         for title, entries in SECTIONS.items():
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), entry.summary) for name, entry in entries.items()])
+
+
+def reject_foreign_command(arguments: Sequence[str]) -> None:
+    """Print a hint and exit if the arguments begin with another tool's command, such as `apply`."""
+    for name in (" ".join(arguments[:words]) for words in (1, 2)):
+        if name in HINTS:
+            typer.echo(f"unknown command `kbootstrap {name}`: {HINTS[name]}", err=True)
+            raise typer.Exit(USAGE)

@@ -3,7 +3,9 @@
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
+from importlib import import_module
 from itertools import chain, repeat
 from operator import itemgetter
 from typing import TYPE_CHECKING, Annotated
@@ -29,6 +31,7 @@ if TYPE_CHECKING:
     from kbootstrap.facts.system.updates import Updates
     from kbootstrap.health.status.status import Status
     from kbootstrap.health.status.units import DaemonStatus
+    from kbootstrap.model.cluster import Cluster
     from kbootstrap.records.history import PastRun
 
 INDENT = 15
@@ -45,14 +48,13 @@ def status(
     json_: options.Json = False,
 ) -> int:
     """Show cluster health and suggested next steps."""
+    cluster = options.load(inventory, foreign=True)
+    report = _read_status(cluster)
+
     from kbootstrap.health.rules.backups import claims_without_backup
     from kbootstrap.health.rules.diagnosis import diagnose
     from kbootstrap.health.rules.weak_points import weak_points
-    from kbootstrap.health.status.status import read_status
 
-    cluster = options.load(inventory, foreign=True)
-    with show_progress(Output(stderr=True), f"status {cluster.name}"):
-        report = read_status(cluster)
     problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
     weak += claims_without_backup(report, cluster.settings)
     drilled = _newest_drills(report)
@@ -82,6 +84,20 @@ def status(
             )
         show_weak_points("weak points:", weak, console)
     return CheckFailed.exit_code if problems else 0
+
+
+def _read_status(cluster: "Cluster") -> "Status":
+    """Connect first. The rules import most of the package, which happens while the handshakes wait for the network."""
+    from kbootstrap.hosts.connect import connect_unidentified
+    from kbootstrap.hosts.gather import with_short_timeout
+
+    with show_progress(Output(stderr=True), f"status {cluster.name}"), ThreadPoolExecutor(1) as pool:
+        rules = pool.submit(import_module, "kbootstrap.health.rules.diagnosis")
+        with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
+            rules.result()
+            from kbootstrap.health.status.status import read_status_over
+
+            return read_status_over(cluster, connections, failures)
 
 
 def _newest_drills(status: "Status") -> "Sequence[DrillResult]":

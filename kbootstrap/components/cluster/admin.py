@@ -5,7 +5,7 @@ from kbootstrap.components.certificates import kubeconfig, local_apiserver
 from kbootstrap.components.cluster.manifests import DIRECTORY as ADDONS
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.wrapper import wrapper
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.model.cluster import has_proxy
 from kbootstrap.steps.file import Directory
 from kbootstrap.steps.step import Step

@@ -16,7 +16,7 @@ from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.errors import InvalidInput
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_requests import Resources
+from kbootstrap.facts.kubernetes.discovery import Resources
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision, StoredRevisions, decode_release
 from kbootstrap.model.objects.manifests import Object, ObjectKey, rendered_objects
 from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote

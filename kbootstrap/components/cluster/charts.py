@@ -12,7 +12,6 @@ from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Any
 
-from kbootstrap.checks.catalogue import pod_errors_script
 from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.changes import (
     CRD,
@@ -30,8 +29,8 @@ from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, await_webhooks
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.pods import PodErrors
 from kbootstrap.facts.kubernetes.releases import (
     CHART_LABEL,
     CONTENT_LABEL,
@@ -42,9 +41,11 @@ from kbootstrap.facts.kubernetes.releases import (
     latest_revisions,
 )
 from kbootstrap.grouping import grouped
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
 from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, FollowUpStep, Paths, Step, fingerprint, quote
+from kbootstrap.transport.timeouts import scaled
 
 DIRECTORY = PurePosixPath("/run/kbootstrap/helm")
 """Helm's working directory on the host. It may hold passwords, so it is in memory and exists only while Helm runs."""
@@ -191,6 +192,7 @@ class Release(FollowUpStep):
             diff="\n".join((*self._differences(), *map(describe_deletion, deleted))) or "its objects are unchanged",
             extra_seconds=WEBHOOK_SECONDS + packed.seconds,
             losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in losses),
+            evidence=PodErrors((f"/api/v1/namespaces/{packed.key.namespace}/pods",)),
         )
 
     def _update_losses(self, lookup: Lookup) -> Iterator[str | None]:
@@ -242,7 +244,7 @@ class Release(FollowUpStep):
         )
         command = " ".join((*map(quote, packed.arguments(DIRECTORY)), *options))
         yield from _annotate(protected, f"{POLICY}={KEEP}")
-        yield f"failed=0; helm upgrade {command} || {{ failed=1; {pod_errors_script(namespace)} >&2 || :; }}"
+        yield f"failed=0; helm upgrade {command} || failed=1"
         yield from _annotate(protected, f"{POLICY}-")
         yield "exit $failed"
 

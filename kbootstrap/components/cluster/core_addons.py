@@ -19,9 +19,10 @@ from kbootstrap.components.control_plane.apiserver_config import KUBELET_CLIENT_
 from kbootstrap.components.node import network_policies
 from kbootstrap.components.node.flannel import USER as FLANNEL_USER
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_requests import Request
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS, UNINITIALIZED
 from kbootstrap.facts.kubernetes.objects import object_path
+from kbootstrap.kube.requests import ApiRequest
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import ObjectKey
 from kbootstrap.model.sections.addons import has_kube_router
@@ -39,7 +40,7 @@ CORE_MANIFESTS = (DIRECTORY / "rbac.yaml", DIRECTORY / "coredns.yaml")
 
 
 _NAME = "extension-apiserver-authentication"
-_CONFIG_MAP = Request(f"/api/v1/namespaces/kube-system/configmaps/{_NAME}")
+_CONFIG_MAP = ResponseTo(ApiRequest(f"/api/v1/namespaces/kube-system/configmaps/{_NAME}"))
 
 
 @dataclass(frozen=True, slots=True)

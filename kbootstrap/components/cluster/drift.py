@@ -11,7 +11,7 @@ from http import HTTPStatus
 from kbootstrap.components.cluster.changes import SECRET, describe_change, update_loss
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.ownership import is_intact, without_foreign_fields
-from kbootstrap.facts.kubernetes.api_requests import Response
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
@@ -57,7 +57,7 @@ def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Dr
     return DriftRepair(key, body, diff, _secret_loss(live, body) or update_loss(live, body))
 
 
-def immutable_fields(response: Response) -> list[str]:
+def immutable_fields(response: ApiResponse) -> list[str]:
     """The immutable fields for which the API rejected an update."""
     causes = (response.body.get("details") or {}).get("causes") or ()
     refused = (cause for cause in causes if any(words in cause.get("message", "") for words in _IMMUTABLE))
@@ -99,7 +99,7 @@ def _secret_loss(live: Object, body: Object) -> str | None:
     return f"overwrite the changed values of {ObjectKey.of(live)}: {', '.join(changed)}" if changed else None
 
 
-def _message(response: Response) -> str:
+def _message(response: ApiResponse) -> str:
     """The reason for a failed response. Omits validation messages, which echo values that may be secret."""
     causes = (response.body.get("details") or {}).get("causes") or ()
     if fields := [cause["field"] for cause in causes if cause.get("field")]:

@@ -37,14 +37,15 @@ from kbootstrap.components.cluster.manifests import (
 from kbootstrap.components.cluster.namespaces import namespace_object
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
-from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import ApiList, is_builtin
 from kbootstrap.facts.kubernetes.packed import pack, unpack
 from kbootstrap.grouping import grouped
+from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.masking.data import register_data
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote
+from kbootstrap.transport.timeouts import scaled
 
 OWNER = "kbootstrap.io/objects-of"
 """Label of an object: the inventory entry that it belongs to."""
@@ -102,7 +103,7 @@ class LastAppliedRecords(ApiList[Mapping[str, LastApplied]]):
 
     subject = "the records of applied objects"
 
-    requests = (Get(f"/api/v1/namespaces/{RECORD_NAMESPACE}/secrets?labelSelector={RECORD_LABEL}"),)
+    requests = (ApiRequest(f"/api/v1/namespaces/{RECORD_NAMESPACE}/secrets?labelSelector={RECORD_LABEL}"),)
 
     def from_items(self, listed: Items) -> Mapping[str, LastApplied]:
         return {item["metadata"]["name"]: _parse_record(item) for item in listed}
@@ -170,8 +171,10 @@ class InventoryObjects(FollowUpStep):
 
     def follow_up(self, facts: Facts) -> Sequence[Fact[Any]]:
         lookup = Lookup(facts)
-        self._updates(lookup)
-        self._removals(lookup)
+        self._live_objects.live(lookup)
+        if not lookup.unread:  # until then, each object of a custom kind would be looked up as missing
+            self._updates(lookup)
+            self._removals(lookup)
         return lookup.unread
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
@@ -208,13 +211,15 @@ class InventoryObjects(FollowUpStep):
         return AppliedObjects.of(item for _, item in self._wanted.values())
 
     def _updates(self, lookup: Lookup) -> list[_Update]:
-        before = _recorded(lookup.seen)
-        updates = (self._update(lookup, key, before[key][1] if key in before else None) for key in self._labeled)
+        before, existing = _recorded(lookup.seen), self._live_objects.live(lookup)
+        updates = (
+            self._update(lookup, key, _live(existing, key), before[key][1] if key in before else None)
+            for key in self._labeled
+        )
         return [update for update in updates if update]
 
-    def _update(self, lookup: Lookup, key: ObjectKey, before: Object | None) -> _Update | None:
+    def _update(self, lookup: Lookup, key: ObjectKey, live: Object | None, before: Object | None) -> _Update | None:
         (entry, original), item = self._wanted[key], self._labeled[key]
-        live = _live(lookup.seen[self._live_objects], key)
         if live is not None and digest_of(live) == digest_of(item):
             repair = find_drift(lookup, item, live, FIELD_MANAGER)
             return _Update(key, entry, repair.body, repair.diff, repair.loss, is_drift=True) if repair else None

@@ -7,11 +7,13 @@ from urllib.parse import urlencode
 
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.manifests import MANAGED_SELECTOR
-from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import Change, Paths, fingerprint
+from kbootstrap.transport.timeouts import scaled
 
 _SECONDS = 120
 _NOT_OURS = MANAGED_SELECTOR.replace("=", "!=")
@@ -20,21 +22,19 @@ _HAS_KEYS = Succeeds(f"[ -e {paths.CA_KEY} ]")
 
 
 @dataclass(frozen=True, slots=True)
-class KubeadmWorkloads(CommandFact[dict[str, bool]]):
+class KubeadmWorkloads(ApiFact[dict[str, bool]]):
     """Whether each of the two exists, by its kind. A kind is missing if the API does not respond."""
 
-    concurrent = True
-    command = request_script(
-        [
+    requests = tuple(
+        ApiRequest(
             f"/apis/apps/v1/namespaces/kube-system/{kind.lower()}s?"
             + urlencode({"fieldSelector": f"metadata.name={name}", "labelSelector": _NOT_OURS})
-            for kind, name in _NAMES.items()
-        ],
-        retry=True,
+        )
+        for kind, name in _NAMES.items()
     )
 
-    def value(self, output: bytes) -> dict[str, bool]:
-        return {response["kind"].removesuffix("List"): bool(items(response)) for response in parse_responses(output)}
+    def value(self, responses: Sequence[ApiResponse]) -> dict[str, bool]:
+        return {kind: bool(response.items) for kind, response in zip(_NAMES, responses, strict=True) if response.ok}
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,8 @@
 """The kubectl command line that steps and facts use on a control-plane host, and its retries."""
 
 from kbootstrap.components.binaries import KUBECTL
-from kbootstrap.facts.fact import scaled
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
+from kbootstrap.transport.timeouts import scaled
 
 CACHE = "/var/cache/kbootstrap/kubectl"
 """kubectl's discovery cache, so that later calls need only one request."""

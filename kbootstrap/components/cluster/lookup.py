@@ -1,17 +1,22 @@
 """Lookup of single API objects during planning, without I/O of its own."""
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, TypeVar
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api import items
-from kbootstrap.facts.kubernetes.api_requests import Request, Resources, Response, dry_run
+from kbootstrap.facts.kubernetes.api import ResponseTo
+from kbootstrap.facts.kubernetes.discovery import Resources
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
 
 T = TypeVar("T")
+
+DRY_RUN_SECONDS = 40
+"""A webhook may take up to 30 s."""
 
 
 @dataclass(slots=True)
@@ -26,26 +31,28 @@ class Lookup:
     namespace: str = DEFAULT_NAMESPACE
     unread: list[Fact[Any]] = field(default_factory=list)
 
-    def get(self, item: Object) -> Response:
+    def get(self, item: Object) -> ApiResponse:
         """The API's response to a GET of `item`; status 404 if the object or its kind does not exist."""
         if path := self.path(item):
-            return self.read(Request(path), Response())
-        return Response(HTTPStatus.NOT_FOUND) if self.read(Resources(), None) else Response()
+            return self.ask(ApiRequest(path))
+        return ApiResponse(HTTPStatus.NOT_FOUND) if self.read(Resources(), None) else ApiResponse()
 
     def live(self, item: Object) -> Object | None:
         """The current state of `item` in the cluster; None if it does not exist or cannot be read."""
         response = self.get(item)
         return response.body if response.status == HTTPStatus.OK else None
 
-    def dry_run(self, item: Object, manager: str) -> Response:
+    def dry_run(self, item: Object, manager: str) -> ApiResponse:
         """The result of a server-side apply to the live object, as a dry run."""
-        path = self.path(item)
-        return self.read(dry_run(path, item, manager), Response()) if path else Response()
+        if (path := self.path(item)) is None:
+            return ApiResponse()
+        query, body = f"{path}?dryRun=All&force=true&fieldManager={manager}", json.dumps(item, ensure_ascii=False)
+        return self.ask(ApiRequest(query, "PATCH", body, "application/apply-patch+yaml", seconds=DRY_RUN_SECONDS))
 
     def claims(self) -> Sequence[Object] | None:
         """All PersistentVolumeClaims; None if they are unknown."""
-        response = self.read(Request("/api/v1/persistentvolumeclaims"), Response())
-        return items(response.body) if response.status == HTTPStatus.OK else None
+        response = self.ask(ApiRequest("/api/v1/persistentvolumeclaims", seconds=LIST_TIMEOUT))
+        return response.items if response.status == HTTPStatus.OK else None
 
     def path(self, item: Object) -> str | None:
         """The object's path in the API; None if its kind is not served, or that is unknown."""
@@ -53,12 +60,22 @@ class Lookup:
         resource = (self.read(Resources(), None) or {}).get((key.group, key.kind))
         if resource is None:
             return None
-        version = item["apiVersion"].rpartition("/")[2]
-        version = version if version in resource.versions else resource.versions[0]
-        base = f"/apis/{key.group}/{version}" if key.group else f"/api/{version}"
         namespace = item["metadata"].get("namespace") or self.namespace
-        scope = f"/namespaces/{quote(namespace, safe='')}" if resource.namespaced else ""
-        return f"{base}{scope}/{resource.plural}/{quote(key.name, safe='')}"
+        objects = resource.path(key.group, item["apiVersion"].rpartition("/")[2], namespace)
+        return f"{objects}/{quote(key.name, safe='')}"
+
+    def listed(self, api_version: str, kind: str, selector: str) -> Sequence[Object]:
+        """The objects of a kind that match a label selector; none if that is unknown."""
+        group, _, version = api_version.rpartition("/")
+        resource = (self.read(Resources(), None) or {}).get((group, kind))
+        if resource is None or version not in resource.versions:
+            return ()
+        response = self.ask(ApiRequest(f"{resource.path(group, version)}?{urlencode({'labelSelector': selector})}"))
+        return [{"apiVersion": api_version, "kind": kind, **item} for item in response.items]
+
+    def ask(self, request: ApiRequest) -> ApiResponse:
+        """The response to a request."""
+        return self.read(ResponseTo(request), ApiResponse())
 
     def read(self, fact: Fact[T], default: T) -> T:
         """The gathered value of `fact`. If it has not been gathered, add it to `unread` and return `default`."""

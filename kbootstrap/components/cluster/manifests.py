@@ -15,12 +15,14 @@ from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl, with_r
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.components.objects import yaml_file
-from kbootstrap.facts.fact import Fact, Facts, scaled
-from kbootstrap.facts.kubernetes.api import is_builtin, items, list_path, parse_responses, request_script
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.api import ApiFact, is_builtin, list_path
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote
+from kbootstrap.transport.timeouts import scaled
 
 DIRECTORY = PurePosixPath("/etc/kubernetes/addons")
 DIGEST = "kbootstrap.io/digest"
@@ -48,10 +50,12 @@ class ObjectKind(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
-    """The live objects of some kinds that have kbootstrap's label; empty if no apiserver responds (a new cluster)."""
+class ManagedObjects(ApiFact[Mapping[ObjectKey, Object]]):
+    """The live objects of some kinds that have kbootstrap's label; empty if no apiserver responds (a new cluster).
 
-    concurrent = True
+    The fact has only built-in kinds. The paths of the others must be discovered first, so `live` adds them.
+    """
+
     selector: ClassVar[str] = MANAGED_SELECTOR
 
     kinds: tuple[ObjectKind, ...]
@@ -61,30 +65,26 @@ class ManagedObjects(Fact[Mapping[ObjectKey, Object]]):
         """Return the query for the live, kbootstrap-labeled objects of the same kinds as `objects`."""
         return cls(tuple(sorted({ObjectKind(item["apiVersion"], item["kind"]) for item in objects})))
 
-    @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        kinds = {kind for fact in facts for kind in fact.kinds}
-        own = sorted(kind for kind in kinds if is_builtin(kind.api_version))
-        queries = [f"{list_path(*kind)}?labelSelector={quote_plus(cls.selector, safe='/')}" for kind in own]
-        return "\n".join(
-            (*map(cls._list_custom, sorted(kinds - {*own})), *([request_script(queries, retry=True)] if own else []))
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        query = f"labelSelector={quote_plus(self.selector, safe='/')}"
+        return [ApiRequest(f"{list_path(*kind)}?{query}") for kind in self.kinds if is_builtin(kind.api_version)]
+
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[ObjectKey, Object]:
+        builtin = (kind for kind in self.kinds if is_builtin(kind.api_version))
+        objects = (
+            {"apiVersion": kind.api_version, "kind": kind.kind, **item}
+            for kind, response in zip(builtin, responses, strict=True)
+            for item in response.items
         )
+        return {ObjectKey.of(item): item for item in objects}
 
-    @classmethod
-    def _list_custom(cls, kind: ObjectKind) -> str:
-        """Shell that prints the objects of a custom kind as one line of JSON. kubectl discovers their path."""
-        group, _, version = kind.api_version.rpartition("/")
-        name = quote(f"{kind.kind}.{version}.{group}")
-        listed = kubectl(f"get {name} --all-namespaces --selector={cls.selector} --show-managed-fields --output=json")
-        return f"{listed} | tr -d '\\n'; echo"
-
-    @classmethod
-    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, Mapping[ObjectKey, Object]]:
-        objects: dict[ObjectKey, Object] = {}
-        for response in parse_responses(output):
-            kind = {"apiVersion": response["apiVersion"], "kind": response["kind"].removesuffix("List")}
-            objects |= {ObjectKey.of(item): item for item in ({**kind, **entry} for entry in items(response))}
-        return dict.fromkeys(facts, objects)
+    def live(self, lookup: Lookup) -> Mapping[ObjectKey, Object]:
+        """Return the live objects of all its kinds."""
+        custom = (kind for kind in self.kinds if not is_builtin(kind.api_version))
+        listed = (item for kind in custom for item in lookup.listed(*kind, self.selector))
+        builtin = lookup.seen[self]
+        return {**builtin, **{ObjectKey.of(item): item for item in listed}}
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +117,7 @@ class Manifests(FollowUpStep):
         return lookup.unread
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
-        existing = facts[ManagedObjects.of(self.objects)]
+        existing = ManagedObjects.of(self.objects).live(Lookup(facts))
         outdated, repairs = self._compare(Lookup(facts))
         written = self.file.diff(facts, touched)
         if not (outdated or repairs or written):
@@ -159,7 +159,7 @@ class Manifests(FollowUpStep):
 
     def _compare(self, lookup: Lookup) -> tuple[list[Object], list[DriftRepair]]:
         """The objects that are missing or outdated, and the repairs of those that have drifted."""
-        existing = lookup.seen[ManagedObjects.of(self.objects)]
+        existing = ManagedObjects.of(self.objects).live(lookup)
         outdated, repairs = [], []
         for item in self.objects:
             live = existing.get(ObjectKey.of(item))

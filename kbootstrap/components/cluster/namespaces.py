@@ -13,7 +13,8 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import apply_objects
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_requests import Request
+from kbootstrap.facts.kubernetes.api import ResponseTo
+from kbootstrap.kube.requests import ApiRequest
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote
@@ -65,8 +66,8 @@ class Namespaces:
         )
 
 
-def _request(name: str) -> Request:
-    return Request(f"/api/v1/namespaces/{quote_url(name, safe='')}")
+def _request(name: str) -> ResponseTo:
+    return ResponseTo(ApiRequest(f"/api/v1/namespaces/{quote_url(name, safe='')}"))
 
 
 def _create(name: str, item: Object) -> Iterator[str]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Network
 from typing import Any
 
-from kbootstrap.checks.check import Check
+from kbootstrap.checks.check import polling_script
 from kbootstrap.components.cluster.core_addons import managed_nodes
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.removed_nodes import admit_script
@@ -18,10 +18,9 @@ from kbootstrap.components.cluster.runtime_classes import runtime_labels
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT, taints
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api import NODES
-from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
-from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
-from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
+from kbootstrap.facts.kubernetes.api import NODES, ApiList
+from kbootstrap.facts.kubernetes.nodes import pod_cidr_of
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, Items
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
@@ -79,7 +78,7 @@ class ClusterNodes(ApiList[Mapping[str, NodeMetadata]]):
 
     subject = "nodes"
 
-    requests = (Get(NODES, seconds=LIST_TIMEOUT),)
+    requests = (ApiRequest(NODES, seconds=LIST_TIMEOUT),)
 
     def from_items(self, listed: Items) -> Mapping[str, NodeMetadata]:
         return {node["metadata"]["name"]: node_metadata(node) for node in listed}
@@ -152,9 +151,9 @@ class NodeLabels:
         lines = []
         for taint in left:
             # kubectl fails to remove a missing taint, and an interrupted script may have removed it already.
-            there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINT_LINES)}")
+            there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINTS)}")
             gone = kubectl(f"taint node {node} {quote(f'{taint}-')} >/dev/null")
-            lines.append(f"there=$({there})\n! printf '%s\\n' \"$there\" | grep -qxF {quote(taint)} || {gone}")
+            lines.append(f'there=$({there})\ncase " $there" in *{quote(f" {taint} ")}*) {gone} ;; esac')
         marked = patch({"labels": labels, **record})
         if not is_known:
             labeled = patch({"labels": labels}, f" --output=jsonpath={quote(_RECORDED_LABELS)}")
@@ -181,10 +180,10 @@ def wait_for_registration(node: str, seconds: int) -> str:
     """Shell that waits until the node is registered."""
     wait = kubectl(f"wait --for=create node/{quote(node)} --timeout={seconds}s")
     # Retried: kubectl also gives up when one request times out, which happens while a host starts everything.
-    return f"(\n{Check('registered', wait, seconds, interval=1).script()}) >&2"
+    return f"(\n{polling_script(wait, seconds, interval=1)}) >&2"
 
 
-_TAINT_LINES = '{range .spec.taints[*]}{.key}:{.effect}{"\\n"}{end}'
+_TAINTS = '{range .spec.taints[*]}{.key}:{.effect}{" "}{end}'
 _RECORDED_LABELS = "{.metadata.annotations." + LABELS_ANNOTATION.replace(".", "\\.") + "}"
 
 

@@ -14,7 +14,8 @@ from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.node_labels import REGISTRATION_SECONDS, ClusterNodes, wait_for_registration
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
+from kbootstrap.facts.kubernetes.api import ApiList
+from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.model.values.cidrs import free_subnets
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 
@@ -104,7 +105,9 @@ class SavedNodes(ApiList[frozenset[str]]):
 
     subject = "saved Node objects"
 
-    requests = (Get(f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={SAVED_NODE_LABEL.replace('/', '%2F')}"),)
+    requests = (
+        ApiRequest(f"/api/v1/namespaces/{NAMESPACE}/configmaps?labelSelector={SAVED_NODE_LABEL.replace('/', '%2F')}"),
+    )
 
     def from_items(self, listed: Items) -> frozenset[str]:
         return frozenset(item["metadata"]["labels"][SAVED_NODE_LABEL] for item in listed)

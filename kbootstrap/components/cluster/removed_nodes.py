@@ -11,7 +11,8 @@ from dataclasses import dataclass
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.manifests import apply_objects
 from kbootstrap.components.cluster.tenant_admission import binding
-from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
+from kbootstrap.facts.kubernetes.api import ApiList
+from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.steps.step import quote
 
@@ -25,7 +26,7 @@ class RefusedNodes(ApiList[frozenset[str]]):
 
     subject = "admission policies"
 
-    requests = (Get(f"/apis/{_API}/validatingadmissionpolicies"),)
+    requests = (ApiRequest(f"/apis/{_API}/validatingadmissionpolicies"),)
 
     def from_items(self, listed: Items) -> frozenset[str]:
         names = (item["metadata"]["name"] for item in listed)

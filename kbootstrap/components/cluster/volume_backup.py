@@ -21,7 +21,7 @@ from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF, KUBELET_CONF
+from kbootstrap.kube.requests import ADMIN_CONF, KUBELET_CONF
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.sections.backup import Backup, Keep
 from kbootstrap.pki.paths import CA_CERTIFICATE

@@ -4,8 +4,9 @@ from collections.abc import Iterator, Sequence
 
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, with_retries
 from kbootstrap.components.cluster.manifests import apply_command, define_objects
-from kbootstrap.facts.fact import scaled
+from kbootstrap.components.shell.scripts import source
 from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.transport.timeouts import scaled
 
 WEBHOOK_SECONDS = 300
 """Timeout for an operator to pull its image and start, before scaling."""
@@ -19,9 +20,7 @@ deadline=$(( $(date +%s) + {seconds} )); announced=
 until output=$( (
 {command}
 ) 2>&1 >/dev/null ); do
-  webhook=$(printf '%s\\n' "$output" | sed -n -e 's/.*failed calling webhook [\\\\"]*\\([^\\\\"]*\\).*/\\1/p' \\
-    -e 's/.*conversion webhook for \\(.*Kind=[[:alnum:]]*\\).*/of \\1/p' | sed -n 1p)
-  if [ -z "$webhook" ] || [ "$(date +%s)" -ge "$deadline" ]; then {give_up}; fi
+{find_webhook}  if [ -z "$webhook" ] || [ "$(date +%s)" -ge "$deadline" ]; then {give_up}; fi
   [ "$webhook" = "$announced" ] || tell "waiting for the webhook $webhook"
   announced=$webhook; sleep 2
 done"""
@@ -34,12 +33,17 @@ printf '%s\\n' "$output" >&2
 exit 1"""
 
 
+def _retry(command: str, give_up: str) -> str:
+    find = source("failing-webhook")
+    return _RETRY.format(seconds=scaled(WEBHOOK_SECONDS), command=command, find_webhook=find, give_up=give_up)
+
+
 def apply_with_webhooks(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
     """Shell that applies objects in this order, and waits for the webhooks that they need."""
     configurations = [item for item in objects if ObjectKey.of(item)[:2] in CONFIGURATIONS]
     others = [item for item in objects if ObjectKey.of(item)[:2] not in CONFIGURATIONS]
     apply = f"objects | {apply_command('-', manager)}"
-    retry = _RETRY.format(seconds=scaled(WEBHOOK_SECONDS), command=with_retries(apply), give_up=_FAIL)
+    retry = _retry(with_retries(apply), _FAIL)
     if configurations and others:
         # Configurations are not retried with the others: that would reset a caBundle that has just been injected.
         yield from (define_objects(objects), f"if ! {apply} >/dev/null 2>&1; then")
@@ -56,4 +60,4 @@ def await_webhooks(objects: Sequence[Object], manager: str) -> Iterator[str]:
     if objects:
         yield define_objects(objects)
         dry_run = f"objects | {apply_command('-', manager)} --dry-run=server"
-        yield _RETRY.format(seconds=scaled(WEBHOOK_SECONDS), command=dry_run, give_up="break")
+        yield _retry(dry_run, "break")

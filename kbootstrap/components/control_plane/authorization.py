@@ -16,9 +16,9 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
 from kbootstrap.components.service import http_service, unit_path
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.reference import ports
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
-from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.etcd import STATUS
@@ -10,13 +9,15 @@ from kbootstrap.components.etcd.members import HASH, etcd_facts, members
 from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts, read_facts
 from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus, diverged_hosts
+from kbootstrap.kube.etcd import etcdctl_command
+from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-DISARM = f"{LOCAL_BIN / 'etcdctl'} --command-timeout=30s alarm disarm"
+DISARM = etcdctl_command(OWN.etcdctl, "alarm", "disarm", seconds=30)
 
 
 NOSPACE_THRESHOLD = 0.95

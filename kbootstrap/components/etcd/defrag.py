@@ -1,11 +1,9 @@
 """Defragmentation of a host's etcd member: the agent's job, which `etcd defrag` also runs, and its timer."""
 
 import shlex
-from dataclasses import replace
 
 from kbootstrap.agent.defrag.config import Config
 from kbootstrap.checks import endpoints
-from kbootstrap.checks.catalogue import CheckContext, etcd_replicating
 from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import LIBEXEC, LOCAL_BIN
 from kbootstrap.components.context import HostContext
@@ -70,7 +68,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         runs=RUN_FILES,
         to_stop=to_stop,
         apiservers=tuple(endpoints.apiserver(cluster, other) for other in apiservers),
-        members_healthy=etcd_replicating(CheckContext(replace(cluster, away=frozenset()), host, cluster.hosts)).probe,
+        members=len(cluster.etcd_members),
         check_seconds=scaled(CHECK_SECONDS),
         recovery_seconds=scaled(kube_apiserver.START_SECONDS),
         member_seconds=scaled(MEMBER_SECONDS),

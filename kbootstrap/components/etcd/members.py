@@ -4,13 +4,14 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any
 
-from kbootstrap.components.binaries import ETCD, LOCAL_BIN
+from kbootstrap.components.binaries import ETCD
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.errors import Advice, CheckFailed, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.etcd import EtcdHash, EtcdMembers, ListedMember, MemberStatus
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import (
     Member,
@@ -184,6 +185,6 @@ def _apply_change(change: MemberChange, current: Collection[Member], connections
     """Run a membership change on etcd's leader, which alone can transfer leadership. Return the error, or ""."""
     healthy = [member for member in current if member.condition is MemberState.HEALTHY and not member.learner]
     leader = max(healthy, key=lambda member: member.is_leader).host
-    command = f"{LOCAL_BIN / 'etcdctl'} --command-timeout=10s {_COMMANDS[change.action][0]} {change.member:x}"
+    command = etcdctl_command(STATUS.etcdctl, *_COMMANDS[change.action][0].split(), f"{change.member:x}", seconds=10)
     result = connections[leader].run(command)
     return "" if result.ok else result.errors or result.text or f"exit code {result.exit_code}"

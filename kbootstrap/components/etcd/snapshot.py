@@ -38,14 +38,10 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
     if not ctx.host.is_etcd:
         return []
     name = f"before-{ctx.cluster.kubernetes}"
-    return [
-        Command(
-            f"snapshot etcd and the cluster's keys to {DIRECTORY}",
-            snapshot_script(name),
-            unless=f"{f'{skip_if} || ' if skip_if else ''}! systemctl is-active --quiet etcd ||"
-            f" find -H {DIRECTORY} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q .",
-        )
-    ]
+    is_stopped = "! systemctl is-active --quiet etcd"
+    is_fresh = f"find -H {DIRECTORY} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q ."
+    needless = " || ".join(filter(None, (skip_if, is_stopped, is_fresh)))
+    return [Command(f"snapshot etcd and the cluster's keys to {DIRECTORY}", snapshot_script(name), unless=needless)]
 
 
 def snapshot_script(name: str) -> str:

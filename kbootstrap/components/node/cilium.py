@@ -2,20 +2,21 @@
 
 import json
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import PurePosixPath
 
 from kbootstrap.checks.endpoints import CILIUM_CONFLIST, CILIUM_HEALTHY
 from kbootstrap.components.binaries import CRICTL
 from kbootstrap.components.node.cni_plugins import CNI_BIN
 from kbootstrap.components.node.pods import CRICTL_TIMEOUT, KUBELET_UNIT
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.fact import Facts, scaled
-from kbootstrap.facts.kubernetes.api import KUBELET_CONF, REQUEST_TIMEOUT, TRIES, with_credentials
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.facts.system.command import Succeeds
-from kbootstrap.pki.paths import CA_CERTIFICATE
+from kbootstrap.kube.requests import KUBELET_CONF, change_script, merge_patch
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.fault import Repair, RepairableProblem
 from kbootstrap.steps.step import quote
+from kbootstrap.transport.timeouts import scaled
 
 NODE_LABEL = "kbootstrap.io/cni"
 """During a migration from flannel, only the nodes that have this label with the value `cilium` get an agent."""
@@ -93,13 +94,8 @@ def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
 
 def label_node(name: str) -> str:
     """Shell with which a node labels itself to get an agent."""
-    patch = quote(json.dumps({"metadata": {"labels": {NODE_LABEL: "cilium"}}}))
-    request = (
-        f"{CURL} --show-error --fail --retry {TRIES} --retry-all-errors --max-time {scaled(REQUEST_TIMEOUT)}"
-        f" --cacert {CA_CERTIFICATE} --cert /dev/fd/3 --output /dev/null --request PATCH"
-        f" --header 'Content-Type: application/merge-patch+json' --data {patch} \"$server\"/api/v1/nodes/{name}"
-    )
-    return with_credentials(request, KUBELET_CONF)
+    request = merge_patch(f"{NODES}/{name}", {"metadata": {"labels": {NODE_LABEL: "cilium"}}})
+    return change_script(replace(request, kubeconfig=KUBELET_CONF))
 
 
 _TRACES = f"{_PINNED} {_RUNTIME} {CILIUM_CONFLIST} {_PLUGIN} {_SYSCTLS}"

@@ -12,12 +12,13 @@ from typing import Any
 
 from kbootstrap.components.binaries import CNI_PLUGINS
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.steps.fault import RepairableProblem
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
+from kbootstrap.transport.timeouts import scaled
 
 CNI_BIN = PurePosixPath("/opt/cni/bin")
 PATHS = tuple(CNI_BIN / name for name in CNI_PLUGINS.names)
@@ -28,7 +29,8 @@ _RESPONSE_SECONDS = 20
 
 @cache
 def _works(path: PurePosixPath) -> Succeeds:
-    return Succeeds(f"[ -s {path} ] && CNI_COMMAND=VERSION timeout {scaled(_RESPONSE_SECONDS)} {path} </dev/null")
+    version = f"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)} {path}"  # with fewer threads
+    return Succeeds(f"[ -s {path} ] && {version}")
 
 
 FACTS = tuple(map(_works, PATHS))
@@ -74,7 +76,8 @@ def _may_stay(plugin: CniPlugin) -> Succeeds:
     return Succeeds(f"""\
 [ -L {CNI_PLUGINS.current} ] || exit 1
 [ ! -L {plugin.path} ] || [ "$(readlink {plugin.path})" != {CNI_PLUGINS.path(plugin.path.name)} ] || exit 1
-grep -qs {plugin.sha256} {checksum_path(plugin.source)} && cmp -s {plugin.source} {plugin.path} && exit
+read -r digest _ <{checksum_path(plugin.source)}
+[ "$digest" = {plugin.sha256} ] && cmp -s {plugin.source} {plugin.path} && exit
 ! sha256sum <{plugin.path} | grep -v {plugin.sha256} | grep -qsFf {_COPIED}""")
 
 

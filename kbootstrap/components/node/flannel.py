@@ -5,6 +5,7 @@ configuration from that file. The pod network therefore depends on no pod and no
 """
 
 import json
+import re
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Network
@@ -25,14 +26,15 @@ from kbootstrap.components.node.other_networks import (
 )
 from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, unit_path
 from kbootstrap.components.shell.scripts import install_script, script_paths
-from kbootstrap.facts.fact import scaled
-from kbootstrap.facts.kubernetes.pod_cidr import NodePodCidr
+from kbootstrap.facts.kubernetes.nodes import NodePodCidr
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit, Unit
+from kbootstrap.transport.timeouts import scaled
 
 UNIT = "flanneld.service"
 USER = "flannel"
@@ -149,9 +151,18 @@ def disable_checksum_offload(links: Sequence[str]) -> Command:
     )
 
 
-def pod_cidr_fact(host: Host) -> NodePodCidr:
-    """The fact that reports a node's pod CIDR, which may still be part of a former cluster CIDR."""
-    return NodePodCidr(host.name, NETWORK_CONFIG)
+def pod_cidr_facts(host: Host) -> tuple[NodePodCidr, PathState]:
+    """The facts that report a node's pod CIDR, which may still be part of a former cluster CIDR."""
+    return NodePodCidr(host.name), PathState(NETWORK_CONFIG)
+
+
+def _subnet(ctx: HostContext) -> IPv4Network | None:
+    """The node's pod CIDR. If no apiserver responds, the cluster CIDR in flannel's configuration stands for it."""
+    assigned, config = pod_cidr_facts(ctx.host)
+    if not ctx.facts.reason(assigned):
+        return ctx.facts.get(assigned, None)
+    match = re.search(rb'"Network": "([0-9./]+)"', ctx.facts[config].content)
+    return IPv4Network(match[1].decode()) if match else None
 
 
 def cluster_cidr(ctx: HostContext) -> IPv4Network:
@@ -160,7 +171,7 @@ def cluster_cidr(ctx: HostContext) -> IPv4Network:
     flannel starts only with the CIDR that contains its node's subnet (AcquireLease). It masquerades traffic between
     nodes of different CIDRs, like any traffic that leaves the pod network.
     """
-    network, subnet = ctx.cluster.settings.network, ctx.facts.get(pod_cidr_fact(ctx.host), None)
+    network, subnet = ctx.cluster.settings.network, _subnet(ctx)
     cidrs = (network.pods, *network.former_pods)
     return next((cidr for cidr in cidrs if subnet is not None and subnet.subnet_of(cidr)), network.pods)
 

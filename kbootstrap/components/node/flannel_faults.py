@@ -35,9 +35,7 @@ _INVARIANTS = {
     _HAS_CNI_CONFIG: RepairableProblem(
         f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", restarts=(flannel.UNIT,)
     ),
-    Succeeds(
-        f"flags=/sys/class/net/{BRIDGE}/flags; [ ! -e $flags ] || [ $(($(cat $flags) & 1)) = 1 ]"
-    ): RepairableProblem(
+    Succeeds(f"! read -r flags </sys/class/net/{BRIDGE}/flags || [ $((flags & 1)) = 1 ]"): RepairableProblem(
         f"the bridge {BRIDGE} is down: pods have no network",
         repair=Repair(f"set {BRIDGE} up", f"ip link set {BRIDGE} up", KUBELET_UNIT),
     ),

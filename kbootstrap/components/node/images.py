@@ -8,10 +8,11 @@ from typing import Any, NamedTuple
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.components.binaries import CONTAINERD, CRICTL
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
+from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.addons import images as of_addons
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
+from kbootstrap.transport.timeouts import scaled
 
 CTR = f"{CONTAINERD.path('ctr')} --namespace k8s.io"
 IMPORT = f"{CTR} images import --local"

@@ -1,6 +1,7 @@
 """kubelet: on every control-plane host and worker."""
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any
@@ -13,7 +14,6 @@ from kbootstrap.components.failover import LEASE_KEY, node_timing
 from kbootstrap.components.flag_files import flag_files
 from kbootstrap.components.node.containerd import SOCKET, START_SECONDS
 from kbootstrap.components.node.containerd import UNIT as CONTAINERD_UNIT
-from kbootstrap.components.node.kubelet_checkpoints import outdated_checkpoints
 from kbootstrap.components.node.name_servers import POD_RESOLV_CONF, name_servers
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.components.node.pods import KUBELET_UNIT
@@ -23,6 +23,7 @@ from kbootstrap.components.service import HTTP2_PING, NODE_OOM_SCORE, PRIVATE, S
 from kbootstrap.components.tls import TLS_CIPHERS, TLS_MIN_VERSION
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.tokens import PodTokens, pods_signed_by
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Host, Role, Taint
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
@@ -31,8 +32,8 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.replacement import replaced_ids
 from kbootstrap.pki.rotation_record import Key, RotationRecord, Stage
 from kbootstrap.pki.spec import CertificateSpec
-from kbootstrap.steps.file import Directory, File
-from kbootstrap.steps.step import Change, Paths, Step
+from kbootstrap.steps.file import Absent, Directory, File
+from kbootstrap.steps.step import Change, Paths, Step, Undo
 from kbootstrap.steps.unit import Unit
 
 UNIT = KUBELET_UNIT
@@ -53,6 +54,10 @@ WATCHDOG_SECONDS = 120
 SHUTDOWN_SECONDS = 30
 SHUTDOWN_CRITICAL_SECONDS = 10
 """Part of the shutdown grace period reserved for critical pods, as in the kubelet documentation's example."""
+
+
+_CHECKPOINTS = {"cpuManagerPolicy": "cpu_manager_state", "memoryManagerPolicy": "memory_manager_state"}
+"""Of the CPU and memory managers, by key. The kubelet exits if one is from another policy."""
 
 
 def kubelet(ctx: HostContext) -> list[Step]:
@@ -180,3 +185,36 @@ class _TokenRefresh(Unit):
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         stale = ("pods have tokens from the old key",) if pods_signed_by(facts[self.tokens], self.old_keys) else ()
         return Unit.diff(replace(self, faults=(*self.faults, *stale)), facts, touched)
+
+
+def outdated_checkpoints(config: PurePosixPath, wanted: Mapping[str, Any]) -> list[Step]:
+    """Return the steps that remove the checkpoints whose policy changes. They precede the write of `config`."""
+    return [
+        OutdatedCheckpoint(config.with_name(name), config, key, str(wanted.get(key) or "none").lower())
+        for key, name in _CHECKPOINTS.items()
+    ]
+
+
+@dataclass(frozen=True, slots=True)
+class OutdatedCheckpoint:
+    """A checkpoint to remove when `key` in the file `config` is about to become `policy`."""
+
+    checkpoint: PurePosixPath
+    config: PurePosixPath
+    key: str
+    policy: str
+
+    def needs(self) -> Sequence[Fact[Any]]:
+        return (PathState(self.checkpoint), PathState(self.config))
+
+    def diff(self, facts: Facts, touched: Paths) -> Change | None:
+        # The configuration must change too: a flag or a drop-in may have set the checkpoint's policy.
+        in_use = (_policy(facts, self.checkpoint, "policyName"), _policy(facts, self.config, self.key))
+        change = None if self.policy in in_use else Absent(self.checkpoint).diff(facts, touched)
+        return change and replace(change, undo=Undo(script=change.script))  # by then, it is of the new policy
+
+
+def _policy(facts: Facts, path: PurePosixPath, key: str) -> str:
+    """Return the value of a key in a JSON or YAML file, in lowercase, or the default policy."""
+    found = re.search(rf"""{key}"?: *["']?(\w+)""", facts[PathState(path)].content.decode(errors="replace"))
+    return found[1].lower() if found else "none"

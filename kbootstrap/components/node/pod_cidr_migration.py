@@ -9,9 +9,11 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.node import flannel, kubelet
 from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.pods import stop_pods
-from kbootstrap.facts.fact import Fact, Facts, scaled
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.nodes import NodePodCidr
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
+from kbootstrap.transport.timeouts import scaled
 
 START_SECONDS = 120
 """Timeout for flannel to find the recreated Node object."""
@@ -25,7 +27,7 @@ def pod_cidr_migration(ctx: HostContext) -> list[Step]:
     former, wanted = flannel.cluster_cidr(ctx), ctx.cluster.settings.network.pods
     if former == wanted:
         return []
-    moved = replace(ctx, facts=ctx.facts.merged(Facts({flannel.pod_cidr_fact(ctx.host): wanted})))
+    moved = replace(ctx, facts=ctx.facts.merged(Facts({NodePodCidr(ctx.host.name): wanted})))
     return [*kube_proxy(moved), *flannel.flannel(moved), ResumePods(former, wanted, _units(ctx.cluster))]
 
 

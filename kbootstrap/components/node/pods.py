@@ -1,7 +1,7 @@
 """Stopping all pods of a node with crictl."""
 
 from kbootstrap.components.binaries import CRICTL
-from kbootstrap.facts.fact import scaled
+from kbootstrap.transport.timeouts import scaled
 
 KUBELET_UNIT = "kubelet.service"
 

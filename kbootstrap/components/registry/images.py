@@ -13,8 +13,8 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.images import DIRECTORY as ARCHIVES
 from kbootstrap.components.node.registries import own_servers
 from kbootstrap.components.registry.registry import OWN_USER, SOCKET, own_password
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
+from kbootstrap.kube.requests import CURL
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
 

@@ -6,10 +6,11 @@ if [ ! -d "$data"/member ]; then
       sleep 1
   done
   # etcd starts only with the exact member list of the others, in which an unstarted member has no name.
-  members=$("$commands"/etcdctl --command-timeout=10s member list |
-    awk -F', ' -v own="$name" '{ printf "%s%s=%s", comma, $3 == "" ? own : $3, $4; comma = "," }')
+  # shellcheck disable=SC2031,SC2317 # each_member calls it
+  print_peer() { printf '%s=%s,' "${member_name:-$name}" "$peer_urls"; }
+  members=$(each_member print_peer) || fail "the other etcd members do not respond"
   umask 022
-  printf 'ETCD_INITIAL_CLUSTER=%s\nETCD_INITIAL_CLUSTER_STATE=existing\n' "$members" >"$initial".new
+  printf 'ETCD_INITIAL_CLUSTER=%s\nETCD_INITIAL_CLUSTER_STATE=existing\n' "${members%,}" >"$initial".new
   mv -fT "$initial".new "$initial"
   rm -f "$marker"
 fi

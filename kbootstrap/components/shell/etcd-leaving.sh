@@ -1,7 +1,8 @@
-if systemctl is-active --quiet "$unit" &&
-  "$commands"/etcdctl --command-timeout=2s member list 2>/dev/null | grep -qF ", $url,"; then
-  echo "this host is still an etcd member; its phase needs the guard etcd-member-removed" >&2
-  exit 1
+if systemctl is-active --quiet "$unit"; then
+  case $("$commands"/etcdctl --command-timeout=2s member list 2>/dev/null) in *", $url,"*)
+    echo "this host is still an etcd member; its phase needs the guard etcd-member-removed" >&2
+    exit 1 ;;
+  esac
 fi
 [ ! -e "$unit_file" ] || systemctl disable --now --quiet "$unit"
 if [ -d "$data"/member ]; then

@@ -6,7 +6,7 @@ if [ "$(eval "$later")" = "$series" ]; then
 else
   # Downgrade: etcd cannot read data of a later release, so all members first migrate theirs to the earlier format.
   output=
-  until $etcdctl endpoint status --write-out=json | grep -q "\"storageVersion\":\"${series}[.]"; do
+  until status=$($etcdctl endpoint status --write-out=json) && [ "${status#*\"storageVersion\":\""$series".}" != "$status" ]; do
     [ "$tries" -gt 0 ] || { echo "etcd does not rewrite its data for $series: $output" >&2; exit 1; }
     tries=$((tries - 1))
     output=$($etcdctl downgrade enable "$series" 2>&1) || :

@@ -9,8 +9,7 @@ from kbootstrap.components.monitoring.metrics import ADDON
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Rule
 from kbootstrap.drills.model.measure import met_within
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.kubernetes.api import last_json
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons, settings_of
 
@@ -76,7 +75,10 @@ class _AlertPoller:
             if node in cut_off or node not in ctx.connections:
                 continue
             url = f"http://{address}:{port}/api/v2/alerts?filter=alertname%3D{self.alert}"
-            response = last_json(ctx.try_run(ctx.connections[node], f"{CURL} --max-time 2 {quote(url)}") or "")
+            try:
+                response = json.loads(ctx.try_run(ctx.connections[node], f"{CURL} --max-time 2 {quote(url)}") or "")
+            except ValueError:
+                continue
             for alert in response if isinstance(response, list) else ():
                 if alert["labels"].get("instance") in (None, *ctx.targets):
                     alerts.add(json.dumps([alert["labels"], alert["startsAt"]], sort_keys=True))

@@ -1,19 +1,19 @@
 """The context of a drill: a connected and locked cluster, and its known state."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from kbootstrap.drills.model.errors import DrillRefused, NotPossible
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.power.power import Power
 from kbootstrap.engine.lock import LockOwner, hold_lock
 from kbootstrap.errors import KbootstrapError, Unreachable
-from kbootstrap.facts.kubernetes.api import all_items, request_script
 from kbootstrap.guards.vips import any_can_take_vip
 from kbootstrap.health.status.status import Status
+from kbootstrap.kube.requests import ApiRequest, Items, send
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
@@ -113,10 +113,12 @@ class DrillContext:
             raise Unreachable("cannot query the API: the drill has powered off all control-plane hosts")
         return self.connections[names[0]]
 
-    def try_list(self, path: str, *, retry: bool = False) -> list[Mapping[str, Any]]:
+    def try_list(self, path: str, *, retry: bool = False) -> Items:
         """Return the objects at an API path; none if the request fails."""
-        output = self.try_run(self.api(), request_script([path], retry=retry)) or ""
-        return all_items(f"{output}\n".encode())
+        api = self.api()
+        with suppress(KbootstrapError):
+            return send(api, ApiRequest(path, repeats=retry))[0].items
+        return ()
 
     def reconnect(self, hosts: Iterable[str]) -> None:
         """Reconnect to rebooted hosts and lock them again. Raises if either fails."""

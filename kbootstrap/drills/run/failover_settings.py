@@ -7,8 +7,8 @@ from kbootstrap.components import failover
 from kbootstrap.components.control_plane.kube_controller_manager import UNIT
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.pod_budgets import FailoverSettings
-from kbootstrap.errors import CommandFailed
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import NODES
+from kbootstrap.kube.requests import ApiRequest, fetch
 from kbootstrap.layouts.kubeadm import FUNCTIONS
 from kbootstrap.model.values.units import duration_seconds
 from kbootstrap.probes.application import ALL_PODS, is_probe_pod
@@ -55,8 +55,4 @@ def read_transitions(ctx: DrillContext) -> dict[str, str]:
 
 
 def _lists(ctx: DrillContext, *paths: str) -> list[Sequence[Mapping[str, Any]]]:
-    result = ctx.api().run_script(request_script(paths, retry=True))
-    lists = [items(response) for response in parse_responses(result.stdout)]
-    if len(lists) != len(paths):
-        raise CommandFailed(f"the API does not list {', '.join(paths)}", host=result.host)
-    return lists
+    return [fetch(ctx.api(), ApiRequest(path), f"the API does not list {path}").items for path in paths]

@@ -27,6 +27,7 @@ from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CommandFailed, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Sink, ignore
 from kbootstrap.health.status.status import Status
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
@@ -309,7 +310,7 @@ def member_readers(cluster: Cluster, connections: Mapping[str, Connection]) -> d
 def _read_names(connection: Connection, etcdctl: str, stage: ProbeNamespace) -> Iterator[str]:
     """Yield the names of the objects and keys that the probes wrote, from one etcd member's local data."""
     for prefix in (etcd_prefix(stage), etcd_writes.prefix_of(stage)):
-        command = f"{etcdctl} --command-timeout={READ_SECONDS:.0f}s get {prefix} --prefix --keys-only"
+        command = etcdctl_command(etcdctl, "get", prefix, "--prefix", "--keys-only", seconds=round(READ_SECONDS))
         result = connection.run(f"{command} --consistency=s", timeout=READ_SECONDS + 10)
         result.require("cannot read the etcd member's local data to check for lost writes")
         if result.truncated:

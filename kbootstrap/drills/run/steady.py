@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.drills.model.measure import failed_since
+from kbootstrap.engine.checks import find_problem
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.health.rules.diagnosis import degraded
 from kbootstrap.health.status.status import Status, read_basic_status
@@ -80,9 +81,8 @@ def _run_cluster_checks(cluster: Cluster, connections: Mapping[str, Connection],
         kind, host = subject
         check = CHECKS[kind](CheckContext(cluster, host, cluster.hosts))
         runner = next((other for other in check.run_on if other in connections), host.name)
-        probe = f"remaining() {{ echo 1; }}\n( {check.probe}\n) 2>&1"
-        result = connections[runner].run_script(probe, timeout=30)
-        return "" if result.ok else f"{name}: {result.text[-300:] or 'no'}"
+        problem = find_problem(check, connections[runner], 0)
+        return f"{name}: {problem[-300:]}" if problem else ""
 
     return tuple(result for result in on_all(checks, run_check, at_once).values() if result)
 

@@ -25,6 +25,11 @@ def record_baseline(paths: Iterable[PurePosixPath]) -> str:
     return f"{_lines(paths)} | {_DESCRIBE} >{BASELINE}.new\nmv {BASELINE}.new {BASELINE}"
 
 
+def baseline_paths(baseline: bytes) -> set[PurePosixPath]:
+    """Return the paths that a baseline describes."""
+    return {PurePosixPath(line.partition("\t")[0]) for line in baseline.decode(errors="replace").splitlines()}
+
+
 def drop_from_baseline(paths: Iterable[PurePosixPath]) -> str:
     """Return a script that removes paths from the drift baseline, for use before a run changes them."""
     others = shlex.quote("NR == FNR { changed[$0]; next } !($1 in changed)")
@@ -46,7 +51,7 @@ class DriftedFiles(CommandFact[Mapping[str, str]]):
     def command(self) -> str:
         return f"""\
 [ -f {BASELINE} ] || exit 0
-cut -f1 {BASELINE} | {_DESCRIBE} | grep -vxFf - {BASELINE} | cut -f1 | while read -r path; do
+cut -f1 {BASELINE} | {_DESCRIBE} | grep -vxFf - {BASELINE} | while IFS='\t' read -r path _; do
   if [ ! -e "$path" ]; then state=missing; elif [ -s "$path" ]; then state=modified; else state=empty; fi
   printf '%s %s\\n' "$state" "$path"
 done"""

@@ -29,7 +29,7 @@ class DrillMarker:
 class DrillMarkerFile(CommandFact[DrillMarker | None]):
     """A host's record of a fault injected by a failure drill; None if no drill is active or left a record there."""
 
-    command = f"cat {MARKER_FILE} && {{ cat {REVERTED_FILE} || true; }}"
+    command = f"[ ! -e {MARKER_FILE} ] || {{ cat {MARKER_FILE} && cat {REVERTED_FILE}; }}"
 
     def value(self, output: bytes) -> DrillMarker | None:
         lines = output.decode(errors="replace").splitlines()

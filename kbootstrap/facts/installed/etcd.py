@@ -1,17 +1,22 @@
 """The status reported by a host's etcd member."""
 
-import json
 import re
+from abc import abstractmethod
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any
+from typing import Any, ClassVar, Self, TypeVar, cast
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact, Unknown
+from kbootstrap.kube.etcd import parse_reply, query_script
 from kbootstrap.model.policy.membership import quorum
 
+T = TypeVar("T")
+
 REQUEST_TIMEOUT = 2
+CHECK_TIMEOUT, _CHECK_ROUNDS = 5, 4
+"""etcdctl lists the members, and then asks each in turn."""
 SLOW_SYNC_SECONDS = 60
 HASH_SECONDS = 40
 """Timeout for hashing the key space, which reads the whole database."""
@@ -75,27 +80,73 @@ class ListedMember:
     learner: bool
 
 
+class EtcdFact(CommandFact[T]):
+    """A fact from one response of etcd."""
+
+    concurrent = True
+
+    unknown: ClassVar[Any] = None
+    """The value without a response."""
+
+    @property
+    def batch(self) -> Hashable:
+        """A member that hangs must not delay the other queries."""
+        return self
+
+    @abstractmethod
+    def from_response(self, response: Any) -> T:  # noqa: ANN401 - JSON
+        """Return the fact's value."""
+
+    def value(self, output: bytes) -> T:
+        try:
+            return self.from_response(parse_reply(output)[0])
+        except (LookupError, TypeError):
+            return cast(T, self.unknown)
+
+    @classmethod
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:
+        value = facts[0].value(output)
+        return {facts[0]: Unknown(value, parse_reply(output)[1]) if value == cls.unknown else value}
+
+
 @dataclass(frozen=True, slots=True)
-class EtcdMembers(CommandFact[tuple[ListedMember, ...]]):
+class Endpoints(EtcdFact[Sequence[dict[str, Any]]]):
+    """The entries of `etcdctl endpoint QUERY`: for the host's member, those at the `urls`, or with None all."""
+
+    unknown = ()
+
+    etcdctl: str
+    query: str
+    urls: tuple[str, ...] | None = ()
+
+    @property
+    def command(self) -> str:
+        arguments = f"endpoint {self.query}{' --cluster' if self.urls is None else ''}"
+        return query_script(self.etcdctl, arguments, CHECK_TIMEOUT, self.urls or (), _CHECK_ROUNDS)
+
+    def from_response(self, response: Any) -> Sequence[dict[str, Any]]:  # noqa: ANN401 - JSON
+        return tuple(response)
+
+
+@dataclass(frozen=True, slots=True)
+class EtcdMembers(EtcdFact[tuple[ListedMember, ...]]):
     """etcd's member list as agreed by a quorum; empty if the local member does not exist or does not respond.
 
     With `local_view`, it is the local member's own view of the list.
     """
 
-    concurrent = True
+    unknown = ()
 
     etcdctl: str
     local_view: bool = False
 
     @property
     def command(self) -> str:
-        return _etcdctl_command(self.etcdctl, "member list --consistency=s" if self.local_view else "member list")
+        arguments = "member list --consistency=s" if self.local_view else "member list"
+        return query_script(self.etcdctl, arguments, REQUEST_TIMEOUT)
 
-    def value(self, output: bytes) -> tuple[ListedMember, ...]:
-        try:
-            return tuple(map(_parse_member, json.loads(output)["members"]))
-        except (ValueError, LookupError, TypeError):
-            return ()
+    def from_response(self, response: Any) -> tuple[ListedMember, ...]:  # noqa: ANN401 - JSON
+        return tuple(map(_parse_member, response["members"]))
 
 
 def _parse_member(member: Mapping[str, Any]) -> ListedMember:
@@ -108,48 +159,36 @@ def _parse_member(member: Mapping[str, Any]) -> ListedMember:
     )
 
 
-def _etcdctl_command(etcdctl: str, subcommand: str, seconds: int = REQUEST_TIMEOUT) -> str:
-    return (
-        f"timeout {scaled(seconds + 1)} {etcdctl} --dial-timeout={scaled(REQUEST_TIMEOUT)}s"
-        f" --command-timeout={scaled(seconds)}s {subcommand} --write-out=json"
-    )
-
-
 @dataclass(frozen=True, slots=True)
-class EtcdStatus(CommandFact[MemberStatus | None]):
+class EtcdStatus(EtcdFact[MemberStatus | None]):
     """The status of the host's etcd member, available even without a quorum; None if it does not respond.
 
     `etcdctl` is a command preconfigured with the endpoint and certificates.
     """
 
-    concurrent = True
-
     etcdctl: str
 
     @property
     def command(self) -> str:
-        return _etcdctl_command(self.etcdctl, "endpoint status")
+        return query_script(self.etcdctl, "endpoint status", REQUEST_TIMEOUT)
 
-    def value(self, output: bytes) -> MemberStatus | None:
-        try:
-            status = json.loads(output)[0]["Status"]
-            header = status["header"]
-            return MemberStatus(
-                member=header["member_id"],
-                leader=status.get("leader", 0),
-                version=status.get("version", ""),
-                revision=header.get("revision", 0),
-                raft_term=status.get("raftTerm", 0),
-                raft_index=status.get("raftIndex", 0),
-                raft_applied=status.get("raftAppliedIndex", 0),
-                db_bytes=status.get("dbSize", 0),
-                db_used_bytes=status.get("dbSizeInUse", 0),
-                learner=status.get("isLearner", False),
-                alarms=tuple(status.get("errors") or ()),
-                cluster=header.get("cluster_id", 0),
-            )
-        except (ValueError, LookupError, TypeError):
-            return None
+    def from_response(self, response: Any) -> MemberStatus:  # noqa: ANN401 - JSON
+        status = response[0]["Status"]
+        header = status["header"]
+        return MemberStatus(
+            member=header["member_id"],
+            leader=status.get("leader", 0),
+            version=status.get("version", ""),
+            revision=header.get("revision", 0),
+            raft_term=status.get("raftTerm", 0),
+            raft_index=status.get("raftIndex", 0),
+            raft_applied=status.get("raftAppliedIndex", 0),
+            db_bytes=status.get("dbSize", 0),
+            db_used_bytes=status.get("dbSizeInUse", 0),
+            learner=status.get("isLearner", False),
+            alarms=tuple(status.get("errors") or ()),
+            cluster=header.get("cluster_id", 0),
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,27 +201,22 @@ class KeySpaceHash:
 
 
 @dataclass(frozen=True, slots=True)
-class EtcdHash(CommandFact[KeySpaceHash | None]):
-    """The key space hash of the host's etcd member; None unless a CORRUPT alarm is active and the member responds.
+class EtcdHash(EtcdFact[KeySpaceHash | None]):
+    """The key space hash of the host's etcd member; None if it does not respond.
 
-    The alarm blocks all writes, so hashes read from different hosts at different times are comparable.
+    Read it only during a CORRUPT alarm. That blocks all writes, so hashes read from different hosts at different times
+    are comparable.
     """
-
-    concurrent = True
 
     etcdctl: str
 
     @property
     def command(self) -> str:
-        alarmed = f"{_etcdctl_command(self.etcdctl, 'endpoint status')} | grep -q alarm:{AlarmKind.CORRUPT}"
-        return f"{alarmed} && {_etcdctl_command(self.etcdctl, 'endpoint hashkv', HASH_SECONDS)}"
+        return query_script(self.etcdctl, "endpoint hashkv", HASH_SECONDS)
 
-    def value(self, output: bytes) -> KeySpaceHash | None:
-        try:
-            response = json.loads(output)[0]["HashKV"]
-            return KeySpaceHash(response["header"]["revision"], response.get("compact_revision", 0), response["hash"])
-        except (ValueError, LookupError, TypeError):
-            return None
+    def from_response(self, response: Any) -> KeySpaceHash:  # noqa: ANN401 - JSON
+        hashed = response[0]["HashKV"]
+        return KeySpaceHash(hashed["header"]["revision"], hashed.get("compact_revision", 0), hashed["hash"])
 
 
 def diverged_hosts(

@@ -8,7 +8,8 @@ from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Self
 
-from kbootstrap.facts.fact import Fact, scaled
+from kbootstrap.facts.fact import Fact
+from kbootstrap.transport.timeouts import scaled
 
 REQUEST_TIMEOUT = 2
 """Timeout after which a response is late; scaled."""

@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import PurePosixPath
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact
 from kbootstrap.model.sections.authentication import DISCOVERY_PATH
+from kbootstrap.transport.timeouts import scaled
 
 REQUEST_SECONDS = 3
 MAX_BYTES = 2**16

@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import unquote
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact
 from kbootstrap.pki.encryption import Provider
 from kbootstrap.pki.paths import RUNNING_ENCRYPTION_CONFIG
+from kbootstrap.transport.timeouts import scaled
 
 REQUEST_SECONDS = 10
 ABSENT = "nothing listens there"
@@ -21,7 +22,8 @@ _UNIMPLEMENTED = b"12"
 _STATUS = re.compile(rb"\r\n\r\n\0....\n.v2\w*(?:\x12(?:([\0-\x7f])|[\x80-\xff].)(.*))?", re.DOTALL)
 """The start of a StatusResponse: gRPC's frame header, `version`, the length of `healthz` if it is short, the rest."""
 _SHOWN_CHARACTERS = 120
-_RUNNING = rf"""sed 's/#.*//' {RUNNING_ENCRYPTION_CONFIG} | grep -oE "unix:/[^\"' ,}}]+" | tr -d '\r' |
+_RUNNING = rf"""grep -q unix: {RUNNING_ENCRYPTION_CONFIG} || exit 0
+sed 's/#.*//' {RUNNING_ENCRYPTION_CONFIG} | grep -oE "unix:/[^\"' ,}}]+" | tr -d '\r' |
   sed -E 's|^unix:(//[^/]*)?||'"""
 
 

@@ -61,12 +61,17 @@ class PhaseCredentials:
     """The `name`, `inputs`, `on_change` and `wait` of each unit's step."""
 
 
+def credentials_record(phases: Mapping[str, PhaseCredentials]) -> str:
+    """Return the text that records a host's credentials, by phase."""
+    value = {name: {"paths": phase.paths, "units": phase.units} for name, phase in phases.items()}
+    return json.dumps(value, default=str) + "\n"
+
+
 def record_credentials(phases: Mapping[str, PhaseCredentials]) -> str:
     """Return a script that records a host's credentials, by phase."""
-    text = json.dumps(
-        {name: {"paths": phase.paths, "units": phase.units} for name, phase in phases.items()}, default=str
+    return (
+        f"printf %s {shlex.quote(credentials_record(phases))} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}"
     )
-    return f"printf '%s\\n' {shlex.quote(text)} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,18 +2,15 @@
 
 import json
 import re
-import shlex
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, last_json, list_path, parse_responses, request_script
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, quick
+from kbootstrap.facts.kubernetes.api import ApiFact, list_path
 from kbootstrap.facts.kubernetes.pods import RESTRICTED_CONTAINER, RESTRICTED_POD
 from kbootstrap.facts.kubernetes.webhooks import CONFIGURATIONS, GROUP
+from kbootstrap.kube.requests import OWN_SERVER, ApiRequest, ApiResponse, quick
 
 TIMEOUT_SECONDS = 7
 """When it is asked again, the request outlasts a webhook's longest timeout, 30 s, and so learns the webhook's name."""
@@ -46,22 +43,24 @@ class Admission:
 
 
 @dataclass(frozen=True, slots=True)
-class DryRunRequest(CommandFact[Admission | None]):
+class DryRunRequest(ApiFact[Admission | None]):
     """The creation of an object as a dry run, by a control-plane host's own apiserver; None without a response."""
-
-    concurrent = True
 
     path: str
     manifest: str
 
     @property
-    def command(self) -> str:
-        post = f"--request POST --header 'Content-Type: application/json' --data {shlex.quote(self.manifest)}"
-        return request_script([f"{self.path}?dryRun=All"], seconds=TIMEOUT_SECONDS, local=True, options=post)
+    def requests(self) -> Sequence[ApiRequest]:
+        path = f"{self.path}?dryRun=All"
+        return (ApiRequest(path, "POST", self.manifest, seconds=TIMEOUT_SECONDS, server=OWN_SERVER, repeats=False),)
 
-    def value(self, output: bytes) -> Admission | None:
-        response = last_json(output.decode(errors="replace"))
-        return admission_of(response) if isinstance(response, dict) else None
+    @property
+    def batch(self) -> Hashable:
+        """A webhook may hang for one kind alone, which must not end the other requests."""
+        return self
+
+    def value(self, responses: Sequence[ApiResponse]) -> Admission | None:
+        return admission_of(responses[0].body) if responses[0].body else None
 
 
 def admission_of(response: Mapping[str, Any]) -> Admission | None:
@@ -97,17 +96,15 @@ class WebhookOrigin(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class WebhookOrigins(ApiQuery[Mapping[str, WebhookOrigin]]):
+class WebhookOrigins(ApiFact[Mapping[str, WebhookOrigin]]):
     """The origin of each admission webhook that the API lists, by the webhook's name. Read on a control-plane host."""
 
-    is_probe = True
     requests = quick(*(list_path(GROUP, kind) for kind in CONFIGURATIONS))
 
-    def value(self, output: bytes, now: datetime) -> Mapping[str, WebhookOrigin]:
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[str, WebhookOrigin]:
         origins = {}
-        for response in parse_responses(output):
-            kind = response["kind"].removesuffix("List").lower()
-            for configuration in items(response):
+        for kind, response in zip(map(str.lower, CONFIGURATIONS), responses, strict=True):
+            for configuration in response.items:
                 for webhook in configuration.get("webhooks") or ():
                     service = webhook["clientConfig"].get("service")
                     backend = "the Service {namespace}/{name}".format(**service) if service else "its URL"

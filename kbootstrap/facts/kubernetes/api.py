@@ -1,43 +1,16 @@
-"""Kubernetes API requests from a control-plane host. They use curl, which starts ten times faster than kubectl."""
+"""The base classes of facts that read the API, and the paths of its built-in kinds."""
 
-import base64
-import gzip
-import json
-import re
-import shlex
-import zlib
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
-from pathlib import PurePosixPath
-from typing import Any
+from abc import abstractmethod
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar, Self, TypeVar
 
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.fact import scaled
-from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
+from kbootstrap.facts.fact import Fact, Unknown
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, Items, parse_responses, reason, request_script, setup
 
-ADMIN_CONF = KUBERNETES / "admin.conf"
-"""The admin kubeconfig on a control-plane host."""
-
-KUBELET_CONF = KUBERNETES / "kubelet.conf"
-"""The kubelet's kubeconfig, which can read its own Node."""
+T = TypeVar("T")
 
 NODES = "/api/v1/nodes"
-
-LOCAL_SERVER = (
-    f"[ ! -e {KUBERNETES}/manifests/kube-apiserver.yaml ] ||"
-    f" server=$(sed -n 's/^ *server: //p' {KUBERNETES}/scheduler.conf | tr -d '\"')"
-)
-
-REQUEST_TIMEOUT = 10
-"""Default timeout for all requests of one call together."""
-
-AS_TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
-"""The table that `kubectl get` prints, as JSON: one row of `cells` per object."""
-AS_DISCOVERY = ",".join(
-    f"application/json;as=APIGroupDiscoveryList;g=apidiscovery.k8s.io;v={version}" for version in ("v2", "v2beta1")
-)
-"""All groups with their versions and kinds in one response. Kubernetes 1.29 has only v2beta1, with the same fields."""
-
 
 _K8S_IO_GROUPS = (
     "admissionregistration apiextensions apiregistration certificates coordination discovery events"
@@ -46,119 +19,104 @@ _K8S_IO_GROUPS = (
 _BUILTIN_GROUPS = {"", "apps", "autoscaling", "batch", "policy", *(f"{name}.k8s.io" for name in _K8S_IO_GROUPS.split())}
 """The built-in API groups, whose objects every apiserver stores."""
 
-_RESPONSE_START = re.compile(r'\{"(?:kind|apiVersion)":')
-"""The start of a response. A nested object can match too, but it ends before the line does."""
-_DECODER = json.JSONDecoder()
 
-TRIES = 3
-"""Attempts for a retried request. An apiserver briefly rejects requests after startup or during an etcd election."""
+class ApiFact(Fact[T]):
+    """A fact from the responses to API requests. Unless they name another kubeconfig, read it on a control-plane host.
 
-
-def request_script(
-    queries: Sequence[str],
-    accept: str = "application/json",
-    kubeconfig: PurePosixPath = ADMIN_CONF,
-    *,
-    retry: bool = False,
-    seconds: int = REQUEST_TIMEOUT,
-    local: bool = False,
-    options: str = "",
-) -> str:
-    """Return a script that prints the response to each query (a path with optional parameters) as one JSON line.
-
-    The script fails if no apiserver responds. With `retry`, curl retries every second, and prints the bodies of the
-    failed attempts first, on the same line. All requests together time out after `seconds` times `timeouts.scale`.
-    With `local`, they go to the host's own apiserver also under kubeadm, whose admin.conf names the load balancer.
-    `options` are further arguments of curl.
+    Facts with the same `batch` share a curl process. Their requests are sent in the order of the timeouts, and the
+    first that gets no response ends them. So an API that hangs costs one short timeout, and a long one is only for an
+    apiserver that has just responded.
     """
-    limit = scaled(seconds)
-    retries = retry_options(limit) if retry else ""
-    # The apiserver pretty-prints by default when the client is curl.
-    compact = (with_parameter(query, "pretty=0") for query in queries)
-    urls = " ".join(f'"$server"{shlex.quote(query)}' for query in compact)
-    request = " ".join(filter(None, (f"timeout {limit} {CURL}{retries}", access_options(accept), options, urls)))
-    return with_credentials(f"{LOCAL_SERVER}\n{request}" if local else request, kubeconfig)
+
+    concurrent = True
+
+    parallel: ClassVar[bool] = False
+    """Whether the requests are sent at once. Such a class needs a `batch` of its own."""
+
+    @property
+    @abstractmethod
+    def requests(self) -> Sequence[ApiRequest]:
+        """The requests. A subclass without parameters sets them as a class attribute."""
+
+    @abstractmethod
+    def value(self, responses: Sequence[ApiResponse]) -> T:
+        """Return the fact's value, from the response to each request."""
+
+    @property
+    def batch(self) -> Hashable:
+        return ApiFact, *next(((request.server, request.kubeconfig) for request in self.requests), ())
+
+    @staticmethod
+    def _in_order(facts: Sequence["ApiFact[Any]"]) -> list[ApiRequest]:
+        return sorted({request: None for fact in facts for request in fact.requests}, key=lambda one: one.seconds)
+
+    @classmethod
+    def setup(cls, facts: Sequence[Self]) -> Sequence[str]:
+        return setup(requests) if (requests := cls._in_order(facts)) else ()
+
+    @classmethod
+    def script(cls, facts: Sequence[Self]) -> str:
+        return request_script(requests, parallel=cls.parallel) if (requests := cls._in_order(facts)) else ""
+
+    @classmethod
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:
+        requests = cls._in_order(facts)
+        responses = dict(zip(requests, parse_responses(requests, output), strict=True))
+        values: dict[Self, T | Unknown[T]] = {}
+        for fact in facts:
+            value = fact.value([responses[request] for request in fact.requests])
+            reasons = (reason(one, responses[one]) for one in fact.requests if not responses[one].is_missing)
+            values[fact] = Unknown(value, why) if (why := next(filter(None, reasons), "")) else value
+        return values
 
 
-def retry_options(limit: str) -> str:
-    """Return curl's options to retry for up to `limit` seconds, after a leading space."""
-    return f" --retry {TRIES - 1} --retry-all-errors --retry-delay 1 --retry-max-time {limit}"
+class ApiList(ApiFact[T | None]):
+    """A fact from one list. It is None if that failed, never empty: steps then remove nothing, and the run warns."""
+
+    subject: ClassVar[str]
+    """What is listed, for messages."""
+
+    @abstractmethod
+    def from_items(self, listed: Items) -> T:
+        """Return the fact's value for the listed objects."""
+
+    def value(self, responses: Sequence[ApiResponse]) -> T | None:
+        return self.from_items(responses[0].items) if responses[0].ok else None
 
 
-def access_options(accept: str) -> str:
-    """Return curl's options for a request within `with_credentials`."""
-    return f"--header {shlex.quote(f'Accept: {accept}')} --cacert {CA_CERTIFICATE} --cert /dev/fd/3"
+@dataclass(frozen=True, slots=True)
+class ResponseTo(ApiFact[ApiResponse]):
+    """The response to a request that changes nothing."""
+
+    request: ApiRequest
+
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        return (self.request,)
+
+    @property
+    def batch(self) -> Hashable:
+        """Dry runs may wait for webhooks, and must not delay the reads."""
+        is_read = self.request.repeats and not self.request.body
+        return super(ResponseTo, self).batch if is_read else (ResponseTo, self.request.seconds)
+
+    def value(self, responses: Sequence[ApiResponse]) -> ApiResponse:
+        return responses[0]
 
 
-def compressed(script: str) -> str:
-    """Return a script that prints another's output compressed, for lists that can be long."""
-    return f"(\n{script}) | gzip -1 | base64"
+def all_ok(responses: Sequence[ApiResponse]) -> bool:
+    """Whether every request has succeeded."""
+    return all(response.ok for response in responses)
 
 
-def decompressed(output: bytes) -> bytes:
-    """Return the output of the script inside `compressed`; empty if it is cut off."""
-    try:
-        return gzip.decompress(base64.b64decode(output))
-    except (ValueError, OSError, EOFError, zlib.error):
-        return b""
-
-
-def with_parameter(query: str, parameter: str) -> str:
-    """Append `NAME=VALUE` to a path that may have parameters already."""
-    return f"{query}{'&' if '?' in query else '?'}{parameter}"
-
-
-def with_credentials(command: str, kubeconfig: PurePosixPath = ADMIN_CONF) -> str:
-    """Return a script that runs a command with the API URL in `$server` and the client credentials in /dev/fd/3.
-
-    The certificate and key are in an unlinked in-memory file. A pipe can be read only once, but curl rereads the key
-    for every connection, and an apiserver may close a connection after any response (--goaway-chance).
-    """
-    return f"""\
-of() {{ sed -n 's/^ *'"$1"': "\\{{0,1\\}}\\([^"]*\\)"\\{{0,1\\}}$/\\1/p' {kubeconfig}; }}
-server=$(of server) && [ -n "$server" ] || exit 1
-key=$(mktemp /dev/shm/kbootstrap.XXXXXXXX) || exit 1
-{{
-  rm "$key"
-  {{ of client-certificate-data | base64 -d; of client-key-data | base64 -d; }} >&3
-  {command}
-}} 3<>"$key"
-"""
-
-
-def parse_responses(output: bytes) -> Iterator[Mapping[str, Any]]:
-    """Yield each complete API response in the output of `request_script`, skipping errors (Status objects)."""
-    for line in output.splitlines(keepends=True):
-        response = last_json(line.decode(errors="replace"))
-        if isinstance(response, dict) and response.get("kind") != "Status":
-            yield response
-
-
-def last_json(line: str) -> object:
-    """Return the JSON value at the end of a line. It may follow a partial response that curl printed before a retry."""
-    text = line.strip()
-    retries = _RESPONSE_START.finditer(text, 1) if line.endswith("\n") else ()
-    for start in (0, *(match.start() for match in retries)):
-        with suppress(ValueError):
-            response, end = _DECODER.raw_decode(text, start)
-            if end == len(text):
-                return response
-    return None
-
-
-def items(response: Mapping[str, Any]) -> Sequence[Mapping[str, Any]]:
-    """Return the items of a list response; they may be null if the list is empty."""
-    return response.get("items") or ()
+def all_items(responses: Sequence[ApiResponse]) -> list[Mapping[str, Any]]:
+    """Return the items of all lists that have arrived."""
+    return [item for response in responses for item in response.items]
 
 
 def conditions(item: Mapping[str, Any]) -> dict[str, Mapping[str, str]]:
     """Return an object's conditions by type."""
     return {condition["type"]: condition for condition in item.get("status", {}).get("conditions") or ()}
-
-
-def all_items(output: bytes) -> list[Mapping[str, Any]]:
-    """Return the items of all list responses in the output."""
-    return [item for response in parse_responses(output) for item in items(response)]
 
 
 def is_builtin(api_version: str) -> bool:

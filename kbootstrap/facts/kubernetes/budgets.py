@@ -1,12 +1,12 @@
 """PodDisruptionBudgets, and which evictions they block."""
 
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.kubernetes.api import ApiList
 from kbootstrap.facts.kubernetes.pods import PodState
+from kbootstrap.kube.requests import ApiRequest, Items
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,22 +47,14 @@ class DisruptionBudget:
 
 
 @dataclass(frozen=True, slots=True)
-class DisruptionBudgets(CommandFact[tuple[DisruptionBudget, ...] | None]):
-    """All PodDisruptionBudgets in the cluster; None if the API did not respond."""
+class DisruptionBudgets(ApiList[tuple[DisruptionBudget, ...]]):
+    """All PodDisruptionBudgets in the cluster."""
 
-    concurrent = True
+    subject = "PodDisruptionBudgets"
+    requests = (ApiRequest("/apis/policy/v1/poddisruptionbudgets"),)
 
-    kubectl: str
-
-    @property
-    def command(self) -> str:
-        return f"{self.kubectl} get poddisruptionbudgets --all-namespaces --output=json"
-
-    def value(self, output: bytes) -> tuple[DisruptionBudget, ...] | None:
-        try:
-            return tuple(_budget(item) for item in json.loads(output)["items"])
-        except ValueError:
-            return None
+    def from_items(self, listed: Items) -> tuple[DisruptionBudget, ...]:
+        return tuple(map(_budget, listed))
 
 
 def _budget(item: Mapping[str, Any]) -> DisruptionBudget:

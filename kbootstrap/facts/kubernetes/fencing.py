@@ -1,13 +1,13 @@
 """One node with its lease and its pods, as far as they matter to the out-of-service taint."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import NODES, ApiFact, all_ok
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE, NodeState, parse_node
 from kbootstrap.facts.kubernetes.pods import UNDRAINED_KINDS, on_node
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 
 _LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 
@@ -53,25 +53,25 @@ class NodeDetail:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeDetails(CommandFact[NodeDetail | None]):
+class NodeDetails(ApiFact[NodeDetail | None]):
     """The details of a node; None unless the API answered all queries. Read on a control-plane host."""
 
     name: str
 
     @property
-    def command(self) -> str:
+    def requests(self) -> Sequence[ApiRequest]:
         selector = f"?fieldSelector=metadata.name%3D{self.name}"
-        return request_script([NODES + selector, _LEASES + selector, on_node(self.name)], retry=True)
+        return [ApiRequest(path) for path in (NODES + selector, _LEASES + selector, on_node(self.name))]
 
-    def value(self, output: bytes) -> NodeDetail | None:
-        lists = {response.get("kind"): items(response) for response in parse_responses(output)}
-        if not {"NodeList", "LeaseList", "PodList"} <= lists.keys():
+    def value(self, responses: Sequence[ApiResponse]) -> NodeDetail | None:
+        if not all_ok(responses):
             return None
-        lease: Mapping[str, Any] = next((item["spec"] for item in lists["LeaseList"]), {})
-        pods = (pod for pod in lists["PodList"] if pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"))
+        nodes, leases, pods = (response.items for response in responses)
+        lease: Mapping[str, Any] = next((item["spec"] for item in leases), {})
+        running = (pod for pod in pods if pod.get("status", {}).get("phase") not in ("Succeeded", "Failed"))
         return NodeDetail(
-            node=next(map(parse_node, lists["NodeList"]), None),
-            pods=tuple(map(_parse_pod, pods)),
+            node=next(map(parse_node, nodes), None),
+            pods=tuple(map(_parse_pod, running)),
             renewed=lease.get("renewTime", ""),
             lease_seconds=lease.get("leaseDurationSeconds", 0),
         )

@@ -1,13 +1,13 @@
 """The ages of the leaders' and the nodes' Leases. Each renewal is a write that the whole control plane has handled."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from kbootstrap.facts.kubernetes.api import items, parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, quick
+from kbootstrap.facts.kubernetes.api import ApiFact, all_ok
 from kbootstrap.facts.kubernetes.nodes import LEADER_LEASES
+from kbootstrap.kube.requests import ApiResponse, quick
 
 MIN_STALE_SECONDS = 30
 """Allows for an election, which begins only once the former leader's lease has expired."""
@@ -44,15 +44,14 @@ class Leases:
 
 
 @dataclass(frozen=True, slots=True)
-class LeaseAges(ApiQuery[Leases | None]):
+class LeaseAges(ApiFact[Leases | None]):
     """The ages of the Leases; None without an API response. Read on a control-plane host."""
 
-    is_probe = True
     requests = quick(LEADER_LEASES, _NODE_LEASES)
 
-    def value(self, output: bytes, now: datetime) -> Leases | None:
-        lists = [
-            {lease["metadata"]["name"]: lease_age(lease, now) for lease in items(response)}
-            for response in parse_responses(output)
-        ]
-        return Leases(*lists) if len(lists) == 2 else None
+    def value(self, responses: Sequence[ApiResponse]) -> Leases | None:
+        lists = (
+            {lease["metadata"]["name"]: lease_age(lease, response.at) for lease in response.items}
+            for response in responses
+        )
+        return Leases(*lists) if all_ok(responses) else None

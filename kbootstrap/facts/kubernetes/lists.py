@@ -3,12 +3,11 @@
 from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from http import HTTPStatus
 from typing import Self
 
 from kbootstrap.facts.fact import pause
-from kbootstrap.facts.kubernetes.api import items, last_json, with_parameter
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, Items, quick
+from kbootstrap.facts.kubernetes.api import ApiFact
+from kbootstrap.kube.requests import READ_CLOCK, ApiRequest, ApiResponse, Items, quick, with_parameter
 
 MAX_LISTED = 1000
 
@@ -23,10 +22,8 @@ class Listing:
 
 
 @dataclass(frozen=True, slots=True)
-class ObjectList(ApiQuery[Listing | None]):
+class ObjectList(ApiFact[Listing | None]):
     """Up to `limit` objects of a `kind` from a query; None if that failed. Read on a control-plane host."""
-
-    is_probe = True
 
     kind: str
     query: str
@@ -35,7 +32,7 @@ class ObjectList(ApiQuery[Listing | None]):
     """The seconds to wait before a second read."""
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         return quick(with_parameter(self.query, f"limit={self.limit}"))
 
     @property
@@ -45,12 +42,11 @@ class ObjectList(ApiQuery[Listing | None]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        return pause(facts[0].delay) + super(ObjectList, cls).script(facts)
+        wait = f"{pause(facts[0].delay)}{READ_CLOCK}\n" if facts[0].delay else ""
+        return wait + super(ObjectList, cls).script(facts)
 
-    def value(self, output: bytes, now: datetime) -> Listing | None:
-        response = last_json(output.decode(errors="replace"))
-        if not isinstance(response, dict):
+    def value(self, responses: Sequence[ApiResponse]) -> Listing | None:
+        [response] = responses
+        if not (response.ok or response.is_missing):  # --runtime-config can disable a kind
             return None
-        if response.get("kind") == "Status":  # --runtime-config can disable a kind
-            return Listing((), True, now) if response.get("code") == HTTPStatus.NOT_FOUND else None
-        return Listing(items(response), not response.get("metadata", {}).get("continue"), now)
+        return Listing(response.items, not response.body.get("metadata", {}).get("continue"), response.at)

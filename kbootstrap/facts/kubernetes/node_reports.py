@@ -6,10 +6,10 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import urlencode
 
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get
-from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT, PRESSURES
+from kbootstrap.facts.kubernetes.api import NODES, ApiFact, all_items, all_ok
+from kbootstrap.facts.kubernetes.nodes import PRESSURES
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, is_smoke_test, on_node
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse
 
 STEADY_SECONDS = 60
 
@@ -60,25 +60,33 @@ class Reports:
 
 
 @dataclass(frozen=True, slots=True)
-class NodeReports(ApiQuery[Reports | None]):
+class NodeReports(ApiFact[Reports | None]):
     """One `node` with its pods; or all nodes, and `with_failed` the failed pods. None without a response."""
 
     node: str = ""
     with_failed: bool = False
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         if self.node:
-            return Get(f"{NODES}?{urlencode({'fieldSelector': f'metadata.name={self.node}'})}"), Get(on_node(self.node))
-        failed = (Get(f"{ALL_PODS}?fieldSelector=status.phase%3DFailed", seconds=LIST_TIMEOUT),) * self.with_failed
-        return Get("/version"), Get(NODES, seconds=LIST_TIMEOUT), *failed  # an API that hangs costs the short timeout
+            return ApiRequest(f"{NODES}?{urlencode({'fieldSelector': f'metadata.name={self.node}'})}"), ApiRequest(
+                on_node(self.node)
+            )
+        failed = (
+            ApiRequest(f"{ALL_PODS}?fieldSelector=status.phase%3DFailed", seconds=LIST_TIMEOUT),
+        ) * self.with_failed
+        return (
+            ApiRequest("/version"),
+            ApiRequest(NODES, seconds=LIST_TIMEOUT),
+            *failed,
+        )  # an API that hangs costs the short timeout
 
-    def value(self, output: bytes, now: datetime) -> Reports | None:
-        lists = {response.get("kind"): items(response) for response in parse_responses(output)}
-        if "NodeList" not in lists or ("PodList" not in lists and (self.node or self.with_failed)):
+    def value(self, responses: Sequence[ApiResponse]) -> Reports | None:
+        nodes, *lists = responses if self.node else responses[1:]
+        if not all_ok((nodes, *lists)):
             return None
-        pods = [_parse_pod(pod) for pod in lists.get("PodList", ()) if not is_smoke_test(pod)]
-        return Reports({node["metadata"]["name"]: _parse_node(node, now) for node in lists["NodeList"]}, pods)
+        pods = [_parse_pod(pod) for pod in all_items(lists) if not is_smoke_test(pod)]
+        return Reports({node["metadata"]["name"]: _parse_node(node, nodes.at) for node in nodes.items}, pods)
 
 
 def _parse_node(node: Mapping[str, Any], now: datetime) -> NodeReport:

@@ -1,20 +1,16 @@
 """Nodes, controller leader leases and unavailable cluster services, as the API reports them."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from ipaddress import IPv4Network, IPv6Network
 from typing import Any
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api import NODES, items, parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
-from kbootstrap.facts.kubernetes.pod_cidr import pod_cidr_of
+from kbootstrap.facts.kubernetes.api import NODES, ApiFact
+from kbootstrap.kube.requests import AS_TABLE, KUBELET_CONF, LIST_TIMEOUT, ApiRequest, ApiResponse, quick
 from kbootstrap.model.cluster import Taint
-
-LIST_TIMEOUT = 30
-"""For the list of nodes, once the API has responded: with 1,000 nodes, that is more than 10 MB."""
 
 CORDONED = "kbootstrap.io/cordoned"
 """Annotation that names the run that cordoned a node. A cordon without it was not set by kbootstrap."""
@@ -34,11 +30,11 @@ LOCAL_DNS = "coredns-local"
 """The DaemonSet of CoreDNS. A node reaches its own pod through the Service, and does not query those of the others."""
 
 LEADER_LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases"
-_API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
+API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 _DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 _LOCAL_DNS = f"/apis/apps/v1/namespaces/kube-system/daemonsets/{LOCAL_DNS}"
 _KUBE_PROXY = "/apis/apps/v1/namespaces/kube-system/daemonsets?fieldSelector=metadata.name%3Dkube-proxy"
-_SMALL_QUERIES = (LEADER_LEASES, _API_SERVICES, _DNS, _LOCAL_DNS, _KUBE_PROXY)
+_SMALL_QUERIES = (LEADER_LEASES, API_SERVICES, _DNS, _LOCAL_DNS, _KUBE_PROXY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,23 +108,22 @@ class ApiView:
 
 
 @dataclass(frozen=True, slots=True)
-class ApiState(ApiQuery[ApiView | None]):
+class ApiState(ApiFact[ApiView | None]):
     """Nodes, leases, APIServices and CoreDNS replicas; None without an API response. Read on a control-plane host."""
 
-    is_probe = True
-    requests = (*quick(*_SMALL_QUERIES), Get(NODES, seconds=LIST_TIMEOUT))
+    requests = (*quick(*_SMALL_QUERIES), *quick(NODES, seconds=LIST_TIMEOUT))
 
-    def value(self, output: bytes, now: datetime) -> ApiView | None:
-        responses = {response.get("kind"): response for response in parse_responses(output)}
-        if not {"NodeList", "LeaseList"} <= responses.keys():
+    def value(self, responses: Sequence[ApiResponse]) -> ApiView | None:
+        leases, services, dns, local_dns, kube_proxy, nodes = responses
+        if not (nodes.ok and leases.ok):
             return None
         return ApiView(
-            nodes=tuple(map(parse_node, items(responses["NodeList"]))),
-            leases=tuple(map(_parse_lease, items(responses["LeaseList"]))),
-            unavailable_services=_unavailable_services(responses.get("APIServiceList", {})),
-            dns=replicas(responses["Deployment"]) if "Deployment" in responses else None,
-            local_dns=replicas(responses["DaemonSet"]) if "DaemonSet" in responses else None,
-            has_kube_proxy_pods=bool(items(responses.get("DaemonSetList", {}))),
+            nodes=tuple(map(parse_node, nodes.items)),
+            leases=tuple(map(_parse_lease, leases.items)),
+            unavailable_services=_unavailable_services(services),
+            dns=replicas(dns.body) if dns.ok else None,
+            local_dns=replicas(local_dns.body) if local_dns.ok else None,
+            has_kube_proxy_pods=bool(kube_proxy.items),
         )
 
 
@@ -138,17 +133,28 @@ def api_view(facts: Mapping[str, Facts]) -> ApiView | None:
 
 
 @dataclass(frozen=True, slots=True)
-class UnavailableServices(ApiQuery[tuple[ApiService, ...] | None]):
+class NodeStatuses(ApiFact[Mapping[str, tuple[str, ...]] | None]):
+    """The words of each node's STATUS in `kubectl get nodes`, such as Ready and SchedulingDisabled; None if unknown."""
+
+    requests = (ApiRequest(f"{NODES}?includeObject=None", accept=AS_TABLE),)
+
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[str, tuple[str, ...]] | None:
+        rows = (row["cells"] for row in responses[0].body.get("rows") or ())
+        return {name: tuple(status.split(",")) for name, status, *_ in rows} if responses[0].ok else None
+
+
+@dataclass(frozen=True, slots=True)
+class UnavailableServices(ApiFact[tuple[ApiService, ...] | None]):
     """The APIServices that are not available; None without an API response. Read on a control-plane host."""
 
-    requests = (Get(_API_SERVICES),)
+    requests = (ApiRequest(API_SERVICES),)
 
-    def value(self, output: bytes, now: datetime) -> tuple[ApiService, ...] | None:
-        return next(map(_unavailable_services, parse_responses(output)), None)
+    def value(self, responses: Sequence[ApiResponse]) -> tuple[ApiService, ...] | None:
+        return _unavailable_services(responses[0]) if responses[0].ok else None
 
 
-def _unavailable_services(response: Mapping[str, Any]) -> tuple[ApiService, ...]:
-    return tuple(filter(None, map(_unavailable_service, items(response))))
+def _unavailable_services(response: ApiResponse) -> tuple[ApiService, ...]:
+    return tuple(filter(None, map(_unavailable_service, response.items)))
 
 
 def parse_node(node: Mapping[str, Any]) -> NodeState:
@@ -223,3 +229,23 @@ def _parse_time(text: str) -> datetime | None:
         return datetime.fromisoformat(text)
     except ValueError:
         return None
+
+
+@dataclass(frozen=True, slots=True)
+class NodePodCidr(ApiFact[IPv4Network | None]):
+    """The node's pod CIDR; None until one is assigned, and without a response. Read on the node itself."""
+
+    node: str
+
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        return (ApiRequest(f"{NODES}/{self.node}", kubeconfig=KUBELET_CONF, repeats=False),)
+
+    def value(self, responses: Sequence[ApiResponse]) -> IPv4Network | None:
+        return pod_cidr_of(responses[0].body) if responses[0].ok else None
+
+
+def pod_cidr_of(node: Mapping[str, Any]) -> IPv4Network | None:
+    """Return a Node object's pod CIDR; None if it has none or it is IPv6."""
+    cidr = node["spec"].get("podCIDR", "")
+    return IPv4Network(cidr) if cidr and ":" not in cidr else None

@@ -1,14 +1,11 @@
 """API objects read from a control-plane host: expected objects, and all Ingresses."""
 
-import json
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import datetime
 from typing import Any
 
-from kbootstrap.facts.kubernetes.api import list_path, parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiList, ApiQuery, Get, Items, quick
+from kbootstrap.facts.kubernetes.api import ApiFact, ApiList, list_path
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, Items, quick
 
 
 def object_path(manifest: Mapping[str, Any]) -> str:
@@ -28,30 +25,19 @@ class ObjectStates:
 
 
 @dataclass(frozen=True, slots=True)
-class ExpectedObjects(ApiQuery[ObjectStates]):
+class ExpectedObjects(ApiFact[ObjectStates]):
     """The objects at the API `paths`. Read on a control-plane host."""
-
-    is_probe = True
 
     paths: tuple[str, ...]
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         return quick(*self.paths)
 
-    def value(self, output: bytes, now: datetime) -> ObjectStates:
-        return ObjectStates(tuple(item for item in parse_responses(output) if "metadata" in item), not_found(output))
-
-
-def not_found(output: bytes) -> tuple[str, ...]:
-    """Return the objects, as RESOURCE/NAME, of which responses say that they do not exist."""
-    missing = []
-    for line in output.splitlines():
-        with suppress(ValueError, LookupError, TypeError):
-            status = json.loads(line)
-            if (status["kind"], status["reason"]) == ("Status", "NotFound"):
-                missing.append(f"{status['details']['kind']}/{status['details']['name']}")
-    return tuple(missing)
+    def value(self, responses: Sequence[ApiResponse]) -> ObjectStates:
+        details = (response.body.get("details", {}) for response in responses if response.is_missing)
+        missing = tuple(f"{detail['kind']}/{detail['name']}" for detail in details if "name" in detail)
+        return ObjectStates(tuple(response.body for response in responses if response.ok), missing)
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +45,7 @@ class Ingresses(ApiList[Items]):
     """All Ingress objects. Read on a control-plane host."""
 
     subject = "Ingresses"
-    requests = (Get("/apis/networking.k8s.io/v1/ingresses"),)
+    requests = (ApiRequest("/apis/networking.k8s.io/v1/ingresses"),)
 
     def from_items(self, listed: Items) -> Items:
         return listed

@@ -6,14 +6,9 @@ from datetime import datetime
 from typing import Any
 from urllib.parse import quote
 
-from kbootstrap.facts.kubernetes.api import (
-    all_items,
-    conditions,
-    items,
-    parse_responses,
-)
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
+from kbootstrap.facts.kubernetes.api import ApiFact, all_items, all_ok, conditions
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, on_node
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, quick
 
 STUCK_SECONDS = 45
 """A sandbox takes a second or two, and no image but the sandbox's own is pulled before it."""
@@ -42,20 +37,19 @@ class StuckPod:
 
 
 @dataclass(frozen=True, slots=True)
-class StuckPods(ApiQuery[tuple[StuckPod, ...] | None]):
+class StuckPods(ApiFact[tuple[StuckPod, ...] | None]):
     """The pods that have been stuck for STUCK_SECONDS, oldest first; None without an API response.
 
     A pod that waits for its image is not among them. Read on a control-plane host.
     """
 
-    is_probe = True
     requests = quick(*_PENDING)
 
-    def value(self, output: bytes, now: datetime) -> tuple[StuckPod, ...] | None:
-        if len(responses := [*parse_responses(output)]) < len(_PENDING):
+    def value(self, responses: Sequence[ApiResponse]) -> tuple[StuckPod, ...] | None:
+        if not all_ok(responses):
             return None
-        pods = filter(None, (_stuck(pod) for response in responses for pod in items(response)))
-        stuck = (pod for pod in pods if (now - pod.since).total_seconds() > STUCK_SECONDS)
+        pods = filter(None, map(_stuck, all_items(responses)))
+        stuck = (pod for pod in pods if (responses[0].at - pod.since).total_seconds() > STUCK_SECONDS)
         return tuple(sorted(stuck, key=lambda pod: pod.since))
 
 
@@ -74,20 +68,18 @@ def _stuck(pod: Mapping[str, Any]) -> StuckPod | None:
 
 
 @dataclass(frozen=True, slots=True)
-class PodWarnings(ApiQuery[Mapping[str, str]]):
+class PodWarnings(ApiFact[Mapping[str, str]]):
     """The last warning about each pod in `namespaces`, as "REASON: MESSAGE", by UID. Read on a control-plane host."""
-
-    is_probe = True
 
     namespaces: tuple[str, ...]
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         selector = "fieldSelector=type%3DWarning%2CinvolvedObject.kind%3DPod"
         return quick(*(f"/api/v1/namespaces/{quote(name)}/events?{selector}" for name in self.namespaces))
 
-    def value(self, output: bytes, now: datetime) -> Mapping[str, str]:
-        events = sorted(all_items(output), key=lambda event: event.get("lastTimestamp") or "")
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[str, str]:
+        events = sorted(all_items(responses), key=lambda event: event.get("lastTimestamp") or "")
         return {
             event["involvedObject"].get("uid", ""): f"{event.get('reason', '')}: {event.get('message', '')}"
             for event in events
@@ -95,21 +87,19 @@ class PodWarnings(ApiQuery[Mapping[str, str]]):
 
 
 @dataclass(frozen=True, slots=True)
-class NewestSandboxes(ApiQuery[Mapping[str, datetime]]):
+class NewestSandboxes(ApiFact[Mapping[str, datetime]]):
     """When the newest pod with a sandbox in the pod network was bound to each of `nodes`. Read on a control plane."""
-
-    is_probe = True
 
     nodes: tuple[str, ...]
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         return quick(*(f"{on_node(name)}&resourceVersion=0" for name in self.nodes))
 
-    def value(self, output: bytes, now: datetime) -> Mapping[str, datetime]:
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[str, datetime]:
         started = sorted(
             (datetime.fromisoformat(pod["status"]["startTime"]), pod["spec"]["nodeName"])
-            for pod in all_items(output)
+            for pod in all_items(responses)
             if conditions(pod).get(_HAS_SANDBOX, {}).get("status") == "True" and not pod["spec"].get("hostNetwork")
         )
         return {node: time for time, node in started}

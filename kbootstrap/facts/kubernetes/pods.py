@@ -1,17 +1,13 @@
 """The health of pods, selected on the server so that the cost does not grow with the cluster."""
 
-import base64
-import gzip
-import io
-import zlib
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import compressed, items, parse_responses, request_script, with_parameter
+from kbootstrap.facts.kubernetes.api import ApiFact, all_items, all_ok, conditions
 from kbootstrap.grouping import grouped
+from kbootstrap.kube.requests import TEXT, ApiRequest, ApiResponse, quick, with_parameter
 
 ALL_PODS = "/api/v1/pods"
 
@@ -26,7 +22,6 @@ RESTRICTED_CONTAINER = {"allowPrivilegeEscalation": False, "capabilities": {"dro
 """A pod's fields and its containers' security context, which meet the Pod Security Standard `restricted`."""
 
 LIST_SECONDS = 45
-"""Timeout for all queries together, before scaling. Shorter than the timeout for a batch of facts."""
 
 UNDRAINED_KINDS = ("DaemonSet", "Node")
 """Owner kinds whose pods are not evicted: a DaemonSet recreates them at once; mirror pods (Node) come from files."""
@@ -87,52 +82,70 @@ class PodState:
 
 
 @dataclass(frozen=True, slots=True)
-class PodStates(CommandFact[tuple[PodState, ...] | None]):
+class PodStates(ApiFact[tuple[PodState, ...] | None]):
     """The pods that any of the `queries` lists; None unless the API answered all. Read on a control-plane host.
 
     Those of the smoke test are left out: they must not block a drain, or count as failures.
     """
 
-    concurrent = True
-
     queries: tuple[str, ...]
 
     @property
-    def command(self) -> str:
+    def requests(self) -> Sequence[ApiRequest]:
         # A consistent read waits for the watch cache to catch up with etcd, so only the first query needs to.
         first, *others = self.queries
         cached = (with_parameter(query, "resourceVersion=0") for query in others)
-        return compressed(request_script([first, *cached], retry=True, seconds=LIST_SECONDS))
+        return [ApiRequest(query, seconds=LIST_SECONDS) for query in (first, *cached)]
 
-    def value(self, output: bytes) -> tuple[PodState, ...] | None:
-        try:
-            with gzip.open(io.BytesIO(base64.b64decode(output))) as lines:
-                responses = (response for line in lines for response in parse_responses(line))
-                lists = [[_parse_pod(pod) for pod in items(one) if not is_smoke_test(pod)] for one in responses]
-        except (ValueError, OSError, EOFError, zlib.error):
-            return None
-        if len(lists) != len(self.queries):
-            return None
-        return tuple({(pod.namespace, pod.name): pod for pods in lists for pod in pods}.values())
+    def value(self, responses: Sequence[ApiResponse]) -> tuple[PodState, ...] | None:
+        pods = (_parse_pod(pod) for pod in all_items(responses) if not is_smoke_test(pod))
+        return tuple({(pod.namespace, pod.name): pod for pod in pods}.values()) if all_ok(responses) else None
 
 
 @dataclass(frozen=True, slots=True)
-class LastLogLine(CommandFact[str]):
+class LastLogLine(ApiFact[str]):
     """The last line that a pod's only container has logged; empty if there is none. Read on a control-plane host."""
-
-    concurrent = True
 
     namespace: str
     name: str
 
     @property
-    def command(self) -> str:
-        return request_script(
-            [f"/api/v1/namespaces/{self.namespace}/pods/{self.name}/log?tailLines=1"], "*/*", seconds=2
-        )
+    def requests(self) -> Sequence[ApiRequest]:
+        return quick(f"/api/v1/namespaces/{self.namespace}/pods/{self.name}/log?tailLines=1", accept=TEXT, seconds=2)
 
-    def value(self, output: bytes) -> str:
-        return "" if output.startswith(b'{"kind":"Status"') else output.decode(errors="replace").strip()
+    @property
+    def batch(self) -> Hashable:
+        """The pod's kubelet may hang, which must not end the other requests."""
+        return LastLogLine
+
+    def value(self, responses: Sequence[ApiResponse]) -> str:
+        return responses[0].text if responses[0].ok else ""
+
+
+@dataclass(frozen=True, slots=True)
+class PodErrors(ApiFact[str]):
+    """Why the pods that the `queries` list are not running, a line for each such pod."""
+
+    queries: tuple[str, ...]
+
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        return [*map(ApiRequest, self.queries)]
+
+    def value(self, responses: Sequence[ApiResponse]) -> str:
+        errors = {pod["metadata"]["name"]: " ".join(filter(None, _errors(pod))) for pod in all_items(responses)}
+        return "\n".join(f"{name}: {text}" for name, text in errors.items() if text)
+
+
+def _errors(pod: Mapping[str, Any]) -> Iterator[str | None]:
+    status = pod.get("status", {})
+    yield from dict.fromkeys(one.get("message") for one in conditions(pod).values() if one["status"] == "False")
+    for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+        waiting, ended = (
+            container.get("state", {}).get("waiting", {}),
+            container.get("lastState", {}).get("terminated", {}),
+        )
+        yield from (waiting.get("reason"), waiting.get("message"), ended.get("message"))
 
 
 def is_smoke_test(item: Mapping[str, Any]) -> bool:

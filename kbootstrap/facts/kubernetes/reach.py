@@ -1,54 +1,54 @@
 """What an apiserver needs beyond etcd: the kubelets, for logs and exec, and the keys of the Secrets."""
 
 import re
-from collections.abc import Hashable, Mapping
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
 from http import HTTPStatus
 
-from kbootstrap.facts.fact import CommandFact, scaled
-from kbootstrap.facts.kubernetes.api import NODES, last_json, request_script
-from kbootstrap.facts.kubernetes.api_query import STATUS_TIMEOUT, ApiQuery, quick
+from kbootstrap.facts.kubernetes.api import NODES, ApiFact
+from kbootstrap.kube.requests import STATUS_TIMEOUT, TEXT, ApiRequest, ApiResponse, quick
 
 NO_RESPONSE = "no response"
 
-_RESULT = re.compile(r"^result (\d+) \S+/nodes/([^/]+)/proxy/", re.MULTILINE)
 _MESSAGE = re.compile(r'"message":"((?:[^"\\]|\\.)*)"')
 
 
 @dataclass(frozen=True, slots=True)
-class KubeletAccess(CommandFact[Mapping[str, str]]):
+class KubeletAccess(ApiFact[Mapping[str, str]]):
     """For each of `nodes`, why the host's apiserver cannot reach its kubelet: empty if it can, or NO_RESPONSE."""
 
-    concurrent = True
+    parallel = True
 
     nodes: tuple[str, ...]
 
     @property
-    def command(self) -> str:
-        queries = [f"{NODES}/{name}/proxy/healthz" for name in self.nodes]
-        options = (
-            rf"--parallel --max-time {scaled(STATUS_TIMEOUT - 1)} --write-out '\nresult %{{http_code}} %{{url}}\n'"
-        )
-        return request_script(queries, seconds=STATUS_TIMEOUT, local=True, options=options)
+    def requests(self) -> Sequence[ApiRequest]:
+        paths = (f"{NODES}/{name}/proxy/healthz" for name in self.nodes)
+        return quick(*paths, accept=TEXT, seconds=STATUS_TIMEOUT - 1)
 
-    def value(self, output: bytes) -> Mapping[str, str]:
+    @property
+    def batch(self) -> Hashable:
+        return KubeletAccess
+
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[str, str]:
         """The bodies come in any order, so one error stands for all."""
-        text = output.decode(errors="replace")
-        error = match[1].replace('\\"', '"') if (match := _MESSAGE.search(text)) else ""
-        known = {0: NO_RESPONSE, HTTPStatus.OK: ""}
-        results = {node: known.get(int(code), error or f"HTTP {code}") for code, node in _RESULT.findall(text)}
-        return dict.fromkeys(self.nodes, NO_RESPONSE) | results
+        messages = (response.body.get("message") or _message_in(response.text) for response in responses)
+        error, known = next(filter(None, messages), ""), {0: NO_RESPONSE, HTTPStatus.OK: ""}
+        statuses = zip(self.nodes, (response.status for response in responses), strict=True)
+        return {node: known.get(status, error or f"HTTP {status}") for node, status in statuses}
+
+
+def _message_in(text: str) -> str:
+    return match[1].replace('\\"', '"') if (match := _MESSAGE.search(text)) else ""
 
 
 @dataclass(frozen=True, slots=True)
-class SecretsError(ApiQuery[str | None]):
+class SecretsError(ApiFact[str | None]):
     """Why the host's apiserver cannot list the Secrets; empty if it can, None without a response.
 
     The selector matches none, but the list fails all the same if one cannot be decrypted.
     """
 
-    is_probe = True
     requests = quick("/api/v1/secrets?fieldSelector=type%3Dnone")
 
     @property
@@ -56,10 +56,7 @@ class SecretsError(ApiQuery[str | None]):
         """It may hang alone, and must not end the batch of the others."""
         return SecretsError
 
-    def value(self, output: bytes, now: datetime) -> str | None:
-        response = last_json(output.decode(errors="replace"))
-        if not isinstance(response, dict):
-            return None
-        message: str = response.get("message", "")
-        is_busy = response.get("code") in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.GATEWAY_TIMEOUT)
-        return None if is_busy and "transform" not in message else message
+    def value(self, responses: Sequence[ApiResponse]) -> str | None:
+        [response] = responses
+        is_busy = response.status in (0, HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.GATEWAY_TIMEOUT)
+        return None if is_busy and "transform" not in response.error else response.error

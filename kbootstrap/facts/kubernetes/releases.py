@@ -3,14 +3,14 @@
 import base64
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 from urllib.parse import quote_plus
 
-from kbootstrap.facts.fact import CommandFact, Facts
-from kbootstrap.facts.kubernetes.api import AS_DISCOVERY, is_builtin, parse_responses, request_script
-from kbootstrap.facts.kubernetes.api_query import ApiList, Get, Items
-from kbootstrap.facts.kubernetes.nodes import LIST_TIMEOUT
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.api import ApiFact, ApiList, is_builtin
+from kbootstrap.facts.kubernetes.discovery import AS_DISCOVERY
 from kbootstrap.facts.kubernetes.packed import pack, unpack
+from kbootstrap.kube.requests import AS_METADATA, LIST_TIMEOUT, ApiRequest, ApiResponse, Items, quick
 
 CHART_LABEL = "kbootstrap.io/chart"
 """Label on the Secrets of a release from the inventory; its value is the inventory entry."""
@@ -18,7 +18,6 @@ CONTENT_LABEL = "kbootstrap.io/chart-content"
 """Label that identifies a release's inputs and their revision, because Helm copies labels to later revisions."""
 
 _CURRENT = "/api/v1/secrets?labelSelector=" + quote_plus("owner=helm,status!=superseded")
-_METADATA = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1"
 
 DEPLOYED, FAILED, UNINSTALLED = "deployed", "failed", "uninstalled"
 _FINAL_STATUSES = frozenset((DEPLOYED, FAILED, UNINSTALLED))
@@ -65,7 +64,7 @@ class HelmReleases(ApiList[tuple[Revision, ...]]):
     """The revisions of all Helm releases, except superseded ones."""
 
     subject = "Helm releases"
-    requests = (Get(_CURRENT, _METADATA),)
+    requests: ClassVar[Sequence[ApiRequest]] = (ApiRequest(_CURRENT, accept=AS_METADATA),)
 
     def from_items(self, listed: Items) -> tuple[Revision, ...]:
         return tuple(_parse_revision(item["metadata"]) for item in listed if "name" in item["metadata"]["labels"])
@@ -75,8 +74,7 @@ class HelmReleases(ApiList[tuple[Revision, ...]]):
 class StatusReleases(HelmReleases):
     """The same for `status`, which gives up early on an API that hangs, as one does without etcd's quorum."""
 
-    is_probe = True
-    requests = (Get(_CURRENT, _METADATA, LIST_TIMEOUT),)
+    requests = quick(_CURRENT, accept=AS_METADATA, seconds=LIST_TIMEOUT)
 
 
 RELEASES = HelmReleases()
@@ -106,23 +104,17 @@ def _parse_revision(metadata: Mapping[str, Any]) -> Revision:
 
 
 @dataclass(frozen=True, slots=True)
-class StoredRevisions(CommandFact[Mapping[Revision, Mapping[str, Any]]]):
+class StoredRevisions(ApiFact[Mapping[Revision, Mapping[str, Any]]]):
     """The Secret in which Helm stores each of the `revisions`; those that no longer exist are omitted."""
-
-    concurrent = True
 
     revisions: tuple[Revision, ...]
 
     @property
-    def command(self) -> str:
-        paths = [f"/api/v1/namespaces/{item.key.namespace}/secrets/{item.secret}" for item in self.revisions]
-        return request_script(paths, retry=True) if paths else ":"
+    def requests(self) -> Sequence[ApiRequest]:
+        return [ApiRequest(f"/api/v1/namespaces/{one.key.namespace}/secrets/{one.secret}") for one in self.revisions]
 
-    def value(self, output: bytes) -> Mapping[Revision, Mapping[str, Any]]:
-        by_name = {(item.key.namespace, item.secret): item for item in self.revisions}
-        return {
-            by_name[item["metadata"]["namespace"], item["metadata"]["name"]]: item for item in parse_responses(output)
-        }
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[Revision, Mapping[str, Any]]:
+        return {revision: one.body for revision, one in zip(self.revisions, responses, strict=True) if one.ok}
 
 
 def decode_release(secret: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -144,7 +136,7 @@ class ApiVersions(ApiList[Sequence[str]]):
     """The cluster's API versions and kinds that are not built in, as Helm's `.Capabilities.APIVersions` lists them."""
 
     subject = "API versions"
-    requests = (Get("/apis", AS_DISCOVERY),)
+    requests = (ApiRequest("/apis", accept=AS_DISCOVERY),)
 
     def from_items(self, listed: Items) -> Sequence[str]:
         apis: dict[str, None] = {}

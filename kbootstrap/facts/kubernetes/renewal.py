@@ -2,10 +2,9 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import datetime
 
-from kbootstrap.facts.kubernetes.api import items, parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, Items
+from kbootstrap.facts.kubernetes.api import ApiFact, all_ok
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, Items
 
 NAMESPACE = "kbootstrap-renewal"
 OFFERS = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
@@ -13,15 +12,15 @@ OFFERS = f"/api/v1/namespaces/{NAMESPACE}/configmaps"
 
 
 @dataclass(frozen=True, slots=True)
-class RenewalObjects(ApiQuery[Items | None]):
+class RenewalObjects(ApiFact[Items | None]):
     """The objects in the renewal's namespace, with their kinds; None if the API did not list them."""
 
     @property
-    def requests(self) -> Sequence[Get]:
+    def requests(self) -> Sequence[ApiRequest]:
         rbac = f"/apis/rbac.authorization.k8s.io/v1/namespaces/{NAMESPACE}"
-        return Get(OFFERS), Get(f"{rbac}/roles"), Get(f"{rbac}/rolebindings")
+        return ApiRequest(OFFERS), ApiRequest(f"{rbac}/roles"), ApiRequest(f"{rbac}/rolebindings")
 
-    def value(self, output: bytes, now: datetime) -> Items | None:
-        lists = list(parse_responses(output))
-        objects = [{**item, "kind": listed["kind"].removesuffix("List")} for listed in lists for item in items(listed)]
-        return objects if len(lists) == 3 else None
+    def value(self, responses: Sequence[ApiResponse]) -> Items | None:
+        if not all_ok(responses):
+            return None
+        return [{**item, "kind": one.body["kind"].removesuffix("List")} for one in responses for item in one.items]

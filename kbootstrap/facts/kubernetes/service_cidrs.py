@@ -1,12 +1,12 @@
-"""The CIDRs from which the API allocates Service addresses."""
+"""What the API allocates to Services: addresses from CIDRs, and node ports."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import AS_TABLE, items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import ApiFact, ApiList
+from kbootstrap.kube.requests import AS_TABLE, ApiRequest, ApiResponse, Items
 
 MIGRATION_LABEL = "kbootstrap.io/services"
 """Label on objects that exist while old and new service CIDRs coexist. Its value is the new CIDR, with `-` for `/`."""
@@ -34,32 +34,30 @@ class ServiceCidr:
 
 @dataclass(frozen=True, slots=True)
 class ServiceCidrs:
-    """All ServiceCIDRs and, while one is terminating, the Service (namespace/name) that owns each address."""
+    """All ServiceCIDRs and, if they were read, the Service (namespace/name) that owns each address."""
 
     cidrs: tuple[ServiceCidr, ...]
     owners: Mapping[IPv4Address, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
-class ServiceCidrState(CommandFact[ServiceCidrs | None]):
-    """The ServiceCIDRs in the API; None if it did not respond. Read on a control-plane host."""
+class ServiceCidrState(ApiFact[ServiceCidrs | None]):
+    """The ServiceCIDRs in the API; None if it did not respond. The owners are as many as the Services."""
 
-    concurrent = True
-    command = f"""\
-ranges=$(
-{request_script([_SERVICE_CIDRS])}) || exit 1
-printf '%s\\n' "$ranges"
-case $ranges in *'"deletionTimestamp"'*)
-{request_script([_ADDRESSES], accept=AS_TABLE)};;
-esac"""
+    with_owners: bool = False
 
-    def value(self, output: bytes) -> ServiceCidrs | None:
-        responses = {response.get("kind"): response for response in parse_responses(output)}
-        if "ServiceCIDRList" not in responses:
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        owners = ApiRequest(_ADDRESSES, accept=AS_TABLE)
+        return (ApiRequest(_SERVICE_CIDRS), *([owners] if self.with_owners else []))
+
+    def value(self, responses: Sequence[ApiResponse]) -> ServiceCidrs | None:
+        cidrs, *tables = responses
+        if not cidrs.ok:
             return None
-        rows = (row["cells"] for row in responses.get("Table", {}).get("rows") or ())
+        rows = (row["cells"] for table in tables for row in table.body.get("rows") or ())
         return ServiceCidrs(
-            cidrs=tuple(map(_parse_cidr, items(responses["ServiceCIDRList"]))),
+            cidrs=tuple(map(_parse_cidr, cidrs.items)),
             owners={IPv4Address(address): owner.partition("/")[2] for address, owner, *_ in rows if ":" not in address},
         )
 
@@ -73,3 +71,20 @@ def _parse_cidr(item: Mapping[str, Any]) -> ServiceCidr:
         managed=MIGRATION_LABEL in metadata.get("labels", {}),
         moved_from=metadata.get("annotations", {}).get(MOVED_FROM, ""),
     )
+
+
+@dataclass(frozen=True, slots=True)
+class NodePorts(ApiList[Mapping[int, str]]):
+    """The Service (namespace/name) of each node port. Read on a control-plane host."""
+
+    subject = "Services"
+    requests = (ApiRequest("/api/v1/services"),)
+
+    def from_items(self, listed: Items) -> Mapping[int, str]:
+        owners: dict[int, str] = {}
+        for service in listed:
+            metadata, spec = service["metadata"], service["spec"]
+            # The health check port comes from the same range.
+            ports = (*(port.get("nodePort") for port in spec.get("ports", ())), spec.get("healthCheckNodePort"))
+            owners |= dict.fromkeys(filter(None, ports), f"{metadata['namespace']}/{metadata['name']}")
+        return owners

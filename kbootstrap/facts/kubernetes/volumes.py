@@ -1,14 +1,13 @@
-"""Node-local volumes and their claims."""
+"""PersistentVolumes and their claims."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import ApiFact, ApiList, all_ok
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse, Items, quick
 
 _VOLUMES = "/api/v1/persistentvolumes"
-_QUERIES = (_VOLUMES, "/api/v1/persistentvolumeclaims")
 _HOSTNAME = "kubernetes.io/hostname"
 
 
@@ -25,35 +24,32 @@ class LocalVolume:
 
 
 @dataclass(frozen=True, slots=True)
-class LocalVolumes(CommandFact[tuple[LocalVolume, ...] | None]):
+class LocalVolumes(ApiFact[tuple[LocalVolume, ...] | None]):
     """Local volumes whose claims are not being deleted; None if a request failed. Read on a control-plane host."""
 
-    concurrent = True
-    command = request_script(_QUERIES, retry=True)
+    requests = (ApiRequest(_VOLUMES), ApiRequest("/api/v1/persistentvolumeclaims"))
 
-    def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
-        lists = {response.get("kind", ""): items(response) for response in parse_responses(output)}
-        if len(lists) != len(_QUERIES):
+    def value(self, responses: Sequence[ApiResponse]) -> tuple[LocalVolume, ...] | None:
+        if not all_ok(responses):
             return None
         claims = {
             (item["metadata"]["namespace"], item["metadata"]["name"])
-            for item in lists["PersistentVolumeClaimList"]
+            for item in responses[1].items
             if "deletionTimestamp" not in item["metadata"]
         }
-        volumes = (parse_volume(item) for item in lists["PersistentVolumeList"])
+        volumes = map(parse_volume, responses[0].items)
         return tuple(volume for volume in volumes if volume.nodes and (volume.namespace, volume.claim) in claims)
 
 
 @dataclass(frozen=True, slots=True)
-class ClaimedVolumes(CommandFact[tuple[LocalVolume, ...] | None]):
-    """All PersistentVolumes that have or had a claim, node-local or not; None if the API does not respond."""
+class ClaimedVolumes(ApiList[tuple[LocalVolume, ...]]):
+    """All PersistentVolumes that have or had a claim, node-local or not."""
 
-    concurrent = True
-    command = request_script([_VOLUMES], retry=True)
+    subject = "PersistentVolumes"
+    requests = (ApiRequest(_VOLUMES),)
 
-    def value(self, output: bytes) -> tuple[LocalVolume, ...] | None:
-        response = next(parse_responses(output), None)
-        return None if response is None else tuple(item for item in map(parse_volume, items(response)) if item.claim)
+    def from_items(self, listed: Items) -> tuple[LocalVolume, ...]:
+        return tuple(volume for volume in map(parse_volume, listed) if volume.claim)
 
 
 def parse_volume(volume: Mapping[str, Any]) -> LocalVolume:
@@ -71,3 +67,31 @@ def parse_volume(volume: Mapping[str, Any]) -> LocalVolume:
 def _hostnames(term: Mapping[str, Any]) -> set[str]:
     rules = term.get("matchExpressions") or ()
     return {name for rule in rules if (rule["key"], rule["operator"]) == (_HOSTNAME, "In") for name in rule["values"]}
+
+
+@dataclass(frozen=True, slots=True)
+class BoundClaim:
+    """A claim as `NAMESPACE/NAME`, with the name of its PersistentVolume and that volume's provisioner, if any."""
+
+    name: str
+    volume: str
+    provisioner: str
+
+
+@dataclass(frozen=True, slots=True)
+class ClaimsToBackUp(ApiList[tuple[BoundClaim, ...]]):
+    """The bound claims of all storage classes, except for ephemeral ones and those that opt out of backups."""
+
+    subject = "PersistentVolumeClaims"
+    requests = quick("/api/v1/persistentvolumeclaims", seconds=LIST_TIMEOUT)
+
+    def from_items(self, listed: Items) -> tuple[BoundClaim, ...]:
+        claims = []
+        for item in listed:
+            metadata, volume = item["metadata"], item["spec"].get("volumeName")
+            annotations = metadata.get("annotations") or {}
+            is_ephemeral = any(owner["kind"] == "Pod" for owner in metadata.get("ownerReferences") or ())
+            if volume and not is_ephemeral and annotations.get("kbootstrap.io/backup") != "false":
+                provisioner = annotations.get("volume.kubernetes.io/storage-provisioner", "")
+                claims.append(BoundClaim(f"{metadata['namespace']}/{metadata['name']}", volume, provisioner))
+        return tuple(claims)

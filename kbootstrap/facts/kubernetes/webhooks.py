@@ -1,14 +1,14 @@
 """Admission webhooks that can block pod creation, and the pods that serve them."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
-from kbootstrap.facts.fact import CommandFact
-from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, request_script
+from kbootstrap.facts.kubernetes.api import ApiFact, all_items, all_ok, list_path
 from kbootstrap.facts.kubernetes.budgets import selects
 from kbootstrap.facts.kubernetes.pods import PodState, with_labels
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 
 GROUP = "admissionregistration.k8s.io/v1"
 CONFIGURATIONS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
@@ -48,38 +48,30 @@ class Webhook:
 
 
 @dataclass(frozen=True, slots=True)
-class Webhooks(CommandFact[tuple[Webhook, ...] | None]):
+class Webhooks(ApiFact[tuple[Webhook, ...] | None]):
     """Admission webhooks that are served by pods and can block pod creation; None if the API did not respond.
 
     Read on a control-plane host. Webhooks with `matchConditions` are omitted: only the apiserver can evaluate them.
     Only the `services` (namespace, name) are looked up. Without any, the result tells which Services to ask for.
     """
 
-    concurrent = True
-
     services: tuple[tuple[str, str], ...] = ()
 
     @property
-    def queries(self) -> list[str]:
-        """The API lists that the fact reads."""
+    def requests(self) -> Sequence[ApiRequest]:
         services = [
             f"/api/v1/namespaces/{quote(namespace, safe='')}/services?fieldSelector=metadata.name%3D{quote(name)}"
             for namespace, name in self.services
         ]
         namespaces = ["/api/v1/namespaces"] if services else []
-        return [*(list_path(GROUP, kind) for kind in CONFIGURATIONS), *namespaces, *services]
+        return [*map(ApiRequest, (*(list_path(GROUP, kind) for kind in CONFIGURATIONS), *namespaces, *services))]
 
-    @property
-    def command(self) -> str:
-        return request_script(self.queries, retry=True)
-
-    def value(self, output: bytes) -> tuple[Webhook, ...] | None:
-        responses = [*parse_responses(output)]
-        if len(responses) != len(self.queries):
+    def value(self, responses: Sequence[ApiResponse]) -> tuple[Webhook, ...] | None:
+        if not all_ok(responses):
             return None
 
         def listed(kind: str) -> list[Mapping[str, Any]]:
-            return [item for response in responses if response.get("kind") == f"{kind}List" for item in items(response)]
+            return all_items([response for response in responses if response.body["kind"] == f"{kind}List"])
 
         namespaces = {item["metadata"]["name"]: item["metadata"].get("labels", {}) for item in listed("Namespace")}
         selectors = {

@@ -1,13 +1,12 @@
-"""Replica counts of workloads."""
+"""The replica counts and the rollouts of workloads."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from kbootstrap.facts.kubernetes.api import parse_responses
-from kbootstrap.facts.kubernetes.api_query import ApiQuery, Get, quick
+from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.facts.kubernetes.nodes import Replicas, replicas
+from kbootstrap.kube.requests import ApiRequest, ApiResponse, quick
 
 
 class Workload(NamedTuple):
@@ -16,22 +15,42 @@ class Workload(NamedTuple):
     namespace: str
     name: str
 
+    @property
+    def path(self) -> str:
+        return f"/apis/apps/v1/namespaces/{self.namespace}/{self.name}"
+
 
 @dataclass(frozen=True, slots=True)
-class WorkloadReplicas(ApiQuery[Mapping[Workload, Replicas]]):
+class WorkloadReplicas(ApiFact[Mapping[Workload, Replicas]]):
     """Replica counts of the `workloads` that exist; empty if no apiserver responds. Read on a control-plane host."""
-
-    is_probe = True
 
     workloads: tuple[Workload, ...]
 
     @property
-    def requests(self) -> Sequence[Get]:
-        return quick(*(f"/apis/apps/v1/namespaces/{item.namespace}/{item.name}" for item in self.workloads))
+    def requests(self) -> Sequence[ApiRequest]:
+        return quick(*(item.path for item in self.workloads))
 
-    def value(self, output: bytes, now: datetime) -> Mapping[Workload, Replicas]:
-        workloads = {}
-        for item in parse_responses(output):
-            name = f"{item['kind'].lower()}s/{item['metadata']['name']}"
-            workloads[Workload(item["metadata"]["namespace"], name)] = replicas(item)
-        return workloads
+    def value(self, responses: Sequence[ApiResponse]) -> Mapping[Workload, Replicas]:
+        return {workload: replicas(one.body) for workload, one in zip(self.workloads, responses, strict=True) if one.ok}
+
+
+def rollout_problem(workload: Mapping[str, Any]) -> str:
+    """Return what a workload's rollout waits for; nothing once it is complete.
+
+    The rules are those of `kubectl rollout status` (k8s.io/kubectl/pkg/polymorphichelpers/rollout_status.go).
+    """
+    spec, status, kind = workload["spec"], workload.get("status", {}), workload["kind"]
+    if status.get("observedGeneration", 0) < workload["metadata"]["generation"]:
+        return "its controller has not observed the change yet"
+    wanted, updated = spec.get("replicas", 1), status.get("updatedReplicas", 0)
+    available, kept = status.get("readyReplicas" if kind == "StatefulSet" else "availableReplicas", 0), 0
+    if kind == "DaemonSet":
+        wanted, updated = status["desiredNumberScheduled"], status.get("updatedNumberScheduled", 0)
+        available = status.get("numberAvailable", 0)
+    elif kind == "StatefulSet":
+        kept = spec["updateStrategy"].get("rollingUpdate", {}).get("partition", 0)
+    if updated < wanted - kept:
+        return f"{updated} of {wanted - kept} pods are updated"
+    if kind == "Deployment" and (old := status.get("replicas", 0) - updated) > 0:
+        return f"{old} old pods are pending termination"
+    return f"{available} of {wanted} pods are available" if available < wanted else ""

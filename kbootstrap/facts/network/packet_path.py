@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.transport.timeouts import scaled
 
 _DEFAULT_RULE = re.compile(r"\d+: from all lookup (local|main|default)")
 _OF_KUBERNETES = re.compile(r"kube-proxy|flannel|KUBE-|CILIUM")

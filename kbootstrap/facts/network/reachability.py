@@ -1,11 +1,14 @@
 """Connectivity from a host to other hosts: TCP ports and full-size packets."""
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from typing import Literal
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.resources import source
+from kbootstrap.transport.timeouts import scaled
 
 CONNECT_SECONDS = 2
 """Timeout for a TCP handshake, which takes milliseconds between the hosts of one cluster. Scaled."""
@@ -15,28 +18,7 @@ MAX_PARALLEL = 64
 PortState = Literal["open", "closed", "blocked"]
 """closed: the connection was refused, so packets do arrive. blocked: no response, or forwarding was rejected."""
 
-# Perl is part of every Debian and Ubuntu (perl-base), curl is not. Arguments: SECONDS AT_ONCE ADDRESS:PORT...
-_CONNECT = """\
-use Socket; use IO::Handle; use IO::Select; use Errno qw(ECONNREFUSED EINPROGRESS);
-my ($seconds, $at_once, @peers) = @ARGV;
-sub report { print "$_[0] ", $_[1] == 0 ? "open" : $_[1] == ECONNREFUSED ? "closed" : "blocked", "\\n" }
-while (my @batch = splice(@peers, 0, $at_once)) {
-  my ($pending, $left) = (IO::Select->new, $seconds);
-  for my $peer (@batch) {
-    my ($address, $port) = split /:/, $peer;
-    socket(my $socket, PF_INET, SOCK_STREAM, 0) or exit 1;
-    $socket->blocking(0);
-    if (connect($socket, pack_sockaddr_in($port, inet_aton($address)))) { report($peer, 0) }
-    elsif ($! == EINPROGRESS) { $pending->add([$socket, $peer]) }
-    else { report($peer, $! + 0) }
-  }
-  while ($pending->count && $left > 0) {
-    my @ready = $pending->can_write(0.1) or $left -= 0.1;
-    report($_->[1], unpack("i", getsockopt($_->[0], SOL_SOCKET, SO_ERROR))) for @ready;
-    $pending->remove(@ready);
-  }
-}
-"""
+_CONNECT = source(__package__, "connect.pl")
 
 # For a host of the RHEL family before `up` has installed Perl. It takes two processes for each port.
 _CONNECT_WITH_BASH = """\
@@ -70,7 +52,7 @@ class PeerPorts(CommandFact[Mapping[PeerPort, PortState]]):
     def command(self) -> str:
         return f"""\
 set -- {scaled(CONNECT_SECONDS)} {MAX_PARALLEL} {" ".join(map(str, self.peers))}
-perl -e '{_CONNECT}' "$@" || {{
+perl -e {shlex.quote(_CONNECT)} "$@" || {{
 {_CONNECT_WITH_BASH}}}"""
 
     def value(self, output: bytes) -> Mapping[PeerPort, PortState]:

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from typing import Self
 
 from kbootstrap.artifacts.http.registry import MANIFEST_TYPES
-from kbootstrap.facts.fact import Fact, scaled
+from kbootstrap.facts.fact import Fact
+from kbootstrap.transport.timeouts import scaled
 
 _SECONDS = 10
 

@@ -1,11 +1,13 @@
 """What kube-proxy has put into a node's kernel. Its own health check and metrics do not show a lost watch."""
 
 import shlex
+from collections.abc import Hashable
 from dataclasses import dataclass
 from functools import lru_cache
 
-from kbootstrap.facts.fact import CommandFact, pause, scaled
-from kbootstrap.facts.kubernetes.api import compressed, decompressed
+from kbootstrap.facts.fact import CommandFact, pause
+from kbootstrap.kube.requests import decompressed
+from kbootstrap.transport.timeouts import scaled
 
 ANY_MODE = "any"
 TIMEOUT_SECONDS = 4
@@ -37,9 +39,14 @@ class ServiceRules(CommandFact[frozenset[str]]):
     """The seconds to wait before a second read."""
 
     @property
+    def batch(self) -> Hashable:
+        """Its output is binary, so no other can follow it."""
+        return self
+
+    @property
     def command(self) -> str:
         rules = f'timeout {scaled(TIMEOUT_SECONDS)} sh -c "$list"; [ $? = 124 ] || echo ::'
-        listed = compressed(f"{{ {rules}; }} | grep -oE '{_ADDRESS}' | sort -u\n")
+        listed = f"{{ {rules}; }} | grep -oE '{_ADDRESS}' | sort -u | gzip -1"
         return f"{pause(self.delay)}list={shlex.quote(_RULES[self.mode])}\n{listed}"
 
     def value(self, output: bytes) -> frozenset[str]:

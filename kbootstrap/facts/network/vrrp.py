@@ -4,33 +4,20 @@ Router IDs must be unique: two routers with the same ID take over each other's a
 """
 
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
-from kbootstrap.facts.fact import CommandFact, scaled
+from kbootstrap.facts.fact import CommandFact
+from kbootstrap.resources import source
+from kbootstrap.transport.timeouts import scaled
 
 LISTEN_SECONDS = 3
 """Routers advertise once a second by default (RFC 5798); kbootstrap's advertise four times a second."""
 
-# Perl is part of every Debian and Ubuntu (perl-base). 112: VRRP's protocol number; 224.0.0.18: its group.
-_LISTEN = """\
-use Socket qw(:DEFAULT IP_ADD_MEMBERSHIP pack_ip_mreq);
-socket(my $heard, PF_INET, SOCK_RAW, 112) or exit 1;
-setsockopt($heard, 0, IP_ADD_MEMBERSHIP, pack_ip_mreq(inet_aton("224.0.0.18"), inet_aton($ARGV[0])));
-my ($end, %seen) = (time + $ARGV[1]);
-while (time < $end) {
-  my $wait = "";
-  vec($wait, fileno($heard), 1) = 1;
-  next unless select($wait, undef, undef, 0.2) > 0;
-  defined recv($heard, my $packet, 1500, 0) or next;
-  my $vrrp = substr($packet, (ord($packet) & 15) * 4);
-  next if length($vrrp) < 8 or (ord($vrrp) & 15) != 1;
-  my $line = inet_ntoa(substr($packet, 12, 4)) . " " . ord(substr($vrrp, 1, 1));
-  print "$line\\n" unless $seen{$line}++;
-}
-"""
+_LISTEN = source(__package__, "vrrp.pl")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +38,7 @@ class VrrpAdverts(CommandFact[tuple[Advert, ...]]):
 
     @property
     def command(self) -> str:
-        return f"perl -e '{_LISTEN}' {self.address} {LISTEN_SECONDS}"
+        return f"perl -e {shlex.quote(_LISTEN)} {self.address} {LISTEN_SECONDS}"
 
     def value(self, output: bytes) -> tuple[Advert, ...]:
         rows = (line.split() for line in output.decode(errors="replace").splitlines())

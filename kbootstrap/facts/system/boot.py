@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.python import ZIPAPP
+from kbootstrap.resources import plain_script
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 """A file whose content changes with each boot (man 4 random)."""
@@ -26,23 +27,28 @@ _REPLACED_CODE = r" ..x. .* /(usr|lib|lib64|bin|sbin)/.* \(deleted\)$"
 """A line of /proc/PID/maps for a binary or library that an update has replaced."""
 
 
-def reboot_reasons_script() -> str:
-    """Return shell code that prints a line for each reason why the host's updates need a reboot to take effect.
+@dataclass(frozen=True, slots=True)
+class BootId(CommandFact[str]):
+    """The ID of the host's current boot."""
 
-    Only system services count: containers have their own libraries, SSH sessions end by themselves, and the agent
-    can be restarted at any time.
-    """
-    return f"""\
-[ ! -e {REQUIRED} ] || echo "{REQUIRED} exists"
-booted=$(sed -n 's/^btime //p' {_STATISTICS})
-find {KERNELS} -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" -printf 'new kernel %f\\n' 2>/dev/null || :
-root=$(sed -n '/^0::\\|:name=systemd:/ s|/init.scope$||p' {_PROCESSES}/1/cgroup 2>/dev/null | head -n 1)
-service="^$root/system[.]slice/\\([^/]*[.]slice/\\)*[^/]*[.]service\\$"
-maps=$(grep -sl "$service" {_PROCESSES}/[0-9]*/cgroup | sed 's/cgroup$/maps/')
-commands=$(grep -slE '{_REPLACED_CODE}' $maps /dev/null | sed 's/maps$/cmdline/')
-groups=$(for file in $commands; do grep -qsF {ZIPAPP} "$file" || echo "${{file%cmdline}}cgroup"; done)
-grep -sh "$service" $groups /dev/null | sed 's|.*/||; s/[.]service$//' | grep -vE '^sshd?(@|$)' | sort -u |
-  awk '{{ units = units (NR > 1 ? ", " : "") $0 }} END {{ if (NR) print "old libraries or binaries in " units }}'"""
+    command = f"cat {BOOT_ID}"
+
+    def value(self, output: bytes) -> str:
+        return output.decode(errors="replace").strip()
+
+
+def reboot_reasons_script() -> str:
+    """Return shell code that prints a line for each reason why the host's updates need a reboot to take effect."""
+    return plain_script(
+        __package__,
+        "reboot-reasons",
+        required=REQUIRED,
+        statistics=_STATISTICS,
+        kernels=KERNELS,
+        processes=_PROCESSES,
+        replaced_code=_REPLACED_CODE,
+        zipapp=ZIPAPP,
+    )
 
 
 def runs_replaced_code(units: Iterable[str]) -> str:
@@ -65,7 +71,7 @@ class RebootDue(CommandFact[BootState]):
 
     @property
     def command(self) -> str:
-        return f'echo "run=$(cat {REBOOT_MARKER} 2>/dev/null)"\n{reboot_reasons_script()}'
+        return f'run=; read -r run <{REBOOT_MARKER}; echo "run=$run"\n{reboot_reasons_script()}'
 
     def value(self, output: bytes) -> BootState:
         run, *reasons = output.decode(errors="replace").splitlines() or [""]

@@ -1,10 +1,15 @@
 """Whether a shell command succeeds."""
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Self
 
 from kbootstrap.facts.fact import Fact
+
+_TEST = r"(! )?\[ [^][$`;&|()<>\n]* \]"
+_PLAIN = re.compile(rf"{_TEST}( (&&|\|\|) {_TEST})*")
+"""Tests that print nothing, set no variable and cannot end the shell, and so need no subshell."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,7 +20,10 @@ class Succeeds(Fact[bool]):
 
     @classmethod
     def script(cls, facts: Sequence[Self]) -> str:
-        return "\n".join(f"if ( {fact.command}\n) >/dev/null; then echo yes; else echo no; fi" for fact in facts)
+        tests = (
+            fact.command if _PLAIN.fullmatch(fact.command) else f"( {fact.command}\n) >/dev/null" for fact in facts
+        )
+        return "\n".join(f"if {test}; then echo yes; else echo no; fi" for test in tests)
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, bool]:

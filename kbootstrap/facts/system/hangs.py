@@ -39,13 +39,13 @@ class HungUnits(CommandFact[Hangs]):
     @property
     def command(self) -> str:
         return f"""\
-stopped=$(grep -ls '^State:.T' /proc/[0-9]*/status | cut -d/ -f3)
+stopped=$(grep -ls '^State:.T' /proc/[0-9]*/status)
 for unit in {shlex.join(self.units)}; do
   [ ! -e {self.directory}/"$unit" ] || echo "unresponsive $unit"
-  for pid in $stopped; do
-    grep -qs "/$unit\\$" "/proc/$pid/cgroup" || continue
+  for status in $stopped; do
+    grep -qs "/$unit\\$" "${{status%/*}}/cgroup" || continue
     main=$(systemctl show --property=MainPID --value "$unit")
-    [ "$(cat "/proc/$pid/comm")" != "$(cat "/proc/$main/comm")" ] || echo "frozen $unit"
+    [ "$(cat "${{status%/*}}/comm")" != "$(cat "/proc/$main/comm")" ] || echo "frozen $unit"
   done
 done
 journalctl --quiet --no-pager --since=-{WINDOW_HOURS}h --output=short-unix \\

@@ -23,7 +23,9 @@ echo "arch=$3"
 read -r machine_id </etc/machine-id
 echo "machine_id=$machine_id"
 echo "cpus=$(nproc)"
-grep -E '^(Mem|Swap)Total:' /proc/meminfo
+while read -r name size _; do
+  case $name in MemTotal: | SwapTotal:) echo "$name $size" ;; esac
+done </proc/meminfo
 echo "clock=$(date +%s.%N)"
 [ ! -d /run/systemd/system ] || echo systemd=yes
 [ ! -e /sys/fs/cgroup/cgroup.controllers ] || echo cgroup=2

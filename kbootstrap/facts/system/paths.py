@@ -79,6 +79,6 @@ def _absolute(name: str) -> str:
     return "/" + name.strip("/")
 
 
-def _stat(member: tar.Member) -> PathStat:
+def _stat(member: tar.TarEntry) -> PathStat:
     kind = _KINDS.get(member.kind, "other")
     return PathStat(kind, member.mode, member.owner, member.group, member.content, member.target)

@@ -24,18 +24,20 @@ BEGIN { RS = ""; FS = "\n" }
 
 _MISSING = r"""while read -r unit kind name; do
   case $kind in
-    program) path=$(command -v "$name") && [ -x "$path" ] || echo "$unit $name" ;;
+    program)
+      case $name in /*) [ -x "$name" ] ;; *) command -v "$name" >/dev/null ;; esac || echo "$unit $name" ;;
     file) [ -e "$name" ] || echo "$unit $name" ;;
     owner:*) find "$name" ! -user "${kind#*:}" -printf "$unit the ownership of %p\n" -quit ;;
     user) getent passwd "$name" >/dev/null || echo "$unit the user $name" ;;
     nginx)
-      for module in $(sed -n 's|^load_module \(/.*\);|\1|p' "$name"); do
-        [ -e "$module" ] || echo "$unit $module"
-      done ;;
+      while read -r directive module; do
+        case "$directive $module" in 'load_module /'*) [ -e "${module%;}" ] || echo "$unit ${module%;}" ;; esac
+      done <"$name" ;;
   esac
   case $name in /usr/sbin/*) ;; *) continue ;; esac
-  [ "$name" = "$last" ] || libraries=$(ldd "$name" | sed -n 's/ => not found//p') last=$name
-  for library in $libraries; do echo "$unit $library"; done
+  [ "$name" = "$last" ] || libraries=$(ldd "$name") last=$name
+  case $libraries in *' => not found'*) ;; *) continue ;; esac
+  printf '%s\n' "$libraries" | sed -n "s/^\s*\(.*\) => not found/$unit \1/p"
 done"""
 """Only the distribution's daemons are linked against libraries that an update or `autoremove` can take away."""
 

@@ -13,7 +13,7 @@ _LONG_NAME, _LONG_TARGET = b"L", b"K"
 _HEADER = struct.Struct("100s 8s 16x 12s 20x c 100s 8x 32s 32s 183x")
 
 
-class Member(NamedTuple):
+class TarEntry(NamedTuple):
     """An entry of an archive. `kind` is its type flag, and `target` is that of a link."""
 
     name: str
@@ -25,7 +25,7 @@ class Member(NamedTuple):
     content: bytes
 
 
-def members(archives: bytes) -> Iterator[Member]:
+def members(archives: bytes) -> Iterator[TarEntry]:
     """Yield the members of concatenated archives."""
     offset, long = 0, dict[bytes, bytes]()
     end = len(archives.rstrip(b"\0"))
@@ -41,7 +41,7 @@ def members(archives: bytes) -> Iterator[Member]:
             long[kind] = content
             continue
         name, target = long.pop(_LONG_NAME, name), long.pop(_LONG_TARGET, target)
-        yield Member(_text(name), kind, int(_text(mode), 8), _text(owner), _text(group), _text(target), content)
+        yield TarEntry(_text(name), kind, int(_text(mode), 8), _text(owner), _text(group), _text(target), content)
 
 
 def _text(field: bytes) -> str:

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from kbootstrap.components.host.distro import SELINUX_ENFORCES
 from kbootstrap.distros.catalogue import DISTROS, distro_of
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.facts.curl import CURL
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.facts.system.services import EnabledUnits
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
 

@@ -46,7 +46,7 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
         yield Problem.of(
             "CoreDNS",
             "dns-no-endpoints",
-            "its pods are ready, but no query was sent: its Service has no endpoints, or no node got an API response",
+            "its pods are ready, but no query was sent: its Service has no endpoints, or the API did not list them",
             Advice("{} reverts changes to the Service; otherwise: ", "up") + SHOW_DNS_ENDPOINTS,
         )
     for host, responses in status.dns_responses.items():
@@ -84,8 +84,8 @@ def failed_queries(status: Status, settings: Settings) -> Iterator[Problem]:
         if not (status.in_effect and status.in_effect.changed_objects):
             advice = guess("its configuration is wrong; " + advice + f"; otherwise: {_LOGS}")
         yield Problem.of("CoreDNS", "dns-not-resolving", what, advice)
-    else:
-        yield from stale_pods(response for host in status.host_runtimes.values() for response in host.newest_service)
+    elif status.runtime:
+        yield from stale_pods(status.runtime.newest_service)
 
 
 def outside_names(status: Status, settings: Settings) -> Iterator[Problem]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
+from kbootstrap.agent.etcd import ETCD_RAFT_LAG
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.etcd import defrag
 from kbootstrap.components.etcd.unknown_hosts import SET_DATA_ASIDE, recover_command
@@ -9,11 +10,11 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.etcd import SLOW_SYNC_SECONDS, AlarmKind, MemberStatus
 from kbootstrap.facts.system.disks import FileSystem
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.advice import RESTORE_FILES, guess, unknown
+from kbootstrap.health.advice import RESTORE_FILES, guess, unknown, with_reason
 from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.policy.membership import quorum
-from kbootstrap.model.reference.thresholds import ETCD_QUOTA_SHARE, ETCD_RAFT_LAG
+from kbootstrap.model.reference.thresholds import ETCD_QUOTA_SHARE
 from kbootstrap.model.sections.settings import Settings
 
 MIN_SLOW_SYNCS = 3
@@ -238,7 +239,7 @@ def _silent_member(status: Status, host: str) -> Iterator[Problem]:
         what = "its etcd member does not respond"
         yield Problem.of(host, "etcd-member-down", what, status.restart_advice(host, etcd.UNIT))
     elif status.layout.tool or host not in status.units.ready_apiservers:
-        what = "whether its etcd member works: it runs, but has not responded"
+        what = with_reason("whether its etcd member works: it runs, but has not responded", status.etcd.failures[host])
         log = f"on the host: {log_of(status, etcd.UNIT)}"
         yield unknown(host, what, RESTORE_FILES if status.has_damaged_files(host) else log)
 

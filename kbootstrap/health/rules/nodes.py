@@ -7,6 +7,7 @@ from kbootstrap.components.etcd.unknown_hosts import removal_hint, role_change_h
 from kbootstrap.components.node.kubelet import CONTROL_PLANE_TAINT
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import UNINITIALIZED, NodeState
+from kbootstrap.health.advice import with_reason
 from kbootstrap.health.preflight.disks import free_inodes_advice, free_space_advice
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
@@ -25,7 +26,7 @@ def unready_nodes(status: Status, settings: Settings) -> Iterator[Problem]:
             yield Problem.of(
                 "nodes",
                 "nodes-unlisted",
-                "the API did not list the nodes",
+                with_reason("the API did not list the nodes", status.nodes.failure),
                 "on a control-plane host: kubectl get nodes",
             )
         return

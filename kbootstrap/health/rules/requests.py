@@ -13,7 +13,7 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.kubernetes.admission import Admission
 from kbootstrap.facts.kubernetes.leases import LeaseAge
 from kbootstrap.grouping import grouped, named
-from kbootstrap.health.advice import MAX_EVIDENCE, guess, unknown
+from kbootstrap.health.advice import MAX_EVIDENCE, guess, unknown, with_reason
 from kbootstrap.health.rules.foreign import log_of
 from kbootstrap.health.rules.in_effect import suspect_filters
 from kbootstrap.health.status.outcomes import Outcomes
@@ -40,9 +40,11 @@ def failed_writes(status: Status, _: Settings) -> Iterator[Problem]:
         if None in (outcomes.writes[host], outcomes.pods[host], outcomes.secrets[host])
     ]:
         what = f"whether requests succeed: a dry run or a list got no response on {named(silent)}"
+        what = with_reason(what, outcomes.request_failure)
         yield unknown("API", what, f"on those hosts, look for slow webhooks in journalctl -u {kube_apiserver.UNIT}")
     elif status.api and None in (outcomes.leases, outcomes.stuck):
-        yield unknown("API", "whether leases are renewed and pods start: it did not list them", "kubectl get leases -A")
+        what = with_reason("whether leases are renewed and pods start: it did not list them", outcomes.list_failure)
+        yield unknown("API", what, "kubectl get leases -A")
 
 
 def admission_failures(outcomes: Outcomes) -> Iterator[Problem]:

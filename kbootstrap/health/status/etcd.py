@@ -1,22 +1,36 @@
-"""etcd: its members, their member lists and their disks."""
+"""etcd: its members, their member lists and their disks, and the members that have lost their data and still run.
 
-from collections.abc import Iterator, Mapping
+kbootstrap's own members refuse to start without data. kubeadm's first member starts an empty cluster with the same ID.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime
 from typing import Any
 
+from kbootstrap.agent.storage.names import LOCAL
 from kbootstrap.components.control_plane import etcd
-from kbootstrap.components.etcd.members import HAS_DATA, current_list
+from kbootstrap.components.etcd.members import BUMP_REVISION, HAS_DATA, current_list
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.backups import BackupCopy, BackupListing
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
-from kbootstrap.health.status.data_loss import KnownRevision, emptied_members
 from kbootstrap.health.status.late import is_running
+from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import divergent_hosts
-from kbootstrap.records.restore_record import RECORD_FACTS
+from kbootstrap.records.restore_record import DONE, IN_PROGRESS, RECORD_FACTS, read_record
 
 _DISK = DiskSpace(etcd.DATA)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class KnownRevision:
+    """A revision that etcd has reached, and the evidence for it, such as "the backup ID"."""
+
+    revision: int
+    source: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +51,8 @@ class EtcdState:
     """The hosts whose members have lost their data, and run without it. kbootstrap's own members never do."""
     rejoin: Mapping[str, str] = field(repr=False)
     """The advice for each host if its member has lost its data, and the others have a quorum."""
+    failures: Mapping[str, str] = field(default_factory=dict)
+    """Why a host's member has not responded."""
 
     @property
     def intact_members(self) -> Mapping[str, MemberStatus]:
@@ -78,6 +94,7 @@ def etcd_state(cluster: Cluster, facts_by_host: Mapping[str, Facts]) -> EtcdStat
         disks={name: facts[_DISK] for name, facts in read.items()},
         emptied=emptied_members(cluster, facts_by_host) if layout.tool else {},
         rejoin={host.name: layout.rejoin_advice(cluster, host) for host in cluster.etcd_members},
+        failures={name: facts.reason(layout.etcd_status) for name, facts in read.items()},
     )
 
 
@@ -95,3 +112,41 @@ def _non_members(cluster: Cluster, read: Mapping[str, Facts]) -> tuple[str, ...]
     ids = {member.cluster for member, listed in views.values() if listed == current}
     strangers = {name for name, (member, _) in views.items() if member.cluster not in ids}
     return tuple(h.name for h in cluster.etcd_members if h.name in strangers or etcd.peer_url(h) not in urls)
+
+
+def emptied_members(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, KnownRevision]:
+    """Return the hosts whose members have a leader, and yet a revision below a known one. Without one, they may lag."""
+    layout = layout_of(cluster)
+    hosts = {host.name: facts[host.name] for host in cluster.etcd_members if host.name in facts}
+    members = {name: member for name, facts in hosts.items() if (member := facts[layout.etcd_status])}
+    backups = [
+        backup for facts in hosts.values() for backup in facts.get(BACKUPS, BackupListing()).locations.get(LOCAL, ())
+    ]
+    emptied = {}
+    for name, member in members.items():
+        listed = {peer.id for peer in hosts[name][layout.etcd_members]}
+        restore = read_record(hosts[name], IN_PROGRESS)
+        goes_back = restore and (restore.undoing or not restore.survivor)
+        if not member.leader or member.member not in listed or goes_back:
+            continue
+        of_others = (
+            KnownRevision(other.revision, f"the member on {host}")
+            for host, other in members.items()
+            if other.member not in listed and (other.leader or other.cluster == member.cluster)
+        )
+        known = max((_last_recorded(member, backups, hosts[name]), *of_others))
+        if all(peer.revision < known.revision for peer in members.values() if peer.member in listed):
+            emptied[name] = known
+    return emptied
+
+
+def _last_recorded(member: MemberStatus, backups: Collection[BackupCopy], facts: Facts) -> KnownRevision:
+    """Return the revision of the last backup or restore. Backups of a restore that was undone do not count."""
+    by_time = {
+        backup.created: KnownRevision(backup.revision, f"the backup {backup.id}")
+        for backup in backups
+        if backup.revision < BUMP_REVISION or backup.cluster_id == f"{member.cluster:x}"
+    }
+    if restore := read_record(facts, DONE):
+        by_time[datetime.fromisoformat(restore.began)] = KnownRevision(BUMP_REVISION, "the last restore")
+    return by_time[max(by_time)] if by_time else KnownRevision(0, "")

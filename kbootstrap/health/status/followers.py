@@ -11,11 +11,11 @@ from urllib.parse import quote
 
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.facts.kubernetes.admission import DryRunRequest
-from kbootstrap.facts.kubernetes.api_query import STATUS_TIMEOUT
-from kbootstrap.facts.kubernetes.api_requests import Request
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.health.status import lags
 from kbootstrap.health.status.snapshot import Snapshot
+from kbootstrap.kube.requests import STATUS_TIMEOUT, ApiRequest
 from kbootstrap.model.objects.manifests import Object
 
 MANAGER, SCHEDULER = "kube-controller-manager", "kube-scheduler"
@@ -48,14 +48,15 @@ class Follower:
     code: str = field(kw_only=True)
 
     @property
-    def permission(self) -> Request:
+    def permission(self) -> ResponseTo:
         """The review of its permission. It stores nothing."""
         verb, target = self.needs.split()
         name, _, subresource = target.partition("/")
         resource, _, group = name.partition(".")
         attributes = {"verb": verb, "group": group, "resource": resource, "subresource": subresource}
         body = json.dumps({"spec": {"user": self.user, "resourceAttributes": attributes}})
-        return Request("/apis/authorization.k8s.io/v1/subjectaccessreviews", "POST", body, seconds=STATUS_TIMEOUT)
+        path = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
+        return ResponseTo(ApiRequest(path, "POST", body, seconds=STATUS_TIMEOUT, repeats=False))
 
     def dry_run(self, namespace: str) -> DryRunRequest:
         """The dry run of what it `creates`."""

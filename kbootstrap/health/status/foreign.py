@@ -7,13 +7,16 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.errors import Problem
-from kbootstrap.facts.fact import CommandFact, Fact, Facts, scaled
+from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.facts.installed.certificates import Expiry, by_expiry
-from kbootstrap.facts.kubernetes.api_query import STATUS_TIMEOUT, ApiList, Items, quick
+from kbootstrap.facts.kubernetes.api import ApiList
+from kbootstrap.facts.kubernetes.dns import LabeledDns
 from kbootstrap.facts.kubernetes.nodes import Replicas, replicas
-from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers, api_service_name
+from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.health.preflight.disks import check_space
+from kbootstrap.health.status.dns import dns_responses
 from kbootstrap.hosts.foreign_daemons import credential_facts, daemon_facts, restore_obstacles
+from kbootstrap.kube.requests import STATUS_TIMEOUT, Items, quick
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import KUBELET_PKI, ClusterKey
 from kbootstrap.layouts.setup import IN_ADOPTION
@@ -21,6 +24,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.consistency import design_flaws
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
+from kbootstrap.transport.timeouts import scaled
 
 _ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
 
@@ -30,7 +34,6 @@ class NetworkDaemonSets(ApiList[Mapping[str, Replicas]]):
     """The DaemonSets in the hosts' network, such as kube-proxy and the pod network, by `namespace/name`."""
 
     subject = "DaemonSets"
-    is_probe = True
     requests = quick("/apis/apps/v1/daemonsets")
 
     def from_items(self, listed: Items) -> Mapping[str, Replicas]:
@@ -88,26 +91,12 @@ def foreign_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield IN_ADOPTION
     yield from daemon_facts(host)
     if host.is_control_plane:
-        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host), _dns_servers(cluster))
+        yield from (NetworkDaemonSets(), _ENCRYPTION, Addresses(cluster.endpoint_host))
 
 
 def further_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
     """Return the facts of a second round, for the hosts that need one."""
-    queries = dns_queries(cluster, facts)
-    wanted: dict[str, Sequence[Fact[Any]]] = {
-        name: (*queries.get(name, ()), *credential_facts(cluster.host(name), facts)) for name, facts in facts.items()
-    }
-    return {name: facts for name, facts in wanted.items() if facts}
-
-
-def dns_queries(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[DnsQueries]]:
-    """Return the DNS queries for each node that could be read. Only a control-plane host can look up the servers."""
-    queries = next(filter(None, (facts.get(_dns_servers(cluster), None) for facts in facts.values())), None)
-    return {host.name: (queries,) for host in cluster.nodes if host.name in facts} if queries else {}
-
-
-def _dns_servers(cluster: Cluster) -> DnsServers:
-    return DnsServers(api_service_name(cluster.settings.network.domain))
+    return {name: [*credential_facts(cluster.host(name), of_host)] for name, of_host in facts.items()}
 
 
 def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignChecks:
@@ -120,7 +109,7 @@ def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignCheck
         ]
         for name, facts in facts.items()
     }
-    daemon_sets = (facts[NetworkDaemonSets()] for facts in control_planes.values())
+    daemon_sets = (facts.get(NetworkDaemonSets(), None) for facts in control_planes.values())
     members = (member for facts in facts.values() for member in facts.get(layout.etcd_members, ()))
     return ForeignChecks(
         tool=layout.tool,
@@ -147,9 +136,9 @@ def foreign_checks(cluster: Cluster, facts: Mapping[str, Facts]) -> ForeignCheck
 
 
 def _dns_responses(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, tuple[DnsResponse, ...]]:
-    if not (by_node := dns_queries(cluster, facts)):
-        return dict.fromkeys(facts, ())
-    return {name: responses for name, (queries,) in by_node.items() if (responses := facts[name].get(queries, ()))}
+    responses = {name: of_node for name, of_node in dns_responses(cluster, facts).items() if of_node}
+    is_known = any(of_host.get(LabeledDns(), None) for of_host in facts.values())
+    return responses if is_known else dict.fromkeys(facts, ())
 
 
 def is_loopback(host: str | None) -> bool:

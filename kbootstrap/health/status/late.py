@@ -11,11 +11,13 @@ from kbootstrap.components.daemons import daemons
 from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.health import Health
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects
 from kbootstrap.facts.kubernetes.reach import NO_RESPONSE, KubeletAccess, SecretsError
-from kbootstrap.facts.network.dns import ClusterDns, DnsServers
+from kbootstrap.facts.network.dns import ClusterDns, ResolvesOutside
 from kbootstrap.facts.system.hangs import Hangs
+from kbootstrap.health.status.dns import SERVERS
 from kbootstrap.health.status.outcomes import DRY_RUNS
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
@@ -24,41 +26,35 @@ from kbootstrap.model.cluster import Cluster, Host
 def late_facts(cluster: Cluster, facts: Mapping[str, Facts], shared: Sequence[Fact[Any]]) -> dict[str, list[Fact[Any]]]:
     """Return the facts to read again, by host. Any control-plane host can read the `shared` ones for all."""
     unanswered = [fact for fact in shared if not any(_is_answered(fact, of_host) for of_host in facts.values())]
-    lookups = _empty_dns_lookups(facts)
+    # Queries to the pods of a dead host are lost anyway.
+    lost = {name: [*_lost_queries(of_host)] for name, of_host in facts.items() if len(facts) == len(cluster.hosts)}
     late: dict[str, list[Fact[Any]]] = {}
     for name, of_host in facts.items():
         host = cluster.host(name)
-        late[name] = [*_daemon_facts(cluster, host, of_host), *lookups.get(name, ())]
+        late[name] = [*_daemon_facts(cluster, host, of_host), *lost.get(name, ())]
         if host.is_control_plane and _may_serve(cluster, host, of_host):
             late[name] += (*unanswered, *_api_facts(of_host, facts.keys()))
-        if len(facts) == len(cluster.hosts):  # queries to the pods of a dead host are lost
-            late[name] += _lost_queries(of_host)
+            if any(lost.values()):  # a pod may have been replaced since it was listed
+                late[name] += (fact for fact in SERVERS if fact in of_host)
     return late
 
 
 def _is_answered(fact: Fact[Any], facts: Facts) -> bool:
-    """ExpectedObjects and WorkloadReplicas are empty after a failed request."""
+    """ExpectedObjects and WorkloadReplicas are empty after a failed request. Ready DNS pods have endpoints."""
     if isinstance(fact, ExpectedObjects):
         return fact in facts and facts.get(ApiState(), None) is not None
+    if isinstance(fact, DnsEndpoints) and facts.get(fact, None) == {}:
+        api = facts.get(ApiState(), None)
+        return not (api and api.dns and api.dns.ready)
     return facts.get(fact, None) not in (None, {})
-
-
-def _empty_dns_lookups(facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
-    """Return the facts that list the DNS endpoints, by host, if DNS pods are ready but no host has listed any."""
-    states = (of_host.get(ApiState(), None) for of_host in facts.values())
-    if not any(api and api.dns and api.dns.ready for api in states):
-        return {}
-    lookups: dict[str, list[Fact[Any]]] = {
-        name: [fact for fact in of_host if isinstance(fact, (ClusterDns, DnsServers))]
-        for name, of_host in facts.items()
-    }
-    return {} if any(facts[name][fact] for name, of_host in lookups.items() for fact in of_host) else lookups
 
 
 def _lost_queries(facts: Facts) -> Iterator[Fact[Any]]:
     for fact in (fact for fact in facts if isinstance(fact, ClusterDns)):
         if any(response.has_failed and not response.unroutable for response in facts[fact]):
             yield fact
+            # The upstream servers may have failed since they were asked.
+            yield from (other for other in facts if fact.outside and isinstance(other, ResolvesOutside))
 
 
 def is_running(cluster: Cluster, facts: Facts, unit: str) -> bool:

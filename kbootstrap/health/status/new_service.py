@@ -11,9 +11,9 @@ from itertools import count
 
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
-from kbootstrap.components.node import kube_proxy
 from kbootstrap.errors import KbootstrapError, Problem
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import read_fact
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.network.dns import NOERROR, ClusterDns, DnsResponse
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
@@ -36,8 +36,8 @@ def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Call
         if not connection.run_script(f"{kubectl('apply --server-side --filename=-')} <<'END'\n{objects}\nEND").ok:
             return []
         domain = f"{name}.{namespace}.svc.{cluster.settings.network.domain}"
-        fact = ClusterDns(domain, cluster.dns_addresses[0], kube_proxy.KUBECONFIG)
-        responses = read_facts(connection, (fact,))[fact]
+        pods = (read_fact(connection, DnsEndpoints()) or {}).get(4)
+        responses = read_fact(connection, ClusterDns(domain, cluster.dns_addresses[0], pods)) if pods else ()
         return stale_pods(responses)
 
     try:

@@ -17,9 +17,11 @@ class NodesState:
     """The nodes in the API that are not nodes in the inventory."""
     open: tuple[str, ...] = field(repr=False)
     """The nodes that accept any pod, according to the inventory."""
+    failure: str = ""
+    """Why the API has not listed the nodes."""
 
 
-def nodes_state(cluster: Cluster, api: ApiView | None) -> NodesState:
+def nodes_state(cluster: Cluster, api: ApiView | None, failure: str = "") -> NodesState:
     """Compare the inventory with the API's nodes."""
     declared = [host.name for host in cluster.nodes]
     registered = [node.name for node in api.nodes] if api else []
@@ -27,4 +29,5 @@ def nodes_state(cluster: Cluster, api: ApiView | None) -> NodesState:
         missing=tuple(name for name in declared if name not in registered) if api else (),
         foreign=tuple(name for name in registered if name not in declared),
         open=tuple(node.name for node in cluster.nodes if not kubelet.taints(node)),
+        failure=failure,
     )

@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.claims import BoundClaim, ClaimsToBackUp
 from kbootstrap.facts.kubernetes.nodes import Replicas
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
+from kbootstrap.facts.kubernetes.volumes import BoundClaim, ClaimsToBackUp
 from kbootstrap.facts.kubernetes.workloads import Workload, WorkloadReplicas
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.status.units import UNKNOWN

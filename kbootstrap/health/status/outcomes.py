@@ -8,7 +8,7 @@ from math import ceil
 from typing import Any, TypeVar
 
 from kbootstrap.components.control_plane import kube_apiserver
-from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.fact import Fact, Facts, first_reason
 from kbootstrap.facts.kubernetes.admission import NEW_LEASE, NEW_POD, Admission, WebhookOrigin, WebhookOrigins
 from kbootstrap.facts.kubernetes.leases import LeaseAges, Leases
 from kbootstrap.facts.kubernetes.pending import NewestSandboxes, PodWarnings, StuckPod, StuckPods
@@ -45,6 +45,9 @@ class Outcomes:
     """A webhook that fails without failing the request. Read if a leader's lease is stale."""
     warnings: Mapping[str, str] = field(default_factory=dict)
     newest_sandboxes: Mapping[str, datetime] = field(default_factory=dict)
+    request_failure: str = ""
+    list_failure: str = ""
+    """Why the first dry run or list of Secrets, and the first other list, is None."""
 
 
 def outcome_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -84,6 +87,8 @@ def outcomes(facts: Mapping[str, Facts]) -> Outcomes:
     asked = {name: of_host for name, of_host in facts.items() if NEW_LEASE in of_host}
     lister = next((of_host for of_host in asked.values() if of_host.get(StuckPods(), None) is not None), Facts())
     ignored = re.search(r"failing open ([\w.-]+)", " ".join(one.get(_IGNORED_WEBHOOK, "") for one in asked.values()))
+    requests: tuple[Fact[Any], ...] = (*DRY_RUNS, SecretsError())
+    unanswered = ((one, fact) for one in asked.values() for fact in requests if one.get(fact, None) is None)
     return Outcomes(
         ignored_webhook=ignored[1] if ignored else "",
         writes={name: of_host[NEW_LEASE] for name, of_host in asked.items()},
@@ -93,6 +98,8 @@ def outcomes(facts: Mapping[str, Facts]) -> Outcomes:
         webhooks={name: at for of_host in asked.values() for name, at in of_host.get(WebhookOrigins(), {}).items()},
         secrets={name: of_host.get(SecretsError(), None) for name, of_host in asked.items()},
         kubelets={name: access for name, of_host in asked.items() for access in _of_kind(of_host, KubeletAccess)},
+        request_failure=next(filter(None, (one.reason(fact) for one, fact in unanswered)), ""),
+        list_failure=first_reason(asked.values(), LeaseAges(), StuckPods()),
         warnings=next(iter(_of_kind(lister, PodWarnings)), {}),
         newest_sandboxes=next(iter(_of_kind(lister, NewestSandboxes)), {}),
     )

@@ -3,7 +3,6 @@
 Commands that poll the cluster while they work on it, such as drills, skip these checks.
 """
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,7 +19,6 @@ from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
 from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
-from kbootstrap.components.node.name_servers import resolv_conf_of
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
@@ -32,15 +30,10 @@ from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.kubernetes.pods import LastLogLine, PodState, PodStates, with_labels
 from kbootstrap.facts.network.dns import (
-    EXTERNAL_NAME,
     FULL_SIZE,
     LOCAL_POD,
     OUTSIDE,
-    ClusterDns,
     DnsResponse,
-    FullSizeDns,
-    NewestServiceDns,
-    api_service_name,
 )
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.hangs import Hangs
@@ -51,8 +44,8 @@ from kbootstrap.facts.system.startable import MissingAtStart, MissingMounts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.health.preflight.running import check_running, running_facts
 from kbootstrap.health.status.certificates import unusable_credentials
+from kbootstrap.health.status.dns import dns_responses, newest_service_responses
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.sections.dns import PORT, server_address
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.planning.versions import VERSIONS
@@ -91,8 +84,6 @@ class HostRuntime:
     versions: frozenset[Version] = frozenset()
     """The installed Kubernetes versions of a control-plane host."""
     hangs: Hangs = field(default_factory=Hangs)
-    newest_service: tuple[DnsResponse, ...] = ()
-    """What the DNS pods answer for the cluster's newest Service; read on the first control-plane host."""
     kms: Mapping[str, str] = field(default_factory=dict)
     """Why its apiserver cannot use a KMS plugin, by the plugin's socket. A KMS v1 plugin only has to respond."""
     lacks_python: bool = False
@@ -129,6 +120,8 @@ class Runtime:
     fast_failover: bool = False
     dns_error: str = ""
     """The state and the last log line of a CoreDNS pod that is not ready."""
+    newest_service: tuple[DnsResponse, ...] = ()
+    """What the DNS pods answer for the cluster's newest Service."""
 
 
 def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -142,16 +135,12 @@ def runtime_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield from running_facts(cluster, host)
     yield from _node_health_checks(cluster, host).values()
     yield from data_path_facts(cluster, host)
-    if host.is_node:
-        yield from _dns(cluster, host)
     if host.is_control_plane:
         yield ExpectedObjects(core_objects(cluster))
         yield from issuer_checks(cluster).values()
         yield _KMS
         yield VERSIONS
         yield _FAST
-    if host == cluster.first_control_plane and "kubernetes" not in cluster.settings.dns.plugins:  # it may hide some
-        yield _newest_service(cluster)
     if host in cluster.vip_hosts:
         yield VRRP_STATES
         yield from _endpoint6(cluster)
@@ -201,14 +190,14 @@ def without_drift(cluster: Cluster, planned: Facts) -> Facts:
 def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView | None) -> Runtime:
     """Derive crash loops, network faults, drift and missing objects from the facts of the hosts that could be read."""
     faults = data_path_faults(cluster, facts_by_host, api.nodes if api else None)
-    hosts = {}
+    dns, hosts = dns_responses(cluster, facts_by_host), {}
     for name, facts in facts_by_host.items():
         host = cluster.host(name)
         states = {unit: facts[UnitState(unit)] for unit in expected_units(cluster, host)}
         running = {unit for unit, state in states.items() if state.active == "active"}
         health = {unit: facts[fact] for unit, fact in _node_health_checks(cluster, host).items() if unit in running}
         certificates = facts[CertificateFiles()]
-        responses = [response for fact in _dns(cluster, host) for response in facts.get(fact, ())]
+        responses = dns.get(name, ())
         hosts[name] = HostRuntime(
             restarts=facts[RecentRestarts(expected_units(cluster, host))],
             unhealthy={unit: response for unit, response in health.items() if not response.ok},
@@ -228,7 +217,6 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             errors={fact.unit: facts[fact] for fact in facts if isinstance(fact, LastError) and fact.minutes == 1},
             slow_syncs=facts.get(SlowSyncs(), ()),
             lacks_python=not facts[AGENT_CAN_RUN],
-            newest_service=facts.get(_newest_service(cluster), ()),
             drifted=facts[_DRIFTED],
             defrag_failed=facts.get(_DEFRAG, NO_UNIT).active == "failed",
             issuers={issuer: why for issuer, fact in issuer_checks(cluster).items() if (why := facts.get(fact, ""))},
@@ -241,7 +229,8 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
     )
     marked = {facts[_FAST].exists for facts in facts_by_host.values() if _FAST in facts}
     diverged = _diverged(cluster.etcd_members, facts_by_host)
-    return Runtime(hosts, tuple(missing), diverged, marked == {True}, _dns_error(facts_by_host))
+    newest = newest_service_responses(cluster, facts_by_host)
+    return Runtime(hosts, tuple(missing), diverged, marked == {True}, _dns_error(facts_by_host), newest)
 
 
 def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
@@ -250,32 +239,6 @@ def _node_health_checks(cluster: Cluster, host: Host) -> dict[str, Health]:
         for daemon in daemons(cluster, host)
         if daemon.health and daemon.unit not in CONTROL_PLANE_UNITS
     }
-
-
-def _dns(cluster: Cluster, host: Host) -> list[ClusterDns]:
-    name = api_service_name(cluster.settings.network.domain)
-    services = (cluster.dns_addresses[0], cluster.dns_address6)
-    ipv4 = FullSizeDns if cluster.settings.network.has_flannel else ClusterDns  # Cilium's routes have larger MTUs
-    kinds = zip((ipv4, ClusterDns), services, (_upstream_servers(cluster, host), ""), strict=True)
-    return [kind(name, service, kube_proxy.KUBECONFIG, upstream) for kind, service, upstream in kinds if service]
-
-
-def _upstream_servers(cluster: Cluster, host: Host) -> str:
-    """Return `ClusterDns.upstream`; empty if the inventory has its own way of forwarding."""
-    dns = cluster.settings.dns
-    if not {"forward", "grpc"}.isdisjoint(dns.plugins) or any(
-        f".{EXTERNAL_NAME}".endswith(f".{zone}") for zone in dns.stub_zones
-    ):
-        return ""
-    if dns.upstream_servers:
-        ipv4 = (server.partition(":") for server in dns.upstream_servers if server_address(server).version == 4)
-        return " ".join(f"{address} {port or PORT}" for address, _, port in ipv4)
-    file = shlex.quote(resolv_conf_of(cluster, host))
-    return f"$(sed -n 's/^nameserver[[:space:]]*\\([0-9.]*\\)[[:space:]]*$/\\1 {PORT}/p' {file})"
-
-
-def _newest_service(cluster: Cluster) -> NewestServiceDns:
-    return NewestServiceDns(cluster.settings.network.domain, cluster.dns_addresses[0], kube_proxy.KUBECONFIG)
 
 
 def _endpoint6(cluster: Cluster) -> list[Health]:

@@ -14,7 +14,7 @@ from typing import Any
 from urllib.parse import quote
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.pending import STUCK_SECONDS
 from kbootstrap.facts.network.packet_path import DroppingChains
@@ -26,6 +26,7 @@ from kbootstrap.health.status.lags import FAULT, Lag
 from kbootstrap.health.status.outcomes import MAX_EXAMINED
 from kbootstrap.health.status.snapshot import LISTS, Snapshot, name_of, narrow_lists
 from kbootstrap.hosts.gather import gather_facts
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.daemon_config import ConfiguredDaemon
 from kbootstrap.model.cluster import Cluster, Host
@@ -173,7 +174,9 @@ def _evidence_facts(stall: Stall, host: Host) -> Iterator[Fact[Any]]:
 
 
 def _with_evidence(stall: Stall, facts: Mapping[str, Facts]) -> Stall:
-    reviews = (of_host.get(stall.follower.permission, Response()) for of_host in facts.values() if stall.follower.needs)
+    reviews = (
+        of_host.get(stall.follower.permission, ApiResponse()) for of_host in facts.values() if stall.follower.needs
+    )
     logs = {name: [of_host.get(fact, "") for fact in _logs(stall)] for name, of_host in facts.items()}
     configs = {name: of_host.get(_MANAGER_CONFIG, None) for name, of_host in facts.items()}
     flags = {name: config.flags.get("controllers", "*") for name, config in configs.items() if config}
@@ -199,16 +202,16 @@ def following(facts: Mapping[str, Facts]) -> Following:
     first, second, lister = Snapshot.of(facts), Snapshot.of(facts, is_second=True), _lister(facts)
     stalls = [_stall(suspect, second, facts, facts[lister]) for suspect in _suspects(first)] if lister else []
     of_lister = facts[lister] if lister else Facts()
-    errors = {kind: of_lister.get(request, Response()).error for kind, request in _failed_lists(first).items()}
+    errors = {kind: of_lister.get(request, ApiResponse()).error for kind, request in _failed_lists(first).items()}
     further = (fact for fact in of_lister if isinstance(fact, ObjectList) and fact not in LISTS)
     unanswered = {fact.kind: "" for fact in further if of_lister[fact] is None}
     return Following([stall for stall in stalls if stall], unanswered | errors)
 
 
-def _failed_lists(first: Snapshot) -> dict[str, Request]:
+def _failed_lists(first: Snapshot) -> dict[str, ResponseTo]:
     """Return the requests that fetch the errors of the lists that have failed, by kind."""
     failed = (fact for fact in LISTS if fact not in first.lists)
-    return {fact.kind: Request(fact.requests[0].path, seconds=1) for fact in failed}
+    return {fact.kind: ResponseTo(replace(fact.requests[0], seconds=1)) for fact in failed}
 
 
 def _lister(facts: Mapping[str, Facts]) -> str | None:

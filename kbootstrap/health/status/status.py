@@ -13,7 +13,8 @@ from typing import Any
 from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.components.node import kubelet
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.fact import Fact, Facts, first_reason
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints, LabeledDns
 from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, api_view
@@ -25,10 +26,17 @@ from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.health.advice import RESTORE_FILES
 from kbootstrap.health.preflight.disks import space_facts
 from kbootstrap.health.status.backups import Overview, backup_facts, backups_on_hosts
+from kbootstrap.health.status.dns import SERVERS, dns_facts, query_facts
 from kbootstrap.health.status.endpoint import EndpointState, endpoint_facts, endpoint_state
 from kbootstrap.health.status.etcd import EtcdState, etcd_facts, etcd_state
 from kbootstrap.health.status.expiries import Expiries, expiries, expiry_facts
-from kbootstrap.health.status.foreign import ForeignChecks, foreign_checks, foreign_facts, further_facts
+from kbootstrap.health.status.foreign import (
+    ForeignChecks,
+    NetworkDaemonSets,
+    foreign_checks,
+    foreign_facts,
+    further_facts,
+)
 from kbootstrap.health.status.hosts import UPDATES, HostsState, host_facts, hosts_state, skewed_clocks
 from kbootstrap.health.status.in_effect import InEffect, effect_facts, further_effect_facts, in_effect
 from kbootstrap.health.status.late import late_facts
@@ -39,7 +47,16 @@ from kbootstrap.health.status.outcomes import Outcomes, evidence_facts, outcome_
 from kbootstrap.health.status.runtime import HostRuntime, Runtime, cause_facts, runtime, runtime_facts
 from kbootstrap.health.status.stalls import Following, following, snapshot_facts, stall_facts
 from kbootstrap.health.status.units import UnitsState, unit_facts, units_state
-from kbootstrap.hosts.gather import ReadFailure, follow_up, gather_facts, gather_facts_over
+from kbootstrap.hosts.connect import connect_unidentified
+from kbootstrap.hosts.gather import (
+    GatheredFacts,
+    ReadFailure,
+    follow_up,
+    gather_and_identify,
+    gather_facts_over,
+    read_more,
+    with_short_timeout,
+)
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
@@ -48,7 +65,18 @@ from kbootstrap.records.unfinished import operation_facts, unfinished_operations
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import MAX_PARALLEL
 
-_SHARED = (ApiState, WorkloadReplicas, StatusReleases, ExpectedObjects, LeaseAges, StuckPods, ObjectList)
+_SHARED = (
+    ApiState,
+    WorkloadReplicas,
+    StatusReleases,
+    ExpectedObjects,
+    LeaseAges,
+    StuckPods,
+    ObjectList,
+    DnsEndpoints,
+    LabeledDns,
+    NetworkDaemonSets,
+)
 """The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 
 
@@ -134,12 +162,20 @@ class Status:
 
 def read_status(cluster: Cluster) -> Status:
     """Read the status of the reachable hosts. Never raises because of the cluster's state."""
+    with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
+        return read_status_over(cluster, connections, failures)
+
+
+def read_status_over(
+    cluster: Cluster, connections: Mapping[str, Connection], failures: Mapping[str, KbootstrapError]
+) -> Status:
+    """Like `read_status`, over new connections. `failures` explains the missing ones."""
 
     def facts_of(host: Host) -> Sequence[Fact[Any]]:
         return (*all_facts(cluster, host), *history_facts(host), *_reader(cluster).overview_facts(cluster, host))
 
     began = time.time()
-    gathered = gather_facts(cluster, facts_of, partial(second_facts, cluster))
+    gathered = complete_facts(cluster, connections, gather_and_identify(cluster, connections, failures, facts_of))
     status = build_full_status(cluster, gathered.seen, gathered.unread, datetime.now(UTC))
     clocks = skewed_clocks(cluster, gathered.seen, began, time.time())
     outdated = tuple(inventory_problems(cluster, gathered.seen))
@@ -177,7 +213,7 @@ def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
 
 def all_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_full_status` needs from a host at first."""
-    own = (*_reader(cluster).runtime_facts(cluster, host), *snapshot_facts(cluster, host))
+    own = (*_reader(cluster).runtime_facts(cluster, host), *snapshot_facts(cluster, host), *dns_facts(cluster, host))
     facts = (*status_facts(cluster, host), *own, *outcome_facts(cluster, host), *operation_facts(host))
     return facts if host == cluster.first_control_plane else [fact for fact in facts if not isinstance(fact, _SHARED)]
 
@@ -189,6 +225,15 @@ def _late_facts(
     return late_facts(cluster, facts, shared)
 
 
+def complete_facts(cluster: Cluster, connections: Mapping[str, Connection], first: GatheredFacts) -> GatheredFacts:
+    """Add to the hosts' `all_facts` the rest that `build_full_status` needs."""
+    late = _late_facts(cluster, all_facts, first.seen)
+    servers = {name: [fact for fact in facts if fact in SERVERS] for name, facts in late.items()}
+    gathered = read_more(cluster, connections, first, servers)  # only if the first control plane has no answer
+    gathered = read_more(cluster, connections, gathered, query_facts(cluster, gathered.seen))
+    return follow_up(cluster, connections, gathered, partial(second_facts, cluster))
+
+
 def second_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
     """The facts that it needs in view of those, by host: late answers again, and the evidence for failures."""
     rounds = (
@@ -196,6 +241,7 @@ def second_facts(cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, S
         {name: [*evidence_facts(of_host)] for name, of_host in facts.items()},
         _reader(cluster).further_facts(cluster, facts),
         stall_facts(cluster, facts),
+        query_facts(cluster, facts),
     )
     return {name: tuple(fact for wanted in rounds for fact in wanted.get(name, ())) for name in facts}
 
@@ -216,7 +262,7 @@ def build_status(
         etcd=etcd,
         units=units_state(cluster, facts, api),
         api=api,
-        nodes=nodes_state(cluster, api),
+        nodes=nodes_state(cluster, api, first_reason(facts.values(), ApiState())),
         objects=objects_state(cluster, facts),
         certificates=expiries(cluster, facts, now),
         backups=backups_on_hosts(cluster, facts, etcd.members.values(), now),

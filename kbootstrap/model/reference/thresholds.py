@@ -6,8 +6,6 @@ ETCD_QUOTA_SHARE = 0.8
 CONNTRACK_SHARE = 0.75
 """The share of the conntrack table from which its use is reported. At 1, the kernel drops new connections."""
 
-ETCD_RAFT_LAG = 1_000
-"""How many entries an etcd member may lag. They are read while clients write; at 5,000, it needs a snapshot."""
 
 MAX_WAITING_SECONDS = 900
 """How long a recorder may wait for a snapshot: the hosts' turns, and minutes for the largest database."""

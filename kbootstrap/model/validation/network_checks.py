@@ -1,5 +1,6 @@
-"""Consistency checks for a cluster's addresses: hosts, VIPs, pods, Services and node ports."""
+"""Consistency checks for a cluster's addresses and names: hosts, VIPs, pods, Services, node ports and DNS."""
 
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
@@ -7,6 +8,7 @@ from ipaddress import IPv4Address, IPv4Network
 from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import declared_ports
+from kbootstrap.model.sections.dns import server_address
 from kbootstrap.model.sections.network import MAX_NODE_CIDR_BITS
 from kbootstrap.model.values.cidrs import unusable_reason
 from kbootstrap.model.yaml.document import Location
@@ -223,3 +225,34 @@ def _other_cidr_hint(where: Location, cluster: Cluster) -> str:
     free = (cidr for cidr in _CANDIDATES if not any(cidr.overlaps(other) for other in used))
     example = next(free, None)
     return f"give network.{where[1]} another CIDR" + (f", such as {example}" if example else "")
+
+
+def check_dns_servers(cluster: Cluster) -> Iterator[Problem]:
+    """Check that CoreDNS does not forward to its own Service."""
+    dns = cluster.settings.dns
+    lists = {("dns", "stub_zones", zone): servers for zone, servers in dns.stub_zones.items()}
+    for where, servers in (*lists.items(), (("dns", "upstream_servers"), dns.upstream_servers or ())):
+        for address in map(server_address, servers):
+            if address in (*cluster.dns_addresses, cluster.dns_address6):
+                yield Problem.at(where, f"{address} is CoreDNS itself, so queries would loop", "name another server")
+
+
+def check_dns_zones(cluster: Cluster) -> Iterator[Problem]:
+    """Check that no stub zone is inside the cluster's domain, for which CoreDNS never forwards a query."""
+    for zone in cluster.settings.dns.stub_zones:
+        for domain in (domain for domain in cluster.domains if f".{zone}".endswith(f".{domain}")):
+            hint = "use another zone, or list its names in dns.records"
+            yield Problem.at(("dns", "stub_zones", zone), f"CoreDNS answers for all of {domain} itself", hint)
+
+
+def check_dns_plugins(cluster: Cluster) -> Iterator[Problem]:
+    """Check the plugins `hosts` and `kubernetes`. CoreDNS's pods are ready even if the first hides the second."""
+    plugins = cluster.settings.dns.plugins
+    for name in ("hosts", "kubernetes"):
+        if len(plugins.get(name, ())) > 1:
+            yield Problem.at(("dns", "plugins", name), "CoreDNS accepts this plugin only once", "merge the directives")
+    for text in plugins.get("hosts", ()):
+        zones = text.partition("\n")[0].removesuffix("{").split()[1:]
+        if (not zones or "." in zones) and not re.search(r"^\s*fallthrough\b", text, re.MULTILINE):
+            hint = "add the line `fallthrough` to its block, or list the names in dns.records instead"
+            yield Problem.at(("dns", "plugins", "hosts"), "no other name would resolve, not even a Service's", hint)

@@ -15,7 +15,6 @@ from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, RegistryFiles
 from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.facts.fact import scaled
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.layouts.kubeadm import FUNCTIONS, KUBELET_PKI, MANIFESTS, find_processes
@@ -25,11 +24,13 @@ from kbootstrap.operations.adoption.containerd import DROP_IN
 from kbootstrap.operations.adoption.survey import DONE, SAVED_ETCD_KEY, apiserver_health
 from kbootstrap.pki import paths
 from kbootstrap.planning.catalogue import COMPONENTS
+from kbootstrap.resources import plain_script
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
+from kbootstrap.transport.timeouts import scaled
 
 FINAL = ADOPTION / "final"
 """Marks the beginning of the last step."""
@@ -226,28 +227,20 @@ _PHASES: Mapping[str, Callable[[HostContext], list[Step]]] = {
 
 def undo_script(host: Host) -> str:
     """Return the script that hands a host back to kubeadm, from any point of its turn. It can be run again."""
-    had_pod = f"[ -e {_FILES}{MANIFESTS}/etcd.yaml ]"
-    of_node = "systemctl reenable --quiet containerd kubelet\nsystemctl restart containerd kubelet"
-    return f"""\
-rm -f {DONE}
-for unit in {" ".join(_CONTROL_PLANE)}; do
-  ! grep -qs kbootstrap {UNIT_DIRECTORY}/$unit || systemctl disable --quiet --now $unit
-done
-if [ -e {_ETCD_OWNER} ]; then chown -R "$(cat {_ETCD_OWNER})" {etcd.DATA}
-elif {had_pod}; then chown -R root:root {etcd.DATA}; fi
-for file in $({RegistryFiles().command}); do rm -f "$file"; rmdir "${{file%/*}}" 2>/dev/null || true; done
-rm -f {" ".join(map(str, (*_REPLACED, etcd.MEMBER_MARKER, CNI_PLUGINS.current, *(STAMPS / u for u in _UNITS))))}
-cd {_FILES}
-for directory in .{CERTS}/*; do [ ! -d "$directory" ] || mkdir -p "/$directory"; done
-# The manifests last, since they start the static pods. Directories keep their modes.
-for pass in '! -path' -path; do
-  find . ! -type d $pass '.{MANIFESTS}/*' -exec cp --archive --remove-destination {{}} /{{}} \\;
-done
-systemctl daemon-reload
-if [ -e {_ETCD_OWNER} ] && ! {had_pod}; then
-  systemctl reenable --quiet {etcd.UNIT}
-  systemctl start --no-block {etcd.UNIT}
-fi
-{of_node if host.is_node else f"! {had_pod} || systemctl enable --quiet --now kubelet"}
-mv {ADOPTION} {ADOPTION}.new
-rm -rf {ADOPTION}.new"""
+    undo = plain_script(
+        __package__,
+        "undo",
+        adoption=ADOPTION,
+        saved=_FILES,
+        done_marker=DONE,
+        written=(*_REPLACED, etcd.MEMBER_MARKER, CNI_PLUGINS.current, *(STAMPS / unit for unit in _UNITS)),
+        unit_directory=UNIT_DIRECTORY,
+        control_plane_units=_CONTROL_PLANE,
+        manifests=MANIFESTS,
+        registries=CERTS,
+        etcd_unit=etcd.UNIT,
+        etcd_data=etcd.DATA,
+        etcd_owner=_ETCD_OWNER,
+        is_node="yes" if host.is_node else None,
+    )
+    return f"registry_files() {{\n{RegistryFiles().command}\n}}\n{undo}"

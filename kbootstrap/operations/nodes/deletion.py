@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping
 from kbootstrap.components.cluster.kubectl import REQUEST_TIMEOUT
 from kbootstrap.components.cluster.removed_nodes import refuse_script
 from kbootstrap.events import Sink, reported_phase
-from kbootstrap.facts.fact import scale_assignment, scaled
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.timeouts import scale_assignment, scaled
 
 _DELETE_PODS = (
     "delete pods --all-namespaces --force --grace-period=0 --ignore-not-found --field-selector=spec.nodeName="

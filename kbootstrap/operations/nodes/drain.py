@@ -10,11 +10,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from kbootstrap.checks.catalogue import CheckContext, leaders_elected
-from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane import kube_apiserver, kube_controller_manager, kube_scheduler
 from kbootstrap.components.endpoint import keepalived, nginx
 from kbootstrap.components.etcd.members import members, query_members, read_members
-from kbootstrap.engine.runner import wait_for_check
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.engine.selectors import named_host
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed, Problem
 from kbootstrap.events import Note
@@ -27,6 +26,7 @@ from kbootstrap.guards.drain import drained, has_node
 from kbootstrap.guards.lvs import out_of_lvs
 from kbootstrap.guards.vips import any_can_take_vip, vips_moved
 from kbootstrap.health.preflight.software import IS_MANAGED
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, quorum
@@ -193,5 +193,5 @@ def _move_leader(ctx: GuardContext) -> None:
     current = [*query_members(ctx.cluster, ctx.connections)]
     if any(member.is_leader and member.host == ctx.host.name for member in current):
         for successor in _successors(ctx, current)[:1]:
-            command = f"{LOCAL_BIN / 'etcdctl'} --command-timeout=10s move-leader {successor.id:x}"
+            command = etcdctl_command(layout_of(ctx.cluster).etcdctl, "move-leader", f"{successor.id:x}", seconds=10)
             ctx.connection.run(command).require(f"could not make {successor.host} the leader of etcd")

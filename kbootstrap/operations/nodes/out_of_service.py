@@ -1,19 +1,16 @@
 """Set and remove a node's out-of-service taint. The taint is the only record of a fence."""
 
 import json
-import shlex
 from collections.abc import Sequence
 
 from kbootstrap.components.cluster.kubectl import REQUEST_TIMEOUT
 from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.kubernetes.api import with_credentials
 from kbootstrap.facts.kubernetes.fencing import BoundPod, NodeDetail, NodeDetails
 from kbootstrap.facts.kubernetes.nodes import OUT_OF_SERVICE
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.hosts.gather import gather_facts_over
+from kbootstrap.kube.requests import ApiRequest, send
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import retry
 
@@ -81,23 +78,19 @@ def wait_for_pods(ctx: GuardContext, *, force: bool) -> None:
             raise CheckFailed(
                 f"pods are still on the node: {', '.join(map(str, left))}",
                 host=ctx.host.name,
-                output=api.run_script(_delete_script(terminating)).errors if terminating else None,
+                output=_delete(api, terminating) or None,
                 hint="check that a controller-manager leads, and that no admission webhook rejects their deletion",
             )
 
     retry(require_gone, API_SECONDS * ctx.scale, PAUSE_SECONDS, KbootstrapError)
 
 
-def _delete_script(pods: Sequence[BoundPod]) -> str:
-    """Return a script that force-deletes pods by UID. kubectl deletes by name, which a running successor may have."""
-    curl = (
-        f"{CURL} --fail --show-error --output /dev/null --max-time {REQUEST_TIMEOUT} --request DELETE"
-        f" --cacert {CA_CERTIFICATE} --cert /dev/fd/3 --header 'Content-Type: application/json'"
-    )
+def _delete(api: Connection, pods: Sequence[BoundPod]) -> str:
+    """Force-delete pods by UID, and return the errors. kubectl deletes by name, which a running successor may have."""
 
-    def delete(pod: BoundPod) -> str:
-        options = shlex.quote(json.dumps({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid}}))
-        path = shlex.quote(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}")
-        return f'{curl} --data-binary {options} "$server"{path}'
+    def request(pod: BoundPod) -> ApiRequest:
+        options = json.dumps({"gracePeriodSeconds": 0, "preconditions": {"uid": pod.uid}})
+        return ApiRequest(f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}", "DELETE", options, ends_batch=False)
 
-    return with_credentials("\n".join(map(delete, pods)))
+    errors = (response.failure or response.error for response in send(api, *map(request, pods)))
+    return "\n".join(filter(None, errors))

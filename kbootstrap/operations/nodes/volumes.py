@@ -6,12 +6,13 @@ from dataclasses import dataclass
 
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.events import Note, Sink, reported_phase
-from kbootstrap.facts.fact import read_facts, scale_assignment, scaled
+from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.timeouts import scale_assignment, scaled
 
 DELETION_SECONDS = 120
 """The timeout to delete a claim. No scheduled pod may use it, and a new controller-manager may need to be elected."""

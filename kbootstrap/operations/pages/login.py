@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CheckFailed, Unreachable
-from kbootstrap.facts.fact import scale_assignment
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
+from kbootstrap.transport.timeouts import scale_assignment
 
 TOKEN_MINUTES = 60
 

@@ -15,7 +15,7 @@ from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.host.system import REGISTRY_STORAGE
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.errors import CheckFailed
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run

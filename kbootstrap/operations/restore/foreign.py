@@ -20,8 +20,8 @@ from kbootstrap.components.etcd.member_setup import ETCD_CONFIG
 from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.components.node import kubelet
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.engine.playbook import Playbook
-from kbootstrap.engine.runner import wait_for_check
 from kbootstrap.errors import Advice, PreflightFailed
 from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.fact import Fact, Facts, read_facts
@@ -39,6 +39,7 @@ from kbootstrap.hosts.foreign_daemons import (
     daemon_versions,
     restore_obstacles,
 )
+from kbootstrap.kube.requests import ApiRequest, fetch
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import quorum
@@ -70,7 +71,7 @@ from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.initial_facts import gather_initial_facts
 from kbootstrap.planning.planner import PlanContext
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -79,10 +80,7 @@ _START_KUBELET = f"! systemctl cat {kubelet.UNIT} >/dev/null 2>&1 || systemctl s
 
 STATIC_POD_SECONDS = 180
 """Timeout for a static pod, which may crash and back off until etcd or the API is there."""
-_AGENTS = (
-    "{range .items[?(@.spec.template.spec.hostNetwork)]}"
-    '--namespace={.metadata.namespace} daemonset/{.metadata.name}{"\\n"}{end}'
-)
+_DNS = "/apis/apps/v1/namespaces/kube-system/deployments/coredns"
 
 
 class ForeignInstallation:
@@ -227,7 +225,7 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
 
 def _finish(run: Run, without: Collection[str], end: str) -> None:
     """Wait for the static pods and kubelets that the last phase has started, and finish."""
-    cluster, hosts, kubectl = run.cluster, run.connections, layout_of(run.cluster).kubectl
+    cluster, hosts = run.cluster, run.connections
 
     def wait(name: str, _host: Connection) -> None:
         scope, logs = CheckContext(cluster, cluster.host(name), ()), "on the host: crictl ps --all; crictl logs ID"
@@ -241,8 +239,8 @@ def _finish(run: Run, without: Collection[str], end: str) -> None:
     delete_nodes(cluster, hosts, without, run.emit)
     first = hosts[cluster.first_control_plane.name]
     _restart_agents(cluster, first, run.emit, undone=end == UNDONE)
-    dns = first.run(f"{kubectl} --namespace=kube-system get --ignore-not-found deployment coredns").require().text
-    restart_system_workloads(cluster, hosts, run.emit, dns=bool(dns))
+    dns = fetch(first, ApiRequest(_DNS), "CoreDNS cannot be read from the API", may_be_missing=True)
+    restart_system_workloads(cluster, hosts, run.emit, dns=dns.ok)
     record_end(hosts, end)
 
 
@@ -251,12 +249,17 @@ def _restart_agents(cluster: Cluster, host: Connection, emit: Sink, *, undone: b
 
     If a restore was `undone`, all DaemonSets in the hosts' network restart: they wait for a revision that is gone.
     """
-    scope = "--all-namespaces" if undone else "--namespace=kube-system --selector=k8s-app=kube-proxy"
+    query = "daemonsets" if undone else "namespaces/kube-system/daemonsets?labelSelector=k8s-app%3Dkube-proxy"
     kubectl, seconds = layout_of(cluster).kubectl, cluster.settings.timeouts.scaled(STATIC_POD_SECONDS)
     with reported_phase(emit, "agents", host.name):
-        listed = host.run(f"{kubectl} get daemonsets {scope} --output=jsonpath={quote(_AGENTS)}").require()
-        for agent in listed.text.splitlines():
+        listed = fetch(host, ApiRequest(f"/apis/apps/v1/{query}"), "the DaemonSets cannot be listed").items
+        agents = [
+            "--namespace={namespace} daemonset/{name}".format(**item["metadata"])
+            for item in listed
+            if item["spec"]["template"]["spec"].get("hostNetwork")
+        ]
+        for agent in agents:
             host.run(f"{kubectl} rollout restart {agent}").require(f"{agent} cannot be restarted")
-        for agent in listed.text.splitlines():
+        for agent in agents:
             if not host.run(f"{kubectl} rollout status {agent} --timeout={seconds}s", timeout=2 * seconds).ok:
                 emit(Note(f"some pods have not restarted yet: kubectl rollout status {agent}", level="warning"))

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 from kbootstrap.backups.archives.archive import Archive
 from kbootstrap.backups.archives.backup_keys import keys_with_etcd_ca
+from kbootstrap.checks.conditions import ELECTED
 from kbootstrap.components import disks
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.context import HostContext
@@ -71,7 +72,6 @@ from kbootstrap.transport.parallel import on_all
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
 ELECTION_SECONDS = 20
 """Timeout for the controllers to elect leaders; they try to acquire the lease every 2 s."""
-ELECTED = ("kube-controller-manager", "kube-scheduler")
 """The components that use leader election. Their leases have the same names."""
 HAS_APISERVER = Succeeds(f"[ -e {STAMPS / kube_apiserver.UNIT} ]")
 

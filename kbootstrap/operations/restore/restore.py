@@ -54,7 +54,7 @@ from kbootstrap.operations.restore.validation import (
 from kbootstrap.operations.restore.versions import delivery_stage, require_compatible, version_for
 from kbootstrap.operations.restore.workloads import plan_cronjobs
 from kbootstrap.operations.runner.identity import with_backup_identity
-from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
+from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action, in_order
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.records.restore_record import RestoreRecord
@@ -95,7 +95,7 @@ class Restore:
     """Restores a backup, and abandons the hosts in `without`."""
 
     selection: BackupSelection | None
-    """None without the backups' key, which only a resumed run and a `snapshot` can spare."""
+    """None if no age key was given. Only a resumed run, or the restore of a plain `snapshot`, works without one."""
     without: tuple[str, ...] = ()
     snapshot: str = ""
     """A snapshot on the etcd hosts to restore instead, with the version of Kubernetes that it was taken with."""
@@ -148,17 +148,21 @@ class Restore:
         run = run.with_target(record.arguments).remembering(_REQUEST, record.request)
         run, replacement, unfence = plan_replacement(run, installation, "restore", facts, pki, record)
         early_volumes, late_volumes = _volume_stages(run, volumes, self.selection)
-        stages = [
-            *early_volumes,
-            *([delivery_stage(run, facts, pki)] if version else []),
-            send_stage(run, backup.prepared),
-            *replacement,
-            *installation.take_defaults(run, facts, archive),
-            *suspension,
-            *late_volumes,
+        binaries = [delivery_stage(run, facts, pki)] if version else []
+        sending = send_stage(run, backup.prepared)
+        defaults = installation.take_defaults(run, facts, archive)
+        start = installation.start(run, facts, self.without, FINISHED)
+        stages = in_order(
+            early_volumes,
+            binaries,
+            sending,
+            replacement,
+            defaults,
+            suspension,
+            late_volumes,
             unfence,
-            *installation.start(run, facts, self.without, FINISHED),
-        ]
+            start,
+        )
         converted = [_CONVERTED.format(tool=archive.layout.tool)] if archive.layout.tool and is_bare else []
         data = RestoredData(
             manifest,

@@ -9,7 +9,7 @@ from kbootstrap.checks.catalogue import (
 )
 from kbootstrap.checks.check import Check
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
-from kbootstrap.engine.runner import wait_for_check
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster

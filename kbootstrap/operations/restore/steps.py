@@ -13,6 +13,7 @@ from kbootstrap.components.etcd.backup import FAILURE_SERVICE
 from kbootstrap.components.etcd.member_setup import MemberSetup, initial_cluster
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.records.restore_record import DONE, ETCD_DROP_IN, IN_PROGRESS, RestoreRecord
 from kbootstrap.steps.command import Command
@@ -151,8 +152,8 @@ def _delete_apiserver_leases(ctx: HostContext) -> Step:
     Otherwise it would also send pods to the API servers from the time of the backup, on abandoned or replaced hosts:
     their leases are restored with the backup, and a restore can finish before they expire.
     """
-    delete = f"{layout_of(ctx.cluster).etcdctl} --command-timeout=10s del --prefix {APISERVER_LEASES} >/dev/null"
-    return Command("delete stale apiserver leases", delete, unless=ALWAYS)
+    delete = etcdctl_command(layout_of(ctx.cluster).etcdctl, "del", "--prefix", APISERVER_LEASES, seconds=10)
+    return Command("delete stale apiserver leases", f"{delete} >/dev/null", unless=ALWAYS)
 
 
 FINISHED = f"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}"

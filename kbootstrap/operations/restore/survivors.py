@@ -21,9 +21,9 @@ from kbootstrap.backups.serving.on_host import HostScratch
 from kbootstrap.backups.serving.scratch import Rejected
 from kbootstrap.components.etcd.member_setup import member_setups
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError, PreflightFailed, Problem
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.changes import MAX_LAG_SECONDS, parse_segment
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.operations.restore.earlier import Earlier
 from kbootstrap.operations.restore.wal import LogEnd, read_log_end
 from kbootstrap.operations.runner.run import Run

@@ -11,11 +11,11 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.kube.client import Client
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.steps.step import quote
 
 
 def plan_cronjobs(
@@ -47,7 +47,8 @@ def _put(run: Run, values: Mapping[str, bytes]) -> None:
     """Write to the restored etcd directly: once the API is up, the controller may be quicker."""
     host = run.connections[run.cluster.etcd_members[0].name]
     for key, value in values.items():
-        host.run(f"{layout_of(run.cluster).etcdctl} put {quote(key)}", stdin=value).require(f"cannot write {key}")
+        put = etcdctl_command(layout_of(run.cluster).etcdctl, "put", key, seconds=10)
+        host.run(put, stdin=value).require(f"cannot write {key}")
 
 
 def restored_workloads(cluster: Cluster, emit: Sink) -> list[Workload]:

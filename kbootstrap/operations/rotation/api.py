@@ -1,17 +1,13 @@
 """Access to the Kubernetes API and to etcd during a rotation, through the hosts."""
 
-import json
-from collections.abc import Sequence
-from dataclasses import dataclass
-from itertools import zip_longest
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
+from urllib.parse import urlencode
 
-from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CommandFailed
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.kubernetes.api import TRIES, with_credentials
 from kbootstrap.hosts.connected import Hosts
-from kbootstrap.pki.paths import CA_CERTIFICATE
-from kbootstrap.steps.step import quote
+from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, fetch, merge_patch, send
 from kbootstrap.transport.connection import Connection
 
 RESUME_HINT = Advice("{} continues the rotation; {} shows the cluster's health", "resume", "status")
@@ -19,6 +15,9 @@ RESUME_HINT = Advice("{} continues the rotation; {} shows the cluster's health",
 SCRIPT_SECONDS = 600
 """Timeout for listing all objects of a kind, or for a batch of requests."""
 _BATCH = 500
+_PATCH_SECONDS = 30
+AS_NAME = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"
+"""The response to a patch then has only the metadata, and a Secret's values stay on the host."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,24 +40,25 @@ class RotationHosts(Hosts):
             raise CommandFailed(failure, host=connection.name, output=output, hint=RESUME_HINT)
         return result.text
 
-    def list(self, resource: str, fields: Sequence[str], selector: str = "") -> Sequence[Sequence[str]]:
-        """Return the name, as NAMESPACE/NAME, and the `fields` (JSONPath) of all objects that the selector matches."""
-        columns = "".join(f'{{"|"}}{{{field}}}' for field in fields)
-        template = f'{{range .items[*]}}{{.metadata.namespace}}/{{.metadata.name}}{columns}{{"\\n"}}{{end}}'
-        options = f"--all-namespaces --field-selector={quote(selector)} --output=jsonpath={quote(template)}"
-        text = self.output(self.control_plane, kubectl(f"get {resource} {options}"), f"{resource} cannot be listed")
-        return [line.split("|") for line in text.splitlines()]
+    def list(self, resource: str, selector: str) -> Iterator[Mapping[str, Any]]:
+        """Yield the objects of a resource of the core group that a field selector matches. Raises CommandFailed."""
+        query = {"fieldSelector": selector, "limit": str(_BATCH), "continue": ""}
+        while True:
+            request = ApiRequest(f"/api/v1/{resource}?{urlencode(query)}", seconds=LIST_TIMEOUT)
+            page = fetch(self.control_plane, request, f"{resource} cannot be listed", hint=RESUME_HINT)
+            yield from page.items
+            query["continue"] = page.body["metadata"].get("continue")
+            if not query["continue"]:
+                return
 
     def patch(self, paths: Sequence[str], patch: object) -> Sequence[str]:
         """Send a JSON merge patch to each URL-encoded API path. Return those that exist and were not patched."""
-        options = (
-            f"--cacert {CA_CERTIFICATE} --cert /dev/fd/3 --request PATCH --data {quote(json.dumps(patch))}"
-            f" --header 'Content-Type: application/merge-patch+json' --max-time 30 --retry {TRIES - 1}"
-            " --write-out '%{http_code} '"
-        )
-        codes: list[str] = []
-        for start in range(0, len(paths), _BATCH):
-            config = "".join(f'url = "SERVER{path}"\noutput = /dev/null\n' for path in paths[start : start + _BATCH])
-            command = f'printf %s {quote(config)} | sed "s|SERVER|$server|" | {CURL} {options} --config - || :'
-            codes += self.output(self.control_plane, with_credentials(command), "the API cannot be reached").split()
-        return [path for path, code in zip_longest(paths, codes) if code not in ("200", "404")]
+        requests = [
+            replace(merge_patch(path, patch), accept=AS_NAME, seconds=_PATCH_SECONDS, ends_batch=False)
+            for path in paths
+        ]
+        batches = (requests[start : start + _BATCH] for start in range(0, len(paths), _BATCH))
+        responses = (one for batch in batches for one in send(self.control_plane, *batch, seconds=SCRIPT_SECONDS))
+        return [
+            path for path, response in zip(paths, responses, strict=True) if not (response.ok or response.is_missing)
+        ]

@@ -2,9 +2,10 @@
 
 import base64
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from typing import Any
 
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
@@ -46,8 +47,17 @@ def renew_token_secrets(hosts: RotationHosts, record: RotationRecord) -> None:
 def old_token_secrets(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """The names of the service account token Secrets without a token from the new key, also those from a backup."""
     new = key_ids(record.pairs[Key.SERVICE_ACCOUNT].new)
-    listed = hosts.list("secrets", (".data.token",), f"type={_TOKEN_TYPE}")
-    return [name for name, token in listed if signing_key(base64.b64decode(token).decode(errors="replace")) not in new]
+    listed = hosts.list("secrets", f"type={_TOKEN_TYPE}")
+    tokens = {_name(secret): base64.b64decode((secret.get("data") or {}).get("token", "")) for secret in listed}
+    return [name for name, token in tokens.items() if signing_key(token.decode(errors="replace")) not in new]
+
+
+def _name(item: Mapping[str, Any]) -> str:
+    return "{namespace}/{name}".format(**item["metadata"])
+
+
+def _running_pods(hosts: RotationHosts) -> Iterator[Mapping[str, Any]]:
+    return (pod for pod in hosts.list("pods", "status.phase=Running") if "deletionTimestamp" not in pod["metadata"])
 
 
 def old_token_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
@@ -56,8 +66,7 @@ def old_token_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     nodes = {host.name: hosts.connections[host.name] for host in hosts.cluster.nodes}
     tokens = on_all(nodes, lambda _name, node: read_facts(node, (POD_TOKENS,))[POD_TOKENS])
     uids = {uid for of_node in tokens.values() for uid in pods_signed_by(of_node, old)}
-    pods = hosts.list("pods", (".metadata.uid", ".metadata.deletionTimestamp"), "status.phase=Running") if uids else ()
-    return [name for name, uid, deleted in pods if uid in uids and not deleted]
+    return [_name(pod) for pod in _running_pods(hosts) if pod["metadata"]["uid"] in uids] if uids else []
 
 
 def stranded_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
@@ -65,15 +74,18 @@ def stranded_pods(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     moment = stranded_before(record, datetime.now(UTC))
     if moment is None:
         return []
-    mounted = ".spec.volumes[*].projected.sources[*].configMap.name"
-    fields = (".status.containerStatuses[*].state.running.startedAt", mounted, ".metadata.deletionTimestamp")
-    return [
-        name
-        for name, starts, config_maps, deleted in hosts.list("pods", fields, "status.phase=Running")
-        if "kube-root-ca.crt" in config_maps.split()
-        and not deleted
-        and any(datetime.fromisoformat(start) < moment for start in starts.split())
-    ]
+    return [_name(pod) for pod in _running_pods(hosts) if _mounts_ca(pod) and _has_started_before(pod, moment)]
+
+
+def _mounts_ca(pod: Mapping[str, Any]) -> bool:
+    projections = (volume.get("projected", {}) for volume in pod["spec"].get("volumes", ()))
+    sources = (source for projection in projections for source in projection.get("sources") or ())
+    return any(source.get("configMap", {}).get("name") == "kube-root-ca.crt" for source in sources)
+
+
+def _has_started_before(pod: Mapping[str, Any], moment: datetime) -> bool:
+    running = (container["state"].get("running") for container in pod["status"].get("containerStatuses", ()))
+    return any(datetime.fromisoformat(state["startedAt"]) < moment for state in running if state)
 
 
 def restart_dns(hosts: RotationHosts) -> None:
@@ -92,7 +104,10 @@ def _kubeconfigs(hosts: RotationHosts, record: RotationRecord) -> Iterator[str]:
 
 
 def _secrets_with_certificates(hosts: RotationHosts, record: RotationRecord) -> Iterator[str]:
-    """Describe the Secrets with a certificate from an old CA, also in a kubeconfig. No key leaves the host."""
+    """Describe the Secrets with a certificate from an old CA, also in a kubeconfig.
+
+    Unlike other responses, this one is filtered on the host, so that no key leaves it.
+    """
     old = {key: list(certificates(pair.old)) for key, pair in record.pairs.items() if key != Key.SERVICE_ACCOUNT}
     if not old:
         return

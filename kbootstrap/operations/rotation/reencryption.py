@@ -8,7 +8,8 @@ from urllib.parse import quote as url_quote
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
-from kbootstrap.facts.kubernetes.api_requests import Resource, Resources
+from kbootstrap.facts.kubernetes.discovery import Resource, Resources
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.operations.rotation.api import RESUME_HINT, RotationHosts
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers
@@ -16,12 +17,13 @@ from kbootstrap.steps.step import quote
 
 _PREFIX = "/registry/"
 _ALWAYS_THERE = f"{_PREFIX}namespaces/kube-system"
-_GET = f"{OWN.etcdctl} --command-timeout=60s get"
+_GET = etcdctl_command(OWN.etcdctl, "get", seconds=60)
 _PAGE = 200
 """Keys per request: at most 300 MB."""
 _HEADER = "k8s:enc:"
 _FAILED = f"{_HEADER}failed:v0:failed:"
 _KEYS_AND_HEADERS = f"LC_ALL=C grep -aoE '^({_PREFIX}.*|{_HEADER}[a-z]+:v[0-9]:[^:]+:)'"
+"""A filter on the host, unlike for other responses: the values may be Secrets in plain text, and gigabytes."""
 _ROUNDS = 3
 
 _SPECIAL_PREFIXES = {
@@ -138,10 +140,8 @@ def locate(key: str, prefixes: Mapping[str, tuple[str, Resource]]) -> StoredObje
     if length is None:
         return None
     group, resource = prefixes["/".join(parts[:length])]
-    names = [url_quote(part, safe="") for part in parts[length:]]
+    names = parts[length:]
     if len(names) != 1 + resource.namespaced:
         return None
-    base = f"/apis/{group}" if group else "/api"
-    scope = f"/namespaces/{names[0]}" if resource.namespaced else ""
-    path = f"{base}/{resource.versions[0]}{scope}/{resource.plural}/{names[-1]}"
+    path = f"{resource.path(group, namespace=names[0])}/{url_quote(names[-1], safe='')}"
     return StoredObject(f"{resource.plural}.{group}".rstrip("."), path)

@@ -4,11 +4,20 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import PurePosixPath
+from typing import Any
 
 from kbootstrap.engine.plan import HostSteps
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.installed.baseline import drop_from_baseline, record_baseline
-from kbootstrap.facts.installed.renewal import PhaseCredentials, record_credentials
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.baseline import (
+    BASELINE,
+    DriftedFiles,
+    baseline_paths,
+    drop_from_baseline,
+    record_baseline,
+)
+from kbootstrap.facts.installed.renewal import CREDENTIALS, PhaseCredentials, credentials_record, record_credentials
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.delivery import ArtifactFile
@@ -20,9 +29,15 @@ from kbootstrap.steps.unit import Unit
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
+_BASELINE, _CREDENTIALS = PathState(BASELINE), PathState(CREDENTIALS)
+FACTS: tuple[Fact[Any], ...] = (_BASELINE, _CREDENTIALS, DriftedFiles())
+"""With these, a host whose records are current is not written to."""
+
 
 @contextmanager
-def updating_baseline(connections: Mapping[str, Connection], plan_ctx: PlanContext) -> Iterator[None]:
+def updating_baseline(
+    connections: Mapping[str, Connection], plan_ctx: PlanContext, settled: Mapping[str, Facts]
+) -> Iterator[None]:
     """Keep the hosts' drift detection baselines up to date around a run, which is the `with` block.
 
     Before it, drop the files that the run writes. After a successful `up`, record new baselines: only the `up`
@@ -37,8 +52,20 @@ def updating_baseline(connections: Mapping[str, Connection], plan_ctx: PlanConte
     yield
     if plan.playbook.name == "up":
         paths = {name: managed_paths(chain(*phases.values())) for name, phases in plan_ctx.steps.items()}
-        records = {name: record_credentials(used_credentials(phases)) for name, phases in plan_ctx.steps.items()}
-        _run(connections, {name: f"{record_baseline(paths[name])}\n{records[name]}" for name in paths})
+        used = {name: used_credentials(phases) for name, phases in plan_ctx.steps.items()}
+        due = (name for name in paths if not _is_current(paths[name], used[name], settled.get(name)))
+        _run(connections, {name: f"{record_baseline(paths[name])}\n{record_credentials(used[name])}" for name in due})
+
+
+def _is_current(paths: set[PurePosixPath], credentials: Mapping[str, PhaseCredentials], facts: Facts | None) -> bool:
+    """Whether a host is known to have both records as they would be written."""
+    if (
+        facts is None
+        or facts[DriftedFiles()]
+        or facts[_CREDENTIALS].content != credentials_record(credentials).encode()
+    ):
+        return False
+    return baseline_paths(facts[_BASELINE].content) == paths
 
 
 def used_credentials(phases: HostSteps) -> dict[str, PhaseCredentials]:

@@ -1,6 +1,6 @@
 """Plan a playbook for a running cluster: read the hosts, make all checks, and build the plan."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -15,10 +15,10 @@ from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE
-from kbootstrap.facts.kubernetes.api_query import ApiList
+from kbootstrap.facts.kubernetes.api import ApiList
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.preflight.checks import preflight_facts, require_preflight
-from kbootstrap.model.cluster import Host
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.runner.preconditions import Prospect, require_preconditions
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import apply_late_plan
@@ -29,13 +29,13 @@ from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.installed import InstalledArtifacts
 from kbootstrap.planning.mixed_versions import keep_versions
 from kbootstrap.planning.planner import PlanContext, amend_plan, build_plan, check_components
-from kbootstrap.planning.supply import fetch_for_bare_hosts
+from kbootstrap.planning.supply import delivery_facts, fetch_for_bare_hosts
 from kbootstrap.planning.transitions.former_settings import report_former_settings
 from kbootstrap.planning.transitions.forwarding import forwarding_facts, warn_of_new_forwarding
 from kbootstrap.planning.transitions.immutable import immutable_facts, require_immutable_unchanged
 from kbootstrap.planning.transitions.ingresses import ingress_facts, warn_of_ingresses
 from kbootstrap.planning.transitions.pod_network import require_updated_controllers
-from kbootstrap.planning.transitions.services import warn_of_node_ports
+from kbootstrap.planning.transitions.services import warn_of_node_ports, with_owners
 from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
 from kbootstrap.records.maintenance import require_in_service
 from kbootstrap.records.unfinished import operation_facts
@@ -66,15 +66,15 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     """
     cluster, connections, emit = run.cluster, run.connections, run.emit
     wanted = {host.name for host in apply_limit(cluster, request.limit)}
-    facts = gather_and_preflight(
-        run,
-        wanted,
-        lambda host: (*data_path_facts(cluster, host), *ingress_facts(cluster, host), *forwarding_facts(cluster, host)),
-        request.assume,
-    )
-    require_in_service(facts, wanted - {*request.including})
+
+    def more(host: Host) -> Iterator[Fact[Any]]:
+        for subject in (data_path_facts, ingress_facts, forwarding_facts):
+            yield from subject(cluster, host)
+        yield from delivery_facts(cluster, host) if host.name in wanted else ()
+
+    facts = gather_and_preflight(run, wanted, more, request.assume)
+    require_changeable(cluster, facts, wanted - {*request.including})
     cluster = keep_versions(cluster, connections, facts, emit, fresh=request.including, repairs=request.repairs)
-    require_immutable_unchanged(cluster, facts)
     report_former_settings(cluster, facts, emit)
     api = next(filter(None, (of_host.get(NODES, None) for of_host in facts.values())), None)
     scope = Scope(
@@ -99,6 +99,12 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     return replace(plan_ctx, plan=amend_plan(scope, plan_ctx.plan))
 
 
+def require_changeable(cluster: Cluster, facts: Mapping[str, Facts], hosts: Collection[str]) -> None:
+    """Make the checks that precede a plan: `hosts` are in service, and no immutable setting has changed."""
+    require_in_service(facts, hosts)
+    require_immutable_unchanged(cluster, facts)
+
+
 def converge_now(run: Run, request: PlaybookRequest) -> Plan:
     """Plan and apply a playbook in the middle of a run."""
     return apply_late_plan(run, run.cluster, check_and_plan(run, request))
@@ -107,7 +113,7 @@ def converge_now(run: Run, request: PlaybookRequest) -> Plan:
 def gather_and_preflight(
     run: Run,
     wanted: Collection[str],
-    more: Callable[[Host], Sequence[Fact[Any]]] = lambda _host: (),
+    more: Callable[[Host], Iterable[Fact[Any]]] = lambda _host: (),
     assume: Callable[[str, Facts], Facts] = lambda _host, facts: facts,
 ) -> dict[str, Facts]:
     """Return the initial facts of all connected hosts, after preflight. `more` returns extra facts to read from a host.
@@ -129,7 +135,7 @@ def gather_and_preflight(
     gathered = gather_initial_facts(cluster, run.connections, facts)
     gathered = {name: replace(initial, facts=assume(name, initial.facts)) for name, initial in gathered.items()}
     require_preflight(cluster, {name: initial for name, initial in gathered.items() if name in wanted}, run.emit)
-    return facts_of(gathered)
+    return {name: with_owners(run.connections[name], facts) for name, facts in facts_of(gathered).items()}
 
 
 def check_ahead(run: Run, request: PlaybookRequest, wiped: Collection[str]) -> None:

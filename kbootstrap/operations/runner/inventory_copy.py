@@ -14,6 +14,7 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.events import Note
 from kbootstrap.facts.installed.inventory import INVENTORY, INVENTORY_HOSTS, holder_lines
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.grouping import named
 from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
@@ -42,6 +43,9 @@ from kbootstrap.transport.parallel import on_all
 
 REPLACED = INVENTORY.with_name("inventory.replaced.yml")
 """The last copy that an older inventory replaced."""
+
+FACTS = tuple(map(PathState, (INVENTORY, INVENTORY_HOSTS, REPLACED, HISTORY.path)))
+"""With these, a host whose copy is current is not written to."""
 
 
 def with_current_history(run: Run) -> Run:
@@ -72,7 +76,8 @@ def storing_inventory(
     script, history = _next_generation(run, cluster)
     pending = tuple(changed_keys(run.records, cluster)) if run.request.kind == Kind.UP else history.pending
     history = revised(history, pending=pending, has_failed=history.has_failed and bool(pending))
-    _store(run, cluster, connections, script + _write_history(run, history))
+    outdated = {name: host for name, host in connections.items() if not _is_stored(run, cluster, name, history)}
+    _store(run, cluster, outdated, script + _write_history(run, history))
     yield
     if pending and run.request.kind == Kind.UP and not run.request.hosts:
         _store_history(run, revised(history, pending=(), has_failed=False))
@@ -92,13 +97,36 @@ def naming_changed_keys(run: Run) -> Iterator[None]:
         raise
 
 
+def _is_stored(run: Run, cluster: Cluster, name: str, history: History) -> bool:
+    """Whether a host is known to have the copy and the history, or else only the list of their hosts."""
+    if (facts := run.settled.get(name)) is None:
+        return False
+
+    def has(path: PurePosixPath, text: str) -> bool:
+        file = facts[PathState(path)]
+        return (file.content, file.mode, file.owner) == (text.encode(), 0o600, "root")
+
+    if name in holder_lines(cluster):
+        return has(INVENTORY, cluster.inventory) and has(HISTORY.path, _history_text(history))
+    has_copy = any(facts[PathState(path)].exists for path in (INVENTORY, REPLACED, HISTORY.path))
+    return has(INVENTORY_HOSTS, _holder_list(cluster)) and not has_copy
+
+
+def _history_text(history: History) -> str:
+    return history.model_dump_json() + "\n"
+
+
+def _holder_list(cluster: Cluster) -> str:
+    return "".join(f"{line}\n" for line in holder_lines(cluster).values())
+
+
 def _store_history(run: Run, history: History) -> None:
     _store(run, run.cluster, run.connections_to(filter(holds_record, run.cluster.hosts)), _write_history(run, history))
 
 
 def _write_history(run: Run, history: History) -> str:
     has_history = any(HISTORY in facts for facts in run.records.values())
-    return _write(HISTORY.path, history.model_dump_json() + "\n") if has_history else ""
+    return _write(HISTORY.path, _history_text(history)) if has_history else ""
 
 
 def _next_generation(run: Run, cluster: Cluster) -> tuple[str, History]:
@@ -130,8 +158,7 @@ def _next_generation(run: Run, cluster: Cluster) -> tuple[str, History]:
 def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:
     """Write the copy or the list of its hosts to each host. A failure, such as a full disk, is only a warning."""
     holders = holder_lines(cluster)
-    listing = "".join(f"{line}\n" for line in holders.values())
-    with_list = f"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, listing)}"
+    with_list = f"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, _holder_list(cluster))}"
     start = f"set -e\n[ -d {INVENTORY.parent} ] || exit 0\n"  # a bare host that this run does not change
 
     def store(name: str, connection: Connection) -> None:

@@ -54,6 +54,11 @@ class Stage:
     apply: Callable[[Run, Plan], object]
 
 
+def in_order(*parts: Stage | Sequence[Stage]) -> list[Stage]:
+    """Return the stages of an operation's parts, each of which has one, several or none."""
+    return [stage for part in parts for stage in ([part] if isinstance(part, Stage) else part)]
+
+
 class Applied(NamedTuple):
     """The run after a stage, and the stage's changes if it has planned them late."""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import PurePosixPath
+from typing import Any
 
 from cryptography.hazmat.primitives.serialization import Encoding
 
@@ -27,14 +28,15 @@ from kbootstrap.components.node import flannel, kube_proxy, kubelet, network_pol
 from kbootstrap.engine.plan import HostSteps
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.facts.fact import Fact, Facts, read_missing
 from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
-from kbootstrap.facts.installed.renewal import pause_timer, record_for_timer
+from kbootstrap.facts.installed.renewal import TIMER_RECORD, TimerError, pause_timer, record_for_timer
 from kbootstrap.facts.kubernetes.renewal import NAMESPACE, RenewalObjects
-from kbootstrap.facts.system.units import inputs_digest
+from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.units import UnitState, inputs_digest
 from kbootstrap.hosts.gather import gather_facts_over
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.operations.runner.baseline import used_credentials
 from kbootstrap.pki.ca import Pki
@@ -61,7 +63,11 @@ _OWN_CREDENTIALS = re.compile(r'kubeconfig"|"config":"|KubeletServerCertificate|
 
 @contextmanager
 def registering_certificates(
-    cluster: Cluster, connections: Mapping[str, Connection], plan_ctx: PlanContext, emit: Sink
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    plan_ctx: PlanContext,
+    emit: Sink,
+    settled: Mapping[str, Facts],
 ) -> Iterator[None]:
     """Register the hosts' certificates after a run, which is the `with` block, if its playbook installs the timer.
 
@@ -78,20 +84,35 @@ def registering_certificates(
         return
     yield
     others = {name: connections[name] for name, ctx in contexts.items() if is_on and not ctx.host.is_control_plane}
-    host_facts = gather_facts_over(cluster, others, lambda _host: (_FILES,)).seen
+    host_facts = gather_facts_over(cluster, others, lambda _host: (_FILES,), known=settled).seen
     entries = {name: config_map(name, plan_ctx.steps[name], facts[_FILES], pki) for name, facts in host_facts.items()}
     entries = {name: entry for name, entry in entries.items() if entry["data"]["issued"]}
     absent = {host.name for host in cluster.hosts if is_on and not host.is_control_plane} - host_facts.keys()
     try:
-        _store_entries(cluster, connections, [*entries.values()], absent)
+        _store_entries(cluster, connections, [*entries.values()], absent, settled)
     except KbootstrapError as error:
         emit(Note(f"certificates were not registered for renewal: {error.last_line}; run `up` again", level="warning"))
         absent |= entries.keys()
     names = {name: entry["metadata"]["name"] for name, entry in entries.items()}
     current = (name for name in contexts if is_on and name not in absent)
     records = {name: timer_record(contexts[name], plan_ctx.steps[name], names.get(name, "")) for name in current}
+    records = {name: record for name, record in records.items() if not _is_current(record, settled.get(name))}
     reset = f"systemctl reset-failed {SERVICE} 2>/dev/null || true"
     _run(connections, {name: f"{record_for_timer(record)}\n{reset}" for name, record in records.items()}, emit)
+
+
+def _is_current(record: str, facts: Facts | None) -> bool:
+    """Whether a host is known to have a record, and a timer without a failure that the new one would discard."""
+    if facts is None or facts[TimerError()] or facts[UnitState(SERVICE)].active == "failed":
+        return False
+    return facts[PathState(TIMER_RECORD)].content == record.encode()
+
+
+def registration_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts with which `registering_certificates` need not ask a host, unless that is outdated."""
+    yield from (_FILES, PathState(TIMER_RECORD), TimerError(), UnitState(SERVICE))
+    if host == cluster.first_control_plane:
+        yield RenewalObjects()
 
 
 def config_map(host: str, steps: HostSteps, files: tuple[CertificateFile, ...], pki: Pki) -> Object:
@@ -195,12 +216,16 @@ def _access(names: Sequence[str]) -> list[Object]:
 
 
 def _store_entries(
-    cluster: Cluster, connections: Mapping[str, Connection], entries: Sequence[Object], absent: set[str]
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    entries: Sequence[Object],
+    absent: set[str],
+    settled: Mapping[str, Facts],
 ) -> None:
     """Update the API through the first control-plane host that it responds to. Raises KbootstrapError."""
     fact = RenewalObjects()
     for host in (connections[server.name] for server in cluster.control_planes if server.name in connections):
-        if (existing := read_facts(host, (fact,))[fact]) is not None:
+        if (existing := read_missing(host, (fact,), settled.get(host.name, Facts()))[fact]) is not None:
             if script := changes_script(existing, entries, absent):
                 with log_as("register the certificates for renewal"):
                     host.run_script(f"set -e\n{script}").require()

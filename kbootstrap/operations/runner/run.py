@@ -51,6 +51,8 @@ class Run(Hosts):
     identity: ClusterIdentity = field(default_factory=ClusterIdentity)
     records: Mapping[str, Facts] = field(default_factory=dict)
     """Each host's records, as they were at the start."""
+    settled: Mapping[str, Facts] = field(default_factory=dict)
+    """Facts by host that need not be read again, because the run changes nothing."""
     unfinished: tuple[Unfinished, ...] = ()
     """All operations that were unfinished at the start."""
     taken_over: tuple[Unfinished, ...] = ()

@@ -200,7 +200,10 @@ def _admit(run: Run, unfinished: tuple[Unfinished, ...], resumed: str) -> Run:
 
 @contextmanager
 def _advising_like_status(cluster: Cluster, unfinished: Sequence[Unfinished]) -> Iterator[None]:
-    """Give an error the advice of `status` if its own is not admitted, or is a `resume` that may need a repair."""
+    """Replace the hint of an error with that of `status`, where an operation is unfinished.
+
+    That is done if the operation would refuse the advised command, or may need a repair before `resume`.
+    """
     try:
         yield
     except KbootstrapError as error:

@@ -10,10 +10,11 @@ from math import ceil
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.checks.check import Check
+from kbootstrap.engine.checks import wait_for_check
 from kbootstrap.engine.delivery import MIN_RELAYED_BYTES, serve_to_cluster
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.engine.playbook import Phase, Playbook
-from kbootstrap.engine.runner import Checks, Runner, wait_for_check
+from kbootstrap.engine.runner import Checks, Runner
 from kbootstrap.events import ChangeMade, Note, reported_phase
 from kbootstrap.guards.catalogue import GUARDS
 from kbootstrap.guards.context import GuardContext
@@ -47,7 +48,7 @@ def playbook_stage(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Stage:
     def apply(run: Run, confirmed: Plan) -> None:
         _apply(run, cluster, connections, replace(plan_ctx, plan=confirmed))
         if "rbac" in plan.playbook.components:
-            sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES)
+            sync_records(cluster, connections, run.emit, restored=run.request.kind in RESTORES, known=run.settled)
 
     return Stage(with_unfinished_turns(plan, connections) if takes_turns(cluster, command) else plan, apply)
 
@@ -126,8 +127,8 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
     with (
         serve_to_cluster(cluster, connections, _copies(plan_ctx), run.emit) as deliver,
         storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
-        updating_baseline(connections, plan_ctx),
-        registering_certificates(cluster, connections, plan_ctx, run.emit),
+        updating_baseline(connections, plan_ctx, run.settled),
+        registering_certificates(cluster, connections, plan_ctx, run.emit, run.settled),
         trying(run, cluster, connections, plan_ctx) as (emit, rollout),
     ):
         Runner(
@@ -140,6 +141,7 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
             scale=cluster.settings.timeouts.scale,
             stop=run.stop,
             delivery_seconds=deliver.extra_seconds,
+            settled=run.settled,
         ).run()
     for loss in plan_ctx.plan.skipped_losses:
         run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
@@ -172,7 +174,7 @@ def require_initial_checks(cluster: Cluster, connections: Mapping[str, Connectio
 
 def applicable_checks(scope: CheckContext, names: Sequence[str]) -> list[Check]:
     """Build the named checks, omitting those that have nothing to wait for on the host."""
-    return [check for name in names if (check := CHECKS[name](scope)).probe or check.condition]
+    return [check for name in names if (check := CHECKS[name](scope)).test]
 
 
 def gates(plan: Plan, task: Task) -> list[str]:

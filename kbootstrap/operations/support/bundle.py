@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 
 import yaml
@@ -17,9 +16,9 @@ import yaml
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
-from kbootstrap.health.status.status import Status, all_facts, build_full_status, second_facts
+from kbootstrap.health.status.status import Status, all_facts, build_full_status, complete_facts
 from kbootstrap.hosts.connect import connect_unidentified, log_directory
-from kbootstrap.hosts.gather import follow_up, gather_facts_over, without_mismatches
+from kbootstrap.hosts.gather import gather_facts_over, without_mismatches
 from kbootstrap.hosts.identity import as_failure
 from kbootstrap.masking.data import mask_data
 from kbootstrap.masking.text import MASK, mask
@@ -67,7 +66,7 @@ def collect_diagnostics(cluster: Cluster, limit: Sequence[str], seconds: int) ->
         facts = gather_facts_over(
             cluster, connections, lambda host: (*all_facts(cluster, host), *MEMBERSHIP_FACTS), skipped | failures
         )
-        facts = follow_up(cluster, connections, without_mismatches(cluster, facts), partial(second_facts, cluster))
+        facts = complete_facts(cluster, connections, without_mismatches(cluster, facts))
         # A host whose facts cannot be read stays in: its logs matter most.
         foreign = facts.mismatches
         failures |= {name: as_failure(problem) for name, problem in foreign.items()}

@@ -13,7 +13,6 @@ from kbootstrap.components.footprint import ALL_UNITS
 from kbootstrap.components.monitoring import watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.facts.fact import scale_assignment, scaled
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.network.resolver import RESOLV_CONF
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
@@ -21,6 +20,7 @@ from kbootstrap.masking.text import mask
 from kbootstrap.model.cluster import Host
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
+from kbootstrap.transport.timeouts import scale_assignment, scaled
 
 COMMAND_SECONDS, HOST_SECONDS = 15, 120
 """Timeouts for one command and for all commands of a host, before scaling."""

@@ -18,18 +18,16 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import minors, skew
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.edit import text_with_version
-from kbootstrap.operations.runner.converge import gather_and_preflight
+from kbootstrap.operations.runner.converge import gather_and_preflight, require_changeable
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.operations.upgrade.compatibility import require_compatible_addons, require_no_removed_apis
-from kbootstrap.operations.upgrade.flags import flag_trials
+from kbootstrap.operations.upgrade.compatibility import flag_trials, require_compatible_addons, require_no_removed_apis
 from kbootstrap.operations.upgrade.gates import rollout_stage
 from kbootstrap.operations.upgrade.target import default_target, request_for, reverts, unfinished_path
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.component import Scope
 from kbootstrap.planning.planner import build_plan, check_components
 from kbootstrap.planning.playbooks import builtin_playbook
-from kbootstrap.planning.transitions.immutable import require_immutable_unchanged
 from kbootstrap.planning.versions import (
     Stage,
     UpgradePath,
@@ -45,7 +43,6 @@ from kbootstrap.probes.cluster.pod import PodPace
 from kbootstrap.probes.cluster.probing import ProbeSettings
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.spec import RATE
-from kbootstrap.records.maintenance import require_in_service
 from kbootstrap.records.request import Kind, Request
 
 DRAIN_GUARDS = frozenset({DRAINED, "out-of-balancers"})
@@ -180,8 +177,7 @@ def _allowed_path(run: Run, facts: Mapping[str, Facts], options: UpgradeOptions)
     """Return the versions that the upgrade moves between. Raises an error if it is not allowed."""
     cluster, versions = run.cluster, installed_versions(facts)
     require_etcd_upgrade_path(Version.parse(release_of(cluster).etcd), facts, cluster.away_members)
-    require_in_service(facts, run.targets)
-    require_immutable_unchanged(cluster, facts)
+    require_changeable(cluster, facts, run.targets)
     releases = load_catalogue().releases
     known = [Version.parse(release.newest) for release in releases.values()]
     path = upgrade_path(versions, options.target or default_target(run, versions, rollback=options.rollback), known)

@@ -8,9 +8,8 @@ from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.components.control_plane.kube_apiserver import FLAGS
 from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import Facts, read_facts
-from kbootstrap.facts.kubernetes.node_ports import NodePorts
-from kbootstrap.facts.kubernetes.service_cidrs import DEFAULT, ServiceCidrState
+from kbootstrap.facts.fact import Facts, read_fact, read_facts
+from kbootstrap.facts.kubernetes.service_cidrs import DEFAULT, NodePorts, ServiceCidrState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
 
@@ -35,6 +34,14 @@ def service_cidrs(facts: Facts) -> Iterator[str]:
     yield from facts.get(APISERVER_FLAGS, {}).get(CIDR_FLAG, ())
     known = facts.get(SERVICES, None)
     yield from (cidr.cidr for cidr in (known.cidrs if known else ()) if cidr.name == DEFAULT and not cidr.terminating)
+
+
+def with_owners(connection: Connection, facts: Facts) -> Facts:
+    """Add the owners of the Service addresses to a host's facts, if a ServiceCIDR is terminating."""
+    known = facts.get(SERVICES, None)
+    if not (known and any(cidr.terminating for cidr in known.cidrs)):
+        return facts
+    return facts.merged(Facts({SERVICES: read_fact(connection, ServiceCidrState(with_owners=True)) or known}))
 
 
 def stranded_services(cluster: Cluster, facts: Facts) -> Iterator[Problem]:

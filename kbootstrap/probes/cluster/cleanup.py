@@ -7,8 +7,8 @@ deleting the objects of one minute at full rate took three minutes and distorted
 from collections.abc import Iterator, Sequence
 
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.etcd.client import EtcdClient
 from kbootstrap.events import Note, Sink
+from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.probes import kinds
 from kbootstrap.probes.application import ProbeNamespace
 from kbootstrap.probes.samples import Track

@@ -11,10 +11,10 @@ from contextlib import contextmanager
 
 from kbootstrap.components.control_plane.etcd import CLIENT_PORT
 from kbootstrap.errors import CommandFailed, KbootstrapError
-from kbootstrap.etcd.client import EtcdClient, client_on
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.kube.access import ETCD_CA, issue_credentials
+from kbootstrap.kube.etcd import EtcdClient, client_on
 from kbootstrap.kube.tls import Credentials
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import ApiserverFile

@@ -45,7 +45,7 @@ NO_HANDSHAKE = "connected, no TLS handshake"
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class RequestOutcome:
     """The outcome of a request. `error` is empty if it succeeded.
 
     `retry_reason` says why it was retried, if it was. `maybe_executed` is true if it failed but may have been executed.
@@ -110,16 +110,16 @@ class RequestFailed(Exception):
         self.status = status
 
 
-async def send_once(way: Destination, request: bytes, deadline: float) -> Outcome:
+async def send_once(way: Destination, request: bytes, deadline: float) -> RequestOutcome:
     """Send a request on a new connection and close it. `deadline` is on the event loop's clock."""
     try:
         connection = await _handshake(way, await _connect_tcp(way, deadline), deadline)
         try:
-            return Outcome(body=(await _send_request(connection, request, deadline, strict=way.strict)).body)
+            return RequestOutcome(body=(await _send_request(connection, request, deadline, strict=way.strict)).body)
         finally:
             connection.close()
     except RequestFailed as failure:
-        return Outcome(str(failure), maybe_executed=failure.maybe_executed)
+        return RequestOutcome(str(failure), maybe_executed=failure.maybe_executed)
 
 
 class ConnectionPool:
@@ -137,24 +137,24 @@ class ConnectionPool:
         """Idle connections with the time since which they are idle, most recently used last."""
         self._handshakes = asyncio.Semaphore(MAX_HANDSHAKES)
 
-    async def send(self, request: bytes, deadline: float) -> Outcome:
+    async def send(self, request: bytes, deadline: float) -> RequestOutcome:
         """Send a request on an idle connection, or on a new one if there is none or the server closes it."""
         retried, maybe_executed = "", False
         try:
             connection = self._take_idle() or await self._new(deadline)
             if connection.used:
                 try:
-                    return Outcome(body=(await self._send_on(connection, request, deadline)).body)
+                    return RequestOutcome(body=(await self._send_on(connection, request, deadline)).body)
                 except RequestFailed as failure:
                     if not failure.retryable:
                         raise
                     retried, maybe_executed = str(failure), failure.maybe_executed
                 connection = await self._new(deadline, reuse=False)
-            return Outcome(retry_reason=retried, body=(await self._send_on(connection, request, deadline)).body)
+            return RequestOutcome(retry_reason=retried, body=(await self._send_on(connection, request, deadline)).body)
         except RequestFailed as failure:
             if retried and failure.status == HTTPStatus.CONFLICT:
-                return Outcome(retry_reason=retried)  # the first attempt was executed after all
-            return Outcome(str(failure), retried, maybe_executed or failure.maybe_executed)
+                return RequestOutcome(retry_reason=retried)  # the first attempt was executed after all
+            return RequestOutcome(str(failure), retried, maybe_executed or failure.maybe_executed)
 
     def close(self) -> None:
         """Close all idle connections."""

@@ -1,25 +1,21 @@
 """Whether each apiserver enforces a revocation. One that has lost its etcd member authorizes from an old cache."""
 
 import json
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from kbootstrap.facts.curl import CURL
-from kbootstrap.facts.fact import CommandFact, scaled
-from kbootstrap.facts.kubernetes.api import with_credentials
+from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.hosts.gather import gather_facts_over
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.records.access.issued import IssuedKubeconfig
 from kbootstrap.transport.connection import Connection
 
 REVIEWS = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
-_TIMED_OUT = "curl exited with 28"
 
 
 @dataclass(frozen=True, slots=True)
-class StillAllowed(CommandFact[frozenset[str]]):
+class StillAllowed(ApiFact[frozenset[str]]):
     """The IDs of the `records` whose binding the apiserver at `server` applies; all of them if it hangs.
 
     A review needs no etcd, and RBAC names the binding in its reason. An apiserver that does not listen allows nothing.
@@ -29,20 +25,18 @@ class StillAllowed(CommandFact[frozenset[str]]):
     records: tuple[IssuedKubeconfig, ...]
 
     @property
-    def command(self) -> str:
-        request = (
-            f"--noproxy '*' --max-time {scaled(5)} --cacert {CA_CERTIFICATE} --cert /dev/fd/3 --request POST"
-            f" --header 'Content-Type: application/json' https://{self.server}{REVIEWS}"
-        )
-        requests = (f"{request} --data {shlex.quote(json.dumps(review(record)))}" for record in self.records)
-        return with_credentials(f'{CURL} --fail-early {" --next ".join(requests)} || echo "curl exited with $?"')
+    def requests(self) -> Sequence[ApiRequest]:
+        bodies = (json.dumps(review(record)) for record in self.records)
+        server = f"https://{self.server}"
+        return [ApiRequest(REVIEWS, "POST", body, seconds=5, server=server, repeats=False) for body in bodies]
 
-    def value(self, output: bytes) -> frozenset[str]:
-        text = output.decode(errors="replace")
+    def value(self, responses: Sequence[ApiResponse]) -> frozenset[str]:
+        hangs = any(response.is_late for response in responses)
+        reasons = " ".join(one.body["status"].get("reason", "") for one in responses if one.ok)
         return frozenset(
             record.id
             for record in self.records
-            if _TIMED_OUT in text or f'allowed by ClusterRoleBinding \\"{record.object_name}\\"' in text
+            if hangs or f'allowed by ClusterRoleBinding "{record.object_name}"' in reasons
         )
 
 

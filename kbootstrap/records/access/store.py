@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.manifests import apply_objects
@@ -18,10 +19,11 @@ from kbootstrap.components.control_plane.authorization import ignores_revocation
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
-from kbootstrap.facts.fact import CommandFact, scale_assignment
-from kbootstrap.facts.kubernetes.api import items, list_path, parse_responses, request_script
+from kbootstrap.facts.fact import CommandFact, Fact, Facts
+from kbootstrap.facts.kubernetes.api import ApiList, list_path
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.hosts.gather import gather_facts_over
+from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.paths import CA_CERTIFICATE
@@ -30,6 +32,7 @@ from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 from kbootstrap.transport.parallel import on_all
+from kbootstrap.transport.timeouts import scale_assignment
 
 DIRECTORY = STATE_DIR / "kubeconfigs"
 FIELD_MANAGER = "kbootstrap-access"
@@ -59,22 +62,18 @@ class HostRecords(CommandFact[tuple[IssuedKubeconfig, ...]]):
 
 
 @dataclass(frozen=True, slots=True)
-class Bindings(CommandFact[Mapping[str, Binding] | None]):
+class Bindings(ApiList[Mapping[str, Binding]]):
     """The bindings of kubeconfigs by ID; None if the API does not respond."""
 
-    @property
-    def command(self) -> str:
-        return request_script([f"{list_path(f'{RBAC}/v1', 'ClusterRoleBinding')}?labelSelector={RECORD}"], retry=True)
+    subject = "the bindings of kubeconfigs"
+    requests = (ApiRequest(f"{list_path(f'{RBAC}/v1', 'ClusterRoleBinding')}?labelSelector={RECORD}"),)
 
-    def value(self, output: bytes) -> Mapping[str, Binding] | None:
-        response = next(parse_responses(output), None)
-        if response is None:
-            return None
+    def from_items(self, listed: Items) -> Mapping[str, Binding]:
         return {
             record.id: Binding(
                 record, any(subject.get("name") == record.subject for subject in item.get("subjects") or ())
             )
-            for item in items(response)
+            for item in listed
             if (record := IssuedKubeconfig.parse(item["metadata"].get("annotations", {}).get(RECORD, "")))
         }
 
@@ -117,16 +116,22 @@ class Records:
         return [record for record in self.merged if not record.is_expired(now)]
 
 
-def read_records(cluster: Cluster, connections: Mapping[str, Connection]) -> Records:
+_BUNDLE = PathState(CA_CERTIFICATE)
+RECORD_FACTS: tuple[Fact[Any], ...] = (HostRecords(), Bindings(), _BUNDLE, UNCHECKED)
+"""What `read_records` reads from each control-plane host."""
+
+
+def read_records(
+    cluster: Cluster, connections: Mapping[str, Connection], known: Mapping[str, Facts] | None = None
+) -> Records:
     """Read all copies of the records, through the control-plane hosts among `connections` that respond."""
     hosts = {host.name: connections[host.name] for host in cluster.control_planes if host.name in connections}
-    bundle = PathState(CA_CERTIFICATE)
-    host_facts = gather_facts_over(cluster, hosts, lambda _host: (HostRecords(), Bindings(), bundle, UNCHECKED)).seen
+    host_facts = gather_facts_over(cluster, hosts, lambda _host: RECORD_FACTS, known=known).seen
     ca_keys: set[str] = set()
     for facts in host_facts.values():
         with suppress(ValueError):  # damaged on this host
-            ca_keys.update(key_ids(facts[bundle].content))
-    installed = (name for name, facts in host_facts.items() if facts[bundle].exists or facts[HostRecords()])
+            ca_keys.update(key_ids(facts[_BUNDLE].content))
+    installed = (name for name, facts in host_facts.items() if facts[_BUNDLE].exists or facts[HostRecords()])
     on_hosts = {name: host_facts[name][HostRecords()] for name in installed}
     api_hosts = tuple(name for name, facts in host_facts.items() if facts[Bindings()] is not None)
     bindings = host_facts[api_hosts[0]][Bindings()] if api_hosts else None
@@ -185,13 +190,18 @@ def write_locally(cluster: Cluster, records: Iterable[IssuedKubeconfig]) -> None
 
 
 def sync_records(
-    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, restored: bool = False
+    cluster: Cluster,
+    connections: Mapping[str, Connection],
+    emit: Sink,
+    *,
+    restored: bool = False,
+    known: Mapping[str, Facts] | None = None,
 ) -> None:
     """Revoke the kubeconfigs that are still bound, and bring all copies of the records up to date. Only warns.
 
     A missing binding is created only if it was deferred or etcd was just `restored`: otherwise somebody deleted it.
     """
-    stored = read_records(cluster, connections)
+    stored = read_records(cluster, connections, known)
     records = stored.unexpired()
     write_to_hosts(connections, stored, records)
     revived = [record for record in records if record.revoked and stored.is_bound(record)]

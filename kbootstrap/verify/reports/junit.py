@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 from xml.etree import ElementTree
 
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason, Report
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus, Reason, Report
 
 _NOT_XML = re.compile("[^\t\n\r -\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 """Characters that XML 1.0 cannot hold, escaped or not."""
@@ -51,7 +51,7 @@ def junit_xml(name: str, seconds: float, suites: Mapping[str, Sequence[Case]]) -
     return ElementTree.tostring(root, encoding="unicode", xml_declaration=True) + "\n"
 
 
-def _to_case(outcome: Outcome) -> Case:
+def _to_case(outcome: CaseOutcome) -> Case:
     finding = outcome.finding or Reason("no reason is known")
     problem = None
     if outcome.verdict is OutcomeStatus.FAILED:

@@ -62,7 +62,7 @@ class Reason:
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class CaseOutcome:
     """The result of one test on one subject: a host's name, `cluster` or `live`."""
 
     subject: str
@@ -81,7 +81,7 @@ class Report:
     """The results of a whole verification. `left_out` explains what was not checked, and why."""
 
     cluster: str
-    outcomes: tuple[Outcome, ...]
+    outcomes: tuple[CaseOutcome, ...]
     seconds: float
     left_out: tuple[str, ...] = ()
 
@@ -91,11 +91,11 @@ class Report:
         return bool(self.outcomes) and not self.failures
 
     @property
-    def failures(self) -> tuple[Outcome, ...]:
+    def failures(self) -> tuple[CaseOutcome, ...]:
         return tuple(outcome for outcome in self.outcomes if outcome.verdict is OutcomeStatus.FAILED)
 
     @property
-    def by_subject(self) -> dict[str, list[Outcome]]:
+    def by_subject(self) -> dict[str, list[CaseOutcome]]:
         """The outcomes grouped by subject (a host's name, `cluster` or `live`), in order of appearance."""
         return grouped(self.outcomes, attrgetter("subject"))
 
@@ -120,6 +120,6 @@ class Report:
         }
 
 
-def failed(subject: str, suite: str, title: str, finding: Reason) -> Outcome:
+def failed(subject: str, suite: str, title: str, finding: Reason) -> CaseOutcome:
     """A failed outcome for something that could not be tested at all."""
-    return Outcome(subject, suite, f"test_{suite}", title, OutcomeStatus.FAILED, 0.0, finding)
+    return CaseOutcome(subject, suite, f"test_{suite}", title, OutcomeStatus.FAILED, 0.0, finding)

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from rich.markup import escape
 
 from kbootstrap.grouping import MOST_LINES, grouped, named
-from kbootstrap.verify.reports.report import CLUSTER, LIVE, Outcome, OutcomeStatus, Report
+from kbootstrap.verify.reports.report import CLUSTER, LIVE, CaseOutcome, OutcomeStatus, Report
 
 SHOWN_OUTPUT_LINES = 8
 
@@ -46,7 +46,7 @@ def summary(report: Report, *, verbose: bool = False) -> Iterator[str]:
     yield _verdict(report)
 
 
-def _what_and_where(outcome: Outcome) -> tuple[str, str]:
+def _what_and_where(outcome: CaseOutcome) -> tuple[str, str]:
     """Return a key that identifies the outcome's test, and its host (for a cluster or live test, its parameter)."""
     if outcome.subject not in (CLUSTER, LIVE):
         return f"{outcome.suite} {outcome.test}", outcome.subject
@@ -54,18 +54,18 @@ def _what_and_where(outcome: Outcome) -> tuple[str, str]:
     return f"{outcome.subject} {outcome.suite} {function}", parameter.removesuffix("]")
 
 
-def _worst(outcomes: Sequence[Outcome]) -> OutcomeStatus:
+def _worst(outcomes: Sequence[CaseOutcome]) -> OutcomeStatus:
     return next(
         (v for v in (OutcomeStatus.FAILED, OutcomeStatus.PASSED) if any(o.verdict is v for o in outcomes)),
         OutcomeStatus.SKIPPED,
     )
 
 
-def _suites(outcomes: Sequence[Outcome]) -> str:
+def _suites(outcomes: Sequence[CaseOutcome]) -> str:
     return "  ".join(_suite(suite, tests) for suite, tests in grouped(outcomes, lambda outcome: outcome.suite).items())
 
 
-def _suite(suite: str, outcomes: Sequence[Outcome]) -> str:
+def _suite(suite: str, outcomes: Sequence[CaseOutcome]) -> str:
     executed = [outcome for outcome in outcomes if outcome.verdict is not OutcomeStatus.SKIPPED]
     failures = sum(outcome.verdict is OutcomeStatus.FAILED for outcome in executed)
     if failures:
@@ -73,13 +73,13 @@ def _suite(suite: str, outcomes: Sequence[Outcome]) -> str:
     return f"{escape(suite)} [dim]{len(executed) or '-'}[/]"
 
 
-def _line(outcome: Outcome) -> str:
+def _line(outcome: CaseOutcome) -> str:
     reason = outcome.finding if outcome.verdict is OutcomeStatus.SKIPPED else None
     skipped = f" [dim]({escape(reason.message)})[/]" if reason else ""
     return f"    {_SYMBOLS[outcome.verdict]} [dim]{escape(outcome.suite)}:[/] {escape(outcome.title)}{skipped}"
 
 
-def _failure_lines(outcome: Outcome) -> Iterator[str]:
+def _failure_lines(outcome: CaseOutcome) -> Iterator[str]:
     yield f"[red]✗[/] [bold]{escape(outcome.subject)}[/] {escape(outcome.suite)}: {escape(outcome.title)}"
     if outcome.finding is None:
         return

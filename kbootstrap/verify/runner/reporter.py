@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.masking.text import mask
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason, failed
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus, Reason, failed
 from kbootstrap.verify.runner.backend import LastCommand
 
 SHOWN_OUTPUT = 2000
@@ -44,7 +44,7 @@ class OutcomeReporter:
 
     subject: str
     log: LastCommand
-    on_outcome: Callable[[Outcome], None]
+    on_outcome: Callable[[CaseOutcome], None]
     _compared: tuple[str, object, object] | None = None
     _reported: list[BaseException] = field(default_factory=list)
     """Setup errors that were already reported: pytest raises the same error for every test that uses the fixture."""
@@ -78,11 +78,11 @@ class OutcomeReporter:
         self.on_outcome(failed(self.subject, "session", "pytest completes", Reason(excinfo.exconly(tryshort=True))))
         return True
 
-    def _outcome(self, item: pytest.Item, report: pytest.TestReport, call: pytest.CallInfo[None]) -> Outcome:
+    def _outcome(self, item: pytest.Item, report: pytest.TestReport, call: pytest.CallInfo[None]) -> CaseOutcome:
         verdict, finding = OutcomeStatus(report.outcome), None
         if call.excinfo is not None:
             verdict, finding = self._classify(verdict, call.excinfo.value, in_setup=report.when == "setup")
-        return Outcome(
+        return CaseOutcome(
             subject=self.subject,
             suite=self._suite(item.path),
             test=item.name if report.when != "teardown" else f"{item.name}:teardown",

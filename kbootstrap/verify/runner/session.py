@@ -10,7 +10,7 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.remote import Remote
-from kbootstrap.verify.reports.report import LIVE, Outcome, Reason, failed
+from kbootstrap.verify.reports.report import LIVE, CaseOutcome, Reason, failed
 from kbootstrap.verify.runner.backend import LastCommand, RecordingRemote
 from kbootstrap.verify.runner.reporter import OutcomeReporter
 from kbootstrap.verify.support.api import ApiAccess
@@ -56,7 +56,7 @@ SPEC = pytest.StashKey[SessionSpec]()
 REMOTES = pytest.StashKey[Mapping[str, RecordingRemote]]()
 
 
-def run_session(spec: SessionSpec, remotes: Mapping[str, Remote], on_outcome: Callable[[Outcome], None]) -> None:
+def run_session(spec: SessionSpec, remotes: Mapping[str, Remote], on_outcome: Callable[[CaseOutcome], None]) -> None:
     """Run the spec's suites in this process and report each outcome as soon as it is known."""
     log = LastCommand()
     watched = {name: RecordingRemote(remote, log, cache=spec.subject != LIVE) for name, remote in remotes.items()}

@@ -17,13 +17,13 @@ from testinfra.host import Host
 from kbootstrap.engine.selectors import SELECTORS
 from kbootstrap.model.sections.verify import TEST_FILES
 from kbootstrap.verify.remote import Remote
-from kbootstrap.verify.reports.report import USER, Outcome, OutcomeStatus, Reason, failed
+from kbootstrap.verify.reports.report import USER, CaseOutcome, OutcomeStatus, Reason, failed
 from kbootstrap.verify.runner.backend import LastCommand, RecordingRemote, create_host
 from kbootstrap.verify.runner.reporter import UNEXPLAINED, OutcomeReporter, suite_name
 from kbootstrap.verify.runner.session import SessionSpec, pytest_options
 
 
-def run_user_tests(path: Path, spec: SessionSpec, remote: Remote, on_outcome: Callable[[Outcome], None]) -> None:
+def run_user_tests(path: Path, spec: SessionSpec, remote: Remote, on_outcome: Callable[[CaseOutcome], None]) -> None:
     """Run the tests of a file or directory on the spec's host, in this process, and report each outcome."""
     sys.dont_write_bytecode = True  # no __pycache__ in the user's repository
     directory, log = path if path.is_dir() else path.parent, LastCommand()

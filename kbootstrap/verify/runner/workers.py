@@ -22,7 +22,7 @@ from threading import Lock, Thread
 from kbootstrap.errors import Unreachable
 from kbootstrap.transport.connection import Connection
 from kbootstrap.verify.remote import MAX_CONCURRENT, borrow_connections, serve_commands
-from kbootstrap.verify.reports.report import Outcome, Reason, failed
+from kbootstrap.verify.reports.report import CaseOutcome, Reason, failed
 from kbootstrap.verify.runner.session import SessionSpec, run_session
 from kbootstrap.verify.runner.user_tests import run_user_tests
 
@@ -58,7 +58,7 @@ class SessionPool:
     _interrupted: bool = False
 
     def run(
-        self, spec: SessionSpec, connections: Mapping[str, Connection], on_outcome: Callable[[Outcome], None]
+        self, spec: SessionSpec, connections: Mapping[str, Connection], on_outcome: Callable[[CaseOutcome], None]
     ) -> None:
         """Run a pytest session in a new process and pass its outcomes to `on_outcome`. Thread-safe."""
         context = multiprocessing.get_context("forkserver")
@@ -102,7 +102,7 @@ class SessionPool:
             return not self._interrupted
 
     def _listen(
-        self, process: ForkServerProcess, reader: Pipe, on_outcome: Callable[[Outcome], None], seconds: float
+        self, process: ForkServerProcess, reader: Pipe, on_outcome: Callable[[CaseOutcome], None], seconds: float
     ) -> str | None:
         """Forward test outcomes until the process closes its pipe. Return a message if it timed out or crashed."""
         seconds *= self.scale
@@ -118,7 +118,7 @@ class SessionPool:
         return None if code == 0 else f"the process that ran the tests exited with {code}"
 
 
-def _drain(reader: Pipe, seconds: float, on_outcome: Callable[[Outcome], None]) -> bool:
+def _drain(reader: Pipe, seconds: float, on_outcome: Callable[[CaseOutcome], None]) -> bool:
     """Pass test outcomes from the pipe to `on_outcome` until it is closed; False if it is open after `seconds`."""
     deadline = time.monotonic() + seconds
     try:
@@ -140,7 +140,7 @@ def _session_main(spec: SessionSpec, pipes: Sequence[Pipe], writer: Pipe) -> Non
     for name in ("PYTEST_ADDOPTS", "PYTEST_PLUGINS"):
         os.environ.pop(name, None)
 
-    def on_outcome(outcome: Outcome) -> None:
+    def on_outcome(outcome: CaseOutcome) -> None:
         with suppress(OSError):  # the parent was killed, and this session will end soon
             writer.send(outcome)
 

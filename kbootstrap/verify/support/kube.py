@@ -10,8 +10,9 @@ from urllib.parse import urlencode
 import websocket
 
 from kbootstrap.errors import CommandFailed
-from kbootstrap.facts.kubernetes.api import AS_TABLE
+from kbootstrap.facts.kubernetes.api import conditions
 from kbootstrap.kube.client import REQUEST_SECONDS, ApiError, Client, Object
+from kbootstrap.kube.requests import AS_TABLE
 from kbootstrap.verify.support.api import USER, ApiAccess
 
 __all__ = ["Kube", "Object", "conditions", "create_client", "is_ready", "unready_reason"]
@@ -97,11 +98,6 @@ def _exit_code(status: Object, request: str) -> str:
         if cause.get("reason") == "ExitCode":
             return str(cause["message"])
     raise CommandFailed(f"in the pod, the command could not be run: {status.get('message')}", command=request)
-
-
-def conditions(item: Object) -> dict[str, Object]:
-    """An object's status conditions, by type."""
-    return {condition["type"]: condition for condition in item.get("status", {}).get("conditions", ())}
 
 
 def unready_reason(item: Object) -> str:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.support.fanout import HostGroup
 

@@ -5,7 +5,8 @@ from collections.abc import Iterator
 
 from testinfra.host import Host as Remote
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.etcd import etcdctl_command
+from kbootstrap.kube.requests import CURL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
@@ -27,7 +28,7 @@ def status_code(cluster: Cluster) -> str:
 
 def etcdctl(cluster: Cluster) -> str:
     """An etcdctl command with the timeout set."""
-    return f"{layout_of(cluster).etcdctl} --command-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
+    return etcdctl_command(layout_of(cluster).etcdctl, seconds=cluster.settings.timeouts.scaled(RESPONSE_SECONDS))
 
 
 def readyz(host: Remote, cluster: Cluster, server: str, *options: str) -> str:

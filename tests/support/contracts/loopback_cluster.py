@@ -18,7 +18,7 @@ from kbootstrap.engine.plan import Plan, make_plan
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.script import task_script
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.operations.runner.losses import confirm_losses
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.paths import CA_CERTIFICATE

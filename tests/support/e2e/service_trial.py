@@ -16,8 +16,8 @@ from kbootstrap.backups.serving.scratch import LOOPBACK, free_ports, wait_until_
 from kbootstrap.components.binaries import KUBECTL
 from kbootstrap.components.cluster.service_cidrs import service_cidrs
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrs, ServiceCidrState
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.pki.paths import CA_CERTIFICATE
@@ -103,7 +103,9 @@ class Trial:
     def known(self) -> ServiceCidrs:
         """Read the fact with the script that hosts run."""
         ca = self.cluster.scratch.write("trial-ca.crt", self.cluster.maker.pki.kubernetes.certificate)
-        found = ServiceCidrState().value(self.run(ServiceCidrState().command, (str(CA_CERTIFICATE), str(ca))))
+        fact = ServiceCidrState(with_owners=True)
+        script = "\n".join((*fact.setup([fact]), fact.script([fact])))
+        found = Facts(fact.parse([fact], self.run(script, (str(CA_CERTIFICATE), str(ca)))))[fact]
         assert found is not None
         return found
 

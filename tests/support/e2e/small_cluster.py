@@ -20,7 +20,7 @@ from kbootstrap.artifacts.source import SourceSettings
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.backups.archives.changes import Changes, Value
 from kbootstrap.backups.serving.apiserver import start_apiserver
-from kbootstrap.backups.serving.etcd import ETCD_BINARIES, NAME, Member, _prepare_member
+from kbootstrap.backups.serving.etcd import ETCD_BINARIES, NAME, TemporaryMember, _prepare_member
 from kbootstrap.backups.serving.maintenance import disarm_alarms
 from kbootstrap.backups.serving.replay import replay
 from kbootstrap.backups.serving.scratch import LOOPBACK, LocalScratch, free_ports
@@ -52,7 +52,7 @@ class SmallCluster:
     programs: dict[str, Path]
     etcd: str
     maker: BackupFactory
-    member: Member
+    member: TemporaryMember
     api: Client
 
     def post(self, path: str, body: dict[str, Any]) -> None:

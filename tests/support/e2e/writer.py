@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from kbootstrap.etcd.client import client_on
 from kbootstrap.facts.kubernetes.objects import object_path
 from kbootstrap.kube.access import CLUSTER_CA, issue_credentials
 from kbootstrap.kube.client import Client
+from kbootstrap.kube.etcd import client_on
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import NAMESPACES, create_api

@@ -12,7 +12,7 @@ from kbootstrap.components.node.registries import RegistryFiles
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import NOT_DELIVERED, DeliveredState
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.facts.network.resolver import Resolver, ResolverLists
@@ -20,6 +20,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.steps.step import Step
 
 _NOTHING: dict[type[Fact[Any]], object] = {
@@ -37,7 +38,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     ManagedObjects: {},
     AppliedObjects: {},
     LastAppliedRecords: {},
-    Request: Response(),
+    ResponseTo: ApiResponse(),
     ClusterNodes: None,
     KubeadmWorkloads: {},
     RegistryFiles: (),

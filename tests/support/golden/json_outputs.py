@@ -11,7 +11,7 @@ from typing import Any
 from unittest.mock import Mock, patch
 
 from kbootstrap import events
-from kbootstrap.artifacts.store import index
+from kbootstrap.artifacts.store import cache
 from kbootstrap.backups import listing
 from kbootstrap.backups.rehearse import Rehearsal
 from kbootstrap.cli.arguments import options
@@ -82,8 +82,8 @@ def _host_files() -> str:
 def _cache_index() -> str:
     with TemporaryDirectory() as directory:
         file = Path(directory, "index.json")
-        with index.Index(file).change() as entries:
-            entries["key"] = index.Entry("pause", "3.10", "image", "0" * 64, 1, 2, "pause:3.10", "built")
+        with cache.Index(file).change() as entries:
+            entries["key"] = cache.Entry("pause", "3.10", "image", "0" * 64, 1, 2, "pause:3.10", "built")
         return json.dumps(json.loads(file.read_text()))
 
 

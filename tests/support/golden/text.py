@@ -16,7 +16,7 @@ from kbootstrap.components.flag_files import FlagFiles
 from kbootstrap.components.host.hosts_file import TemplateBlock
 from kbootstrap.components.node.cni_plugins import CniPlugin
 from kbootstrap.components.node.images import ImportedImage, UnpinUnusedImages
-from kbootstrap.components.node.kubelet_checkpoints import OutdatedCheckpoint
+from kbootstrap.components.node.kubelet import OutdatedCheckpoint
 from kbootstrap.components.node.name_servers import PodNameServers
 from kbootstrap.components.node.registries import PruneRegistries
 from kbootstrap.facts.system.python import ZIPAPP

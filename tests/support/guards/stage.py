@@ -1,7 +1,5 @@
 """The test harness for guards: fake hosts that accept only declared commands, and their guard context."""
 
-import base64
-import gzip
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -10,7 +8,6 @@ from typing import Any
 from kbootstrap.errors import CommandFailed
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Fact, batch_script, group_by_class
-from kbootstrap.facts.kubernetes.api_query import ApiQuery
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
@@ -36,7 +33,9 @@ class Stage:
         connections: Mapping[str, Connection] = dict(self.hosts)
         return GuardContext(self.cluster, self.cluster.host(name), connections, RUN, self.events.append)
 
-    def expect(self, pattern: str, stdout: str = "", *, exit_code: int = 0, stderr: str = "", on: str = "") -> None:
+    def expect(
+        self, pattern: str, stdout: str | bytes = "", *, exit_code: int = 0, stderr: str = "", on: str = ""
+    ) -> None:
         """Declare the response to commands that match a pattern, on one host or on all."""
         for name, host in self.hosts.items():
             if on in ("", name):
@@ -58,10 +57,5 @@ BOUNDARY = "0123456789abcdef"
 def expect_facts(host: FakeConnection, answers: Mapping[Fact[Any], bytes]) -> None:
     """Declare a batch of facts of distinct classes, and their output. See the fixture `boundary`."""
     groups = group_by_class(answers)
-    output = b"".join(b"%s\n%s\n" % (_printed(fact, answers[fact]), BOUNDARY.encode()) for [fact] in groups)
+    output = b"".join(b"%s\n%s\n" % (answers[fact], BOUNDARY.encode()) for [fact] in groups)
     host.expect(batch_script(groups, BOUNDARY), output)
-
-
-def _printed(fact: Fact[Any], answer: bytes) -> bytes:
-    output = answer + b"\x1e"
-    return b"0\n" + base64.b64encode(gzip.compress(output)) if isinstance(fact, ApiQuery) else output

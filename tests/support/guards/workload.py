@@ -1,24 +1,28 @@
 """A fake API for pods, budgets and webhooks. It applies the selectors of each query, as the real one does."""
 
-import base64
-import gzip
 import json
+import pickle
 import re
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api_query import ApiQuery
+from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudgets
+from kbootstrap.facts.kubernetes.nodes import UnavailableServices
 from kbootstrap.facts.kubernetes.pods import PodStates
 from kbootstrap.facts.kubernetes.webhooks import Webhooks
+from kbootstrap.kube.requests import ApiResponse
 from tests.support.fakes import FakeConnection
+from tests.support.responses import NO_RESPONSE, listing, ok, printed
 
 Object = dict[str, Any]
+Responses = Sequence[ApiResponse]
 
 NEXT_STATE = "the API's next state"
+CUT_OFF = ApiResponse(200, text='{"kind":"List","items":[{"meta')
+"""A response whose JSON is incomplete, for `printed`."""
 
 
 def pod(
@@ -54,9 +58,9 @@ def pod(
     return json.dumps({"metadata": metadata, "spec": spec, "status": status}) + "\n"
 
 
-def pod_lists(*lists: Sequence[Object]) -> bytes:
-    """Return what a host prints for these responses to pod queries."""
-    return base64.encodebytes(gzip.compress(_lines(*({"kind": "PodList", "items": items} for items in lists)), mtime=0))
+def parsed(fact: ApiFact[Any], output: bytes) -> Any:
+    """Return a fact's value for what a host has printed."""
+    return Facts(fact.parse((fact,), output))[fact]
 
 
 def _is_listed(item: Object, query: str) -> bool:
@@ -93,20 +97,16 @@ OTHERS: Object = {"matchExpressions": [{"key": "name", "operator": "NotIn", "val
 """A namespaceSelector that excludes the webhook's own namespace."""
 
 
-def _lines(*objects: Object) -> bytes:
-    return b"".join(json.dumps(one).encode() + b"\n" for one in objects)
-
-
-def admission(*webhooks: Object, service: bool = True) -> bytes:
-    """Return the API response with these webhooks and their Service, which selects the pods `hook-…`."""
+def admission(*webhooks: Object, service: bool = True) -> Responses:
+    """Return the API responses with these webhooks and their Service, which selects the pods `hook-…`."""
     hook = {"metadata": {"namespace": "guard", "name": "hook"}, "spec": {"selector": {"app": "hook"}}}
     names = ("default", "guard", "kube-system")
     configuration = {"metadata": {"name": "guard"}, "webhooks": list(webhooks)}
-    return _lines(
-        {"kind": "MutatingWebhookConfigurationList", "items": None},
-        {"kind": "ValidatingWebhookConfigurationList", "items": [configuration] if webhooks else []},
-        {"kind": "ServiceList", "items": [hook] if service else []},
-        {"kind": "NamespaceList", "items": [{"metadata": {"name": n, "labels": {"name": n}}} for n in names]},
+    return (
+        ok({"kind": "MutatingWebhookConfigurationList", "items": None}),
+        listing(*[configuration] * bool(webhooks), kind="ValidatingWebhookConfiguration"),
+        listing(*({"metadata": {"name": name, "labels": {"name": name}}} for name in names), kind="Namespace"),
+        listing(*[hook] * service, kind="Service"),
     )
 
 
@@ -117,20 +117,23 @@ METRICS: Object = {
 }
 
 
-def api(*services: Object) -> bytes:
+def api(*services: Object) -> ApiResponse:
     """Return the API response with these APIServices."""
-    return _lines({"kind": "APIServiceList", "items": [{"metadata": {"name": "v1."}, "spec": {}}, *services]})
+    return listing({"metadata": {"name": "v1."}, "spec": {}}, *services)
+
+
+NO_WEBHOOKS, AVAILABLE = admission(), api()
 
 
 def expect_workload(
     host: FakeConnection,
     pods: str | None = "",
     budgets: Sequence[Object] = (),
-    webhooks: bytes = admission(),
-    services: bytes = api(),
+    webhooks: Responses = NO_WEBHOOKS,
+    services: ApiResponse = AVAILABLE,
 ) -> None:
     """Declare the state of the host's API; each further call the next. Without `pods`, it does not list any."""
-    host.expect(NEXT_STATE, json.dumps([pods, budgets, webhooks.decode(), services.decode()]))
+    host.expect(NEXT_STATE, pickle.dumps([pods, budgets, webhooks, services]))
 
 
 class FakeApi:
@@ -143,21 +146,16 @@ class FakeApi:
 
     def __call__(self, host: FakeConnection, facts: Sequence[Any]) -> Facts:
         if isinstance(facts[0], PodStates) and "/namespaces/" not in facts[0].queries[0]:
-            self.state = json.loads(host.run(NEXT_STATE).stdout)
-        return Facts({fact: self._value(fact) for fact in facts})
+            self.state = pickle.loads(host.run(NEXT_STATE).stdout)
+        return Facts({fact: parsed(fact, printed(*self._responses(fact))) for fact in facts})
 
-    def _value(self, fact: Any) -> object:
-        output = self._output(fact)
-        return fact.value(output, datetime.now(UTC)) if isinstance(fact, ApiQuery) else fact.value(output)
-
-    def _output(self, fact: object) -> bytes:
+    def _responses(self, fact: object) -> Responses:
         pods, budgets, webhooks, services = self.state
-        if isinstance(fact, PodStates):
-            items = [json.loads(line) for line in (pods or "").splitlines()]
+        if isinstance(fact, PodStates) and pods is not None:
+            items = [json.loads(line) for line in pods.splitlines()]
             lists = [[item for item in items if _is_listed(item, query)] for query in fact.queries]
             self.sent |= {item["metadata"]["name"] for listed in lists for item in listed}
-            return b"" if pods is None else pod_lists(*lists)
+            return [listing(*listed) for listed in lists]
         if isinstance(fact, Webhooks):
-            lines = webhooks.encode().splitlines(keepends=True)
-            return b"".join(lines[: len(fact.queries)])
-        return json.dumps({"items": budgets}).encode() if isinstance(fact, DisruptionBudgets) else services.encode()
+            return webhooks[: len(fact.requests)]
+        return [{DisruptionBudgets(): listing(*budgets), UnavailableServices(): services}.get(fact, NO_RESPONSE)]

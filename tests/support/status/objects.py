@@ -4,18 +4,19 @@ from datetime import timedelta
 from itertools import count
 
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.lists import Listing, ObjectList
 from kbootstrap.facts.network.packet_path import DroppingChains
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.status.status import all_facts, build_full_status, second_facts
+from kbootstrap.health.status.status import build_full_status, second_facts
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.layouts.daemon_config import ConfiguredDaemon
 from tests.support.status.basic import CLUSTER, NOW
-from tests.support.status.runtime import good
+from tests.support.status.runtime import gathered, good
 
 DEFAULTS = {
-    Request: Response(201, {"status": {"allowed": True}}),
+    ResponseTo: ApiResponse(201, {"status": {"allowed": True}}),
     LastError: "",
     ConfiguredDaemon: None,
     DroppingChains: (),
@@ -37,7 +38,10 @@ def condition(kind, status="True", age=60, **more):
 
 
 def read(objects, later=None, answers=None, is_complete=True):
-    """Return the problems and the number of rounds. `answers` are by the class of a fact, and may be functions."""
+    """Return the problems and the number of rounds, without that of the DNS queries.
+
+    `answers` are by the class of a fact, and may be functions.
+    """
 
     def answer(host, fact):
         values = DEFAULTS | (answers or {})
@@ -48,14 +52,13 @@ def read(objects, later=None, answers=None, is_complete=True):
             return Listing([one for one in listed if one["kind"] == fact.kind], is_complete, NOW)
         return good(host, fact)
 
-    facts = dict.fromkeys((host.name for host in CLUSTER.hosts), Facts())
-    wanted, asked = {host.name: all_facts(CLUSTER, host) for host in CLUSTER.hosts}, set()
-    for rounds in count():
+    facts, asked = gathered(CLUSTER, answer), set()
+    for rounds in count(1):
+        wanted = {n: [f for f in new if (n, f) not in asked] for n, new in second_facts(CLUSTER, facts).items()}
         if not any(wanted.values()):
             return diagnose(build_full_status(CLUSTER, facts, {}, NOW), CLUSTER.settings), rounds
         for name, new in wanted.items():
             facts[name] = facts[name].merged(Facts({one: answer(CLUSTER.host(name), one) for one in new}))
-        wanted = {n: [f for f in new if (n, f) not in asked] for n, new in second_facts(CLUSTER, facts).items()}
         asked |= {(name, fact) for name, new in wanted.items() for fact in new}
     raise AssertionError
 

@@ -17,7 +17,7 @@ from kbootstrap.kube.tls import Credentials
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus
 from kbootstrap.verify.runner.session import SessionSpec, run_session
 from kbootstrap.verify.support import kube
 from kbootstrap.verify.support.api import ApiAccess
@@ -129,9 +129,9 @@ def outcomes_of(
     minimum_days: int = 14,
     now: datetime | None = None,
     image_problems: Mapping[str, str] | None = None,
-) -> list[Outcome]:
+) -> list[CaseOutcome]:
     """Run suites in this process."""
-    outcomes: list[Outcome] = []
+    outcomes: list[CaseOutcome] = []
     job = SessionSpec(
         subject=subject,
         suites=tuple(suites),
@@ -147,11 +147,11 @@ def outcomes_of(
     return outcomes
 
 
-def failed_tests(outcomes: Sequence[Outcome]) -> set[str]:
+def failed_tests(outcomes: Sequence[CaseOutcome]) -> set[str]:
     return {outcome.test for outcome in outcomes if outcome.verdict is OutcomeStatus.FAILED}
 
 
-def functions(outcomes: Sequence[Outcome]) -> set[str]:
+def functions(outcomes: Sequence[CaseOutcome]) -> set[str]:
     """The test names by suite, without their parameters."""
     return {f"{outcome.suite}.{outcome.test.partition('[')[0]}" for outcome in outcomes}
 

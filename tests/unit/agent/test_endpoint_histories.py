@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from kbootstrap.agent.results import Outcome
+from kbootstrap.agent.results import CheckOutcome
 from tests.support.endpoint_world import LOGGED_PORTS, World, topology
 from tests.support.seeds import seeds
 
@@ -19,10 +19,10 @@ def require_settled(world):
     for _ in range(2 * SETTLE_SECONDS):
         for side in {machine.side for machine in world.machines.values()}:
             able = [one for one in world.candidates if one.is_on and (one.side, one.daemons["nginx"]) == (side, "up")]
-            if able and any(world.readyz(able[0], server) is Outcome.OK for server in world.apiservers):
+            if able and any(world.readyz(able[0], server) is CheckOutcome.OK for server in world.apiservers):
                 holders = world.holders(side)
                 assert len(holders) == 1 and holders[0] in able, f"the holders at {world.now:.1f} s"
-                assert {world.readyz(holders[0], one) for one in world.upstreams(holders[0])} == {Outcome.OK}
+                assert {world.readyz(holders[0], one) for one in world.upstreams(holders[0])} == {CheckOutcome.OK}
         world.wait(0.5)
     if sum(machine.is_on and not machine.side for machine in world.apiservers) > 1 and not is_split(world):
         assert not any(world.connections[port] for port in LOGGED_PORTS), "a plain port responds"

@@ -14,6 +14,7 @@ URLS = RULES[OTHERS].urls
 
 
 def after(name, attempts):
+    """Each word is an attempt, with a letter of RESULTS for each URL."""
     verdict = Verdict()
     for word in attempts.split():
         outcomes = {url: RESULTS[letter].outcome for url, letter in zip(URLS, word, strict=False)}
@@ -24,20 +25,20 @@ def after(name, attempts):
 @pytest.mark.parametrize(
     ("name", "attempts", "is_fit"),
     [
-        (ALIVE, ".R .. .R", True),
-        (ALIVE, ".R .R", False),
-        (ALIVE, "S. S. ..", False),
-        (ALIVE, "S. S. .. ..", True),
-        (USEFUL, "E", True),
-        (USEFUL, "E S", False),
-        (USEFUL, "E E .", True),
-        (USEFUL, "E E L", False),
-        (USEFUL, "E E ?", True),
-        (OTHERS, "U UU UU. U UU UU.", True),
-        (OTHERS, "R RRR RRR", True),
-        (OTHERS, "U UU UUL UUL", True),
-        (OTHERS, "U UU UUU", False),
-        (OTHERS, "L LL UUU", False),
+        pytest.param(ALIVE, ".R .. .R", True, id="single refusals"),
+        pytest.param(ALIVE, ".R .R", False, id="two refusals in a row"),
+        pytest.param(ALIVE, "S. S. ..", False, id="one success after a failure"),
+        pytest.param(ALIVE, "S. S. .. ..", True, id="two successes after a failure"),
+        pytest.param(USEFUL, "E", True, id="one error"),
+        pytest.param(USEFUL, "E S", False, id="an error, then silence"),
+        pytest.param(USEFUL, "E E .", True, id="a success after errors"),
+        pytest.param(USEFUL, "E E L", False, id="a late response after errors"),
+        pytest.param(USEFUL, "E E ?", True, id="an unknown result after errors"),
+        pytest.param(OTHERS, "U UU UU. U UU UU.", True, id="only the last peer responds"),
+        pytest.param(OTHERS, "R RRR RRR", True, id="a refusal is a response"),
+        pytest.param(OTHERS, "U UU UUL UUL", True, id="one peer is only late"),
+        pytest.param(OTHERS, "U UU UUU", False, id="all peers are unreachable"),
+        pytest.param(OTHERS, "L LL UUU", False, id="late, then all unreachable"),
     ],
 )
 def test_the_verdict(name, attempts, is_fit):

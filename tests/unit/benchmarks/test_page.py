@@ -21,7 +21,7 @@ def test_figures_are_written_between_the_marks() -> None:
     page = with_tables(before, [OUTCOME], COSTS)
     assert (
         "| bare hosts | 4 s (7 s) | floor | 2 s (3 s) | 2 (1.5 .. 2.5) |\n"
-        "|  |  | other | 8 s (9 s) | 1/2 (1/2.67 .. 1/1.6) |\n<!--" in page
+        "|  |  | other | 8 s (9 s) | 0.5 (0.375 .. 0.625) |\n<!--" in page
     )
     assert "| 1,000 | 1.50 s |" in page
     assert [line for line in page.splitlines() if line.startswith("#")] == [

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.checks.check import ClusterCondition, ConditionFailure
 from kbootstrap.checks.vip import KEEPALIVED, STATES, vip_condition
 from kbootstrap.components.endpoint import keepalived
-from kbootstrap.engine import conditions
+from kbootstrap.engine import checks
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.network.reachability import PeerPorts
 from kbootstrap.facts.network.vrrp import VrrpStatus
@@ -82,11 +82,11 @@ def test_an_unfinished_election_fails(found: ConditionFailure, message: str) -> 
 
 def test_a_condition_must_hold_twice_in_a_row(monkeypatch: pytest.MonkeyPatch) -> None:
     """The first host to start is the only holder for a moment, also where VRRP is filtered."""
-    monkeypatch.setattr(conditions, "POLL_SECONDS", 0)
+    monkeypatch.setattr(checks, "POLL_SECONDS", 0)
     split = ConditionFailure("split", "")
     results = [None, split, None, None, split]
     condition = ClusterCondition({}, lambda _seen: results.pop(0), 0)
-    assert conditions.wait_for_condition(condition, {}, 60) is None
+    assert checks.wait_for_condition(condition, {}, 60) is None
     assert results == [split]
     results.insert(0, None)
-    assert conditions.wait_for_condition(condition, {}, 0) == split
+    assert checks.wait_for_condition(condition, {}, 0) == split

@@ -15,18 +15,18 @@ from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.results.result import DrillResult, Verdict
 from kbootstrap.drills.run import runner
 from kbootstrap.model.load import load_inventory
-from kbootstrap.verify.reports.report import Outcome, Reason, Report
+from kbootstrap.verify.reports.report import CaseOutcome, Reason, Report
 from kbootstrap.verify.reports.report import OutcomeStatus as Found
 
-PASSED = Outcome("cp1", "units", "test_unit", "the unit runs", Found.PASSED, 0.1)
-FAILED = Outcome("cp1", "units", "test_unit", "the unit runs", Found.FAILED, 0.1, Reason("it does not"))
+PASSED = CaseOutcome("cp1", "units", "test_unit", "the unit runs", Found.PASSED, 0.1)
+FAILED = CaseOutcome("cp1", "units", "test_unit", "the unit runs", Found.FAILED, 0.1, Reason("it does not"))
 
 
 class World:
     """The scripted verification results, and the drills that were run."""
 
     def __init__(self) -> None:
-        self.found: Iterator[Outcome] = iter(())
+        self.found: Iterator[CaseOutcome] = iter(())
         self.ran: list[str] = []
 
     def verified(self, *_: object) -> Report:

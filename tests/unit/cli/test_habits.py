@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.cli.commands.suggestions import HINTS
+from kbootstrap.cli.commands.root import HINTS
 from kbootstrap.cli.main import run, whole_command_line
 from kbootstrap.cli.terminal.output import Output
 from tests.support.inventories import BASE

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.components.daemons import DAEMONS
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, cleanup, expected_units
 from kbootstrap.components.node.flannel import UNIT as FLANNEL
-from kbootstrap.facts.kubernetes.api import ADMIN_CONF
+from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.pki import paths

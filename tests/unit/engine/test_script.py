@@ -1,9 +1,9 @@
 """The script of a task: what it reports, and that it stops at the first failure."""
 
-from kbootstrap.checks.check import Check
+from kbootstrap.checks.check import polling_script
 from kbootstrap.engine.script import parse_progress, task_script
-from kbootstrap.facts.fact import scaled
 from kbootstrap.steps.step import Change
+from kbootstrap.transport.timeouts import scaled
 from tests.support.local_host import shell
 
 
@@ -54,16 +54,10 @@ def test_only_marked_numbers_count_as_progress() -> None:
 def test_a_check_waits_until_its_probe_succeeds(tmp_path: object) -> None:
     counter = f"{tmp_path}/tries"
     probe = f'echo x >>{counter}; [ "$(wc -l <{counter})" -ge 3 ]'
-    assert shell(Check("third-try", probe, deadline=20, interval=0.01).script()).ok
-
-
-def test_the_remaining_time_is_always_positive() -> None:
-    """kubectl treats a negative timeout as one week."""
-    result = shell(Check("watching", "sleep 2; echo $(remaining); false", deadline=1, interval=0.01).script())
-    assert (result.ok, result.text.split()) == (False, ["1"])
+    assert shell(polling_script(probe, 20, 0.01)).ok
 
 
 def test_a_check_times_out_with_the_last_probe_output() -> None:
-    result = shell(Check("never", "echo the reason; false", deadline=1, interval=0.05).script())
+    result = shell(polling_script("echo the reason; false", 1, 0.05))
     assert not result.ok
     assert result.text == "the reason"

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 import kbootstrap
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from tests.support.probes.server import Reaction, answer, serving
 
 ROOT = Path(kbootstrap.__file__).parent

@@ -1,5 +1,6 @@
 """Reachability, latency and daemon status: output recorded from a real cluster, and this machine."""
 
+import json
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,7 +19,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiService, ApiState, Lease, NodeS
 from kbootstrap.facts.network.reachability import MtuProbe, MtuResult, PeerPort, PeerPorts
 from kbootstrap.facts.system.latency import SAMPLES, SyncLatency
 from tests.support.local_host import read_here
-from tests.support.status.basic import NOW
+from tests.support.responses import NO_RESPONSE, failed, listing, ok
 
 OPEN = PeerPort(IPv4Address("198.18.7.12"), 2380)
 CLOSED = PeerPort(IPv4Address("198.18.7.13"), 6443)
@@ -152,8 +153,16 @@ GET = (
 )
 
 
+NODE_LIST, LEASE_LIST = (ok(json.loads(line)) for line in GET.splitlines())
+MISSING = failed(404)
+
+
+def api_state(nodes=NODE_LIST, leases=LEASE_LIST, services=MISSING, dns=MISSING):
+    return ApiState().value([leases, services, dns, MISSING, listing(), nodes])
+
+
 def test_nodes_and_leases() -> None:
-    view = ApiState().value(GET, NOW)
+    view = api_state()
     assert view is not None
     created = datetime.fromisoformat("2026-11-22T03:02:23Z")
     assert view.nodes[0] == NodeState(
@@ -175,7 +184,7 @@ def test_a_node_that_never_reported_status() -> None:
         b'{"metadata":{"name":"w9","creationTimestamp":"2026-11-22T03:02:23Z"},"spec":{},'
         b'"status":{"nodeInfo":{"kubeletVersion":""}}}'
     )
-    view = ApiState().value(b'{"kind":"NodeList","items":[' + node + b']}\n{"kind":"LeaseList","items":null}\n', NOW)
+    view = api_state(listing(json.loads(node)), ok({"items": None}))
     assert view is not None
     assert (view.nodes[0].ready, view.nodes[0].schedulable, view.leases) == ("Unknown", True, ())
 
@@ -188,24 +197,24 @@ def test_unavailable_cluster_services() -> None:
         b'"message":"no endpoints"}]}}]}\n'
     )
     dns = b'{"kind":"Deployment","spec":{"replicas":2},"status":{"replicas":2,"readyReplicas":1}}\n'
-    view = ApiState().value(GET + services + dns, NOW)
+    view = api_state(services=ok(json.loads(services)), dns=ok(json.loads(dns)))
     assert view is not None
     assert view.unavailable_services == (
         ApiService("v1beta1.metrics.k8s.io", "kube-system/metrics-server", "no endpoints"),
     )
     assert view.dns == Replicas(2, 1)
-    without = ApiState().value(GET + b'{"kind":"Status","code":404}\n', NOW)
+    without = api_state()
     assert without is not None
     assert (without.unavailable_services, without.dns) == ((), None)
 
 
-@pytest.mark.parametrize("output", [b"", GET[:-9], GET.splitlines()[0], b"The connection was refused\n"])
-def test_a_partial_response_is_none(output: bytes) -> None:
-    assert ApiState().value(output, NOW) is None
+@pytest.mark.parametrize("response", [NO_RESPONSE, failed(504)])
+def test_a_partial_response_is_none(response) -> None:
+    assert api_state(nodes=response) is api_state(leases=response) is None
 
 
 def test_an_empty_cluster_is_a_valid_response() -> None:
-    view = ApiState().value(b'{"kind":"NodeList","items":[]}\n{"kind":"LeaseList","items":[]}\n', NOW)
+    view = api_state(listing(), listing())
     assert view is not None
     assert view.nodes == ()
 

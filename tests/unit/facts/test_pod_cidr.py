@@ -1,36 +1,35 @@
-"""A node's pod CIDR: from the API, or else from flannel's configuration."""
+"""The cluster CIDR of a node: from the API, or else from flannel's configuration."""
 
 import json
-from ipaddress import IPv4Network
-from pathlib import Path, PurePosixPath
+from dataclasses import replace
 
 import pytest
 
-from kbootstrap.facts.kubernetes.pod_cidr import NodePodCidr
-from tests.support.local_host import api_says, shell
+from kbootstrap.components.node import flannel
+from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.system.paths import ABSENT
+from tests.support.golden import contexts
+from tests.support.responses import NO_RESPONSE, failed, ok, printed
 
-CONFIG = json.dumps({"Network": "10.244.0.0/16", "Backend": {}}, indent=2)
+CURRENT, FORMER, OLDEST = "10.100.0.0/16", "10.200.0.0/16", "10.244.0.0/16"
+CONFIG = json.dumps({"Network": OLDEST, "Backend": {}}, indent=2).encode()
 
 
 @pytest.mark.parametrize(
-    ("answer", "range_"),
+    ("response", "config", "cidr"),
     [
-        ('{"kind":"Node","spec":{"podCIDR":"10.200.3.0/24"}}', "10.200.3.0/24"),
-        ('{"kind":"Node","spec":{}}', None),
-        ('{"kind":"Node","spec":{"podCIDR":"fd00::/64"}}', None),
-        ('{"kind":"Status","status":"Failure","reason":"NotFound","code":404}', None),
-        ('{"kind":"Status","status":"Failure","reason":"Timeout","code":504}', "10.244.0.0/16"),
-        ("", "10.244.0.0/16"),
+        (ok({"spec": {"podCIDR": "10.200.3.0/24"}}), CONFIG, FORMER),
+        (ok({"spec": {}}), CONFIG, CURRENT),
+        (ok({"spec": {"podCIDR": "fd00::/64"}}), CONFIG, CURRENT),
+        (failed(404), CONFIG, CURRENT),
+        (failed(504), CONFIG, OLDEST),
+        (NO_RESPONSE, CONFIG, OLDEST),
+        (NO_RESPONSE, b"", CURRENT),
     ],
 )
-def test_the_api_takes_precedence(tmp_path: Path, answer: str, range_: str | None) -> None:
-    config = tmp_path / "net-conf.json"
-    config.write_text(CONFIG)
-    fact = NodePodCidr("w1", PurePosixPath(config))
-    result = shell(api_says(answer) + fact.command)
-    assert fact.value(result.stdout) == (IPv4Network(range_) if range_ else None)
-
-
-def test_a_bare_host_has_none(tmp_path: Path) -> None:
-    fact = NodePodCidr("w1", PurePosixPath(tmp_path / "none"))
-    assert fact.value(shell(fact.command).stdout) is None
+def test_the_api_takes_precedence(response, config, cidr):
+    network = {"pods": CURRENT, "former_pods": [FORMER, OLDEST]}
+    ctx = contexts.ctx(contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"network": network}), "w1")
+    node, file = flannel.pod_cidr_facts(ctx.host)
+    facts = Facts({**node.parse([node], printed(response)), file: replace(ABSENT, content=config)})
+    assert str(flannel.cluster_cidr(replace(ctx, facts=facts))) == cidr

@@ -10,8 +10,10 @@ from hypothesis import strategies as st
 from kbootstrap.facts.kubernetes.budgets import DisruptionBudget, DisruptionBudgets, selects
 from kbootstrap.facts.kubernetes.pods import PodState, PodStates
 from kbootstrap.guards.pods import Baseline
+from kbootstrap.kube.requests import ApiResponse
+from tests.support.guards.workload import CUT_OFF, parsed
 from tests.support.guards.workload import pod as line
-from tests.support.guards.workload import pod_lists
+from tests.support.responses import NO_RESPONSE, listing, ok, printed
 
 LINES = (
     line("alone", kind="", phase="Pending", ready=False, labels={}),
@@ -27,7 +29,7 @@ LINES = (
     line("proxy-abcde", namespace="kube-system", kind="DaemonSet", deleted="2026-11-21T06:54:36Z"),
 )
 ITEMS = [json.loads(text) for text in LINES]
-PODS = pod_lists(ITEMS, ITEMS[:1])
+PODS = (listing(*ITEMS), listing(ITEMS[0]))
 FACT = PodStates(("/one", "/other?labelSelector=app"))
 BUDGETS = {
     "apiVersion": "v1",
@@ -104,13 +106,17 @@ def test_unhealthy_pods_and_their_reasons() -> None:
     }
 
 
-@pytest.mark.parametrize("output", [b"", pod_lists(), pod_lists(ITEMS), PODS[:-9], PODS[:80]])
+@pytest.mark.parametrize(
+    "output",
+    [b"", printed(), printed(PODS[0]), printed(PODS[0], CUT_OFF), printed(*PODS)[:80]],
+    ids=["no output", "no response", "one response", "cut-off response", "cut-off output"],
+)
 def test_no_response_differs_from_no_pods(output: bytes) -> None:
-    assert FACT.value(output) is None
+    assert parsed(FACT, output) is None
 
 
 def test_a_cluster_without_pods() -> None:
-    assert FACT.value(pod_lists([], [])) == ()
+    assert FACT.value([listing(), listing()]) == ()
 
 
 def test_a_pod_that_two_queries_list_counts_once() -> None:
@@ -118,8 +124,7 @@ def test_a_pod_that_two_queries_list_counts_once() -> None:
 
 
 def test_only_the_first_query_is_a_consistent_read() -> None:
-    assert "/one?pretty=0" in FACT.command
-    assert "/other?labelSelector=app&resourceVersion=0" in FACT.command
+    assert [request.path for request in FACT.requests] == ["/one", "/other?labelSelector=app&resourceVersion=0"]
 
 
 def newly_unhealthy(before, now):
@@ -161,7 +166,7 @@ def test_unchanged_pods_are_not_newly_unhealthy(some: list[PodState]) -> None:
 
 
 def budgets() -> dict[str, DisruptionBudget]:
-    return {budget.name: budget for budget in DisruptionBudgets("kubectl").value(json.dumps(BUDGETS).encode())}
+    return {budget.name: budget for budget in DisruptionBudgets().value([ok(BUDGETS)])}
 
 
 def test_budgets() -> None:
@@ -177,9 +182,9 @@ def test_which_evictions_a_budget_blocks() -> None:
     assert covered == {"unselected": [], "web": ["web-5d8f-pppp9", "web-5d8f-x2x4z"], "expressions": []}
 
 
-@pytest.mark.parametrize("output", [b"", b"\n", b'{"items": [{"meta'])
-def test_no_response_differs_from_no_budgets(output: bytes) -> None:
-    assert DisruptionBudgets("kubectl").value(output) is None
+@pytest.mark.parametrize("response", [NO_RESPONSE, ApiResponse(200), CUT_OFF])
+def test_no_response_differs_from_no_budgets(response: ApiResponse) -> None:
+    assert parsed(DisruptionBudgets(), printed(response)) is None
 
 
 def rule(operator: str, *values: str) -> dict[str, object]:

@@ -10,10 +10,11 @@ import pytest
 
 from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
-from kbootstrap.facts.fact import CommandFact, read_facts, scaled
+from kbootstrap.facts.fact import CommandFact, read_facts
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, CommandNotStarted, Result
+from kbootstrap.transport.timeouts import scaled
 from tests.support.fakes import FakeConnection
 from tests.support.local_host import LocalConnection
 

@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.facts.installed.versions import BinaryVersions, VersionsInUse
-from kbootstrap.facts.kubernetes.deprecations import DeprecatedRequest, DeprecatedRequests
+from kbootstrap.facts.kubernetes.discovery import DeprecatedRequest, DeprecatedRequests
 from kbootstrap.facts.system import boot
 from kbootstrap.facts.system.boot import BootState, RebootDue
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.versions import Version
 from tests.support.local_host import read_here
 
@@ -27,8 +28,12 @@ subresource="",version="v1beta3"} 1
 """The first two lines were recorded from kube-apiserver 1.36.4."""
 
 
+def deprecated(metrics):
+    return DeprecatedRequests("https://cp1:6443").value([ApiResponse(200, text=metrics.decode())])
+
+
 def test_requests_for_apis_that_will_be_removed() -> None:
-    [found] = DeprecatedRequests("kubectl").value(METRICS)
+    [found] = deprecated(METRICS)
     assert found == DeprecatedRequest("flowcontrol.apiserver.k8s.io", "v1beta3", "flowschemas", "1.37")
     assert str(found) == "flowschemas in flowcontrol.apiserver.k8s.io/v1beta3, removed in 1.37"
     assert str(DeprecatedRequest("", "v1", "bindings", "1.40")) == "bindings in v1, removed in 1.40"
@@ -36,14 +41,12 @@ def test_requests_for_apis_that_will_be_removed() -> None:
 
 @pytest.mark.parametrize("metrics", [b"", METRICS[: METRICS.index(b'apiserver_requested_deprecated_apis{group="flow')]])
 def test_no_deprecated_requests(metrics: bytes) -> None:
-    assert DeprecatedRequests("kubectl").value(metrics) == ()
+    assert deprecated(metrics) == ()
 
 
-def test_only_our_metric_is_fetched(tmp_path: Path) -> None:
-    metrics = tmp_path / "metrics"
-    metrics.write_bytes(b"# HELP apiserver_requested_deprecated_apis Gauge\n" + METRICS + b'apiserver_other{a="b"} 2\n')
-    fact = DeprecatedRequests(f"cat {metrics}; : ")
-    assert len(read_here(fact)[fact]) == 1
+def test_other_metrics_are_ignored() -> None:
+    others = b'# HELP apiserver_requested_deprecated_apis Gauge\napiserver_other{removed_release="1.37"} 2\n'
+    assert len(deprecated(others + METRICS)) == 1
 
 
 @pytest.fixture

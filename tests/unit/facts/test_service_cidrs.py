@@ -1,6 +1,5 @@
 """Service CIDRs, as the API reports them."""
 
-import json
 from ipaddress import IPv4Address
 
 from kbootstrap.facts.kubernetes.service_cidrs import (
@@ -10,11 +9,7 @@ from kbootstrap.facts.kubernetes.service_cidrs import (
     ServiceCidrs,
     ServiceCidrState,
 )
-
-
-def listed(*ranges: dict[str, object]) -> bytes:
-    return json.dumps({"kind": "ServiceCIDRList", "items": ranges}).encode()
-
+from tests.support.responses import failed, listing, ok
 
 OWN = {"metadata": {"name": "kubernetes"}, "spec": {"cidrs": ["10.96.0.0/16"]}}
 LEAVING = {**OWN, "metadata": {"name": "kubernetes", "deletionTimestamp": "2026-06-01T00:00:00Z"}}
@@ -30,11 +25,11 @@ TABLE = {"kind": "Table", "rows": [{"cells": ["10.96.0.9", "services/shop/web", 
 
 
 def test_the_initial_service_cidr() -> None:
-    assert ServiceCidrState().value(listed(OWN)) == ServiceCidrs((ServiceCidr("kubernetes", "10.96.0.0/16"),))
+    assert ServiceCidrState().value([listing(OWN)]) == ServiceCidrs((ServiceCidr("kubernetes", "10.96.0.0/16"),))
 
 
 def test_a_terminating_cidr_and_its_successors() -> None:
-    found = ServiceCidrState().value(listed(LEAVING, OURS) + b"\n" + json.dumps(TABLE).encode())
+    found = ServiceCidrState(with_owners=True).value([listing(LEAVING, OURS), ok(TABLE)])
     assert found == ServiceCidrs(
         (
             ServiceCidr("kubernetes", "10.96.0.0/16", terminating=True),
@@ -45,4 +40,4 @@ def test_a_terminating_cidr_and_its_successors() -> None:
 
 
 def test_no_response() -> None:
-    assert ServiceCidrState().value(b'{"kind":"Status"}') is None
+    assert ServiceCidrState().value([failed(500)]) is None

@@ -1,9 +1,9 @@
 """Which volumes are on the disks of single nodes."""
 
-import json
 from typing import Any
 
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
+from tests.support.responses import NO_RESPONSE, listing
 
 
 def volume(claim: str, *terms: dict[str, Any]) -> dict[str, Any]:
@@ -33,11 +33,8 @@ def test_only_claimed_node_local_volumes_are_listed() -> None:
     ]
     claims = [claim(name) for name in ("local", "two", "nfs", "zone", "wider")]
     claims.append(claim("deleted", deletionTimestamp="2026-12-24T00:00:00Z"))
-    lists = {"PersistentVolumeList": volumes, "PersistentVolumeClaimList": claims}
-    output = "".join(json.dumps({"kind": kind, "items": items}) + "\n" for kind, items in lists.items())
-    assert LocalVolumes().value(output.encode()) == (
+    assert LocalVolumes().value([listing(*volumes), listing(*claims)]) == (
         LocalVolume("shop", "local", frozenset({"w1"}), "pv-local", "/srv/local"),
         LocalVolume("shop", "two", frozenset({"w1", "w2"}), "pv-two", "/srv/two"),
     )
-    assert LocalVolumes().value(b"") is None
-    assert LocalVolumes().value(output.splitlines()[0].encode()) is None, "one of two responses is missing"
+    assert LocalVolumes().value([listing(*volumes), NO_RESPONSE]) is None

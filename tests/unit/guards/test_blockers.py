@@ -12,12 +12,32 @@ from kbootstrap.guards.blockers import (
     read_workload,
     transient_blockers,
 )
+from kbootstrap.kube.requests import ApiResponse
 from tests.support.fakes import FakeConnection
-from tests.support.guards.workload import METRICS, OTHERS, Object, admission, api, budget, expect_workload, pod, webhook
+from tests.support.guards.workload import (
+    AVAILABLE,
+    CUT_OFF,
+    METRICS,
+    NO_WEBHOOKS,
+    OTHERS,
+    Object,
+    Responses,
+    admission,
+    api,
+    budget,
+    expect_workload,
+    pod,
+    webhook,
+)
+from tests.support.responses import NO_RESPONSE
 
 
 def workload(
-    pods: str, budgets: tuple[Object, ...] = (), webhooks: bytes = admission(), services: bytes = api(), nodes=("w1",)
+    pods: str,
+    budgets: tuple[Object, ...] = (),
+    webhooks: Responses = NO_WEBHOOKS,
+    services: ApiResponse = AVAILABLE,
+    nodes=("w1",),
 ) -> Workload:
     host = FakeConnection()
     expect_workload(host, pods, budgets, webhooks, services)
@@ -145,7 +165,7 @@ STARTING = pod("hook-2", namespace="guard", node="w2", ready=False)
         (HOOK, admission(), ""),
     ],
 )
-def test_webhooks_that_would_have_no_backend(pods: str, webhooks: bytes, expected: str) -> None:
+def test_webhooks_that_would_have_no_backend(pods: str, webhooks: Responses, expected: str) -> None:
     message = "\n".join(blocked(workload(pods, webhooks=webhooks)))
     assert (expected in message) if expected else message == ""
 
@@ -163,8 +183,8 @@ def test_an_unavailable_apiservice_is_reported() -> None:
     assert message == "APIService v1beta1.metrics.k8s.io is not available: no endpoints"
 
 
-@pytest.mark.parametrize("answer", [b"", admission()[:80], admission(webhook())[:-9]])
-def test_an_incomplete_response_does_not_permit_a_drain(answer: bytes) -> None:
+@pytest.mark.parametrize("answer", [[NO_RESPONSE], [admission()[0], CUT_OFF], [*admission(webhook())[:-1], CUT_OFF]])
+def test_an_incomplete_response_does_not_permit_a_drain(answer: Responses) -> None:
     with pytest.raises(CheckFailed, match="unknown whether they can be evicted"):
         workload(pod("web-1"), webhooks=answer)
 

@@ -15,10 +15,20 @@ from kbootstrap.guards.drain import drained
 from kbootstrap.model.sections.settings import Timeouts, Upgrades
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.guards.stage import BROKEN, RUN, Stage
-from tests.support.guards.workload import Object, admission, budget, expect_workload, pod, webhook
+from tests.support.guards.workload import (
+    NO_WEBHOOKS,
+    Object,
+    Responses,
+    admission,
+    budget,
+    expect_workload,
+    pod,
+    webhook,
+)
+from tests.support.responses import failed, ok, printed, request_for
 
 VIP = TOPOLOGIES["vip"]
-STATE = ".*kubectl .* get node w1 .*"
+STATE = request_for("/api/v1/nodes/w1")
 DRAIN = ".*kubectl .* drain w1 .*"
 PATCH = ".*kubectl .* patch node w1 .*"
 BUDGET_ERROR = (
@@ -30,19 +40,25 @@ BUDGET_ERROR = (
 pytestmark = pytest.mark.usefixtures("clock")
 
 
+def node(*, unschedulable: bool = False, by: str = "") -> bytes:
+    """Return the response with a Node. `by` is the run that has cordoned it."""
+    metadata = {"annotations": {CORDONED: by}} if by else {}
+    return printed(ok({"metadata": metadata, "spec": {"unschedulable": True} if unschedulable else {}}))
+
+
 def stage(
-    marks: str = "\t",
+    state: bytes = node(),
     *,
     drain: int = 0,
     says: str = "",
     pods: str = "",
     budgets: Sequence[Object] = (),
-    webhooks: bytes = admission(),
+    webhooks: Responses = NO_WEBHOOKS,
 ) -> Stage:
-    """Set up a node with this cordon state (as kubectl prints it) and this drain result. The API is queried on cp1."""
+    """Set up a node with this cordon state and this drain result. The API is queried on cp1."""
     found = Stage(VIP)
     expect_workload(found.hosts["cp1"], pods, budgets, webhooks)
-    found.expect(STATE, marks, on="cp1")
+    found.hosts["cp1"].expect(STATE, state)
     found.expect(PATCH, on="cp1")
     found.expect(DRAIN, exit_code=drain, stderr=says, on="cp1")
     return found
@@ -74,23 +90,25 @@ def test_a_node_is_cordoned_drained_and_uncordoned() -> None:
 def test_the_api_is_queried_on_another_host() -> None:
     found = Stage(VIP)
     expect_workload(found.hosts["cp2"])
-    found.expect(".*kubectl .* cp1 .*", "\t", on="cp2")
+    found.hosts["cp2"].expect(request_for("/api/v1/nodes/cp1"), node())
+    found.expect(".*kubectl .* cp1 .*", on="cp2")
     with drained(found.ctx("cp1")):
         pass
     assert list(found.ran) == ["cp2"]
 
 
 @pytest.mark.parametrize(
-    "marks",
+    "state",
     [
-        "true\t20261120-000000-0000",  # by an interrupted kbootstrap run
-        "\t20261120-000000-0000",  # by an interrupted run, and uncordoned since
-        "\t",
-        "",
+        node(unschedulable=True, by="20261120-000000-0000"),  # by an interrupted kbootstrap run
+        node(by="20261120-000000-0000"),  # by an interrupted run, and uncordoned since
+        printed(ok({"metadata": {"annotations": {"other": "annotation"}}, "spec": {}})),
+        node(),
     ],
+    ids=["cordoned", "uncordoned", "other annotations", "no annotations"],
 )
-def test_a_cordon_from_an_earlier_run_is_taken_over(marks: str) -> None:
-    found = stage(marks)
+def test_a_cordon_from_an_earlier_run_is_taken_over(state: bytes) -> None:
+    found = stage(state)
     with drained(found.ctx("w1")):
         pass
     assert patches(found) == [CORDON, UNCORDON]
@@ -98,7 +116,7 @@ def test_a_cordon_from_an_earlier_run_is_taken_over(marks: str) -> None:
 
 
 def test_a_users_cordon_stays() -> None:
-    found = stage("true\t")
+    found = stage(node(unschedulable=True))
     with drained(found.ctx("w1")):
         pass
     assert patches(found) == []
@@ -113,9 +131,9 @@ def test_work_that_fails_leaves_the_node_cordoned() -> None:
     assert patches(found) == [CORDON]
 
 
-def blocked(pods: str, budgets: list[Object], marks: str = "\t") -> tuple[CheckFailed, Stage]:
+def blocked(pods: str, budgets: list[Object], state: bytes = node()) -> tuple[CheckFailed, Stage]:
     """Return the error of a failed drain with these pods and budgets."""
-    found = stage(marks, drain=1, says=BUDGET_ERROR, pods=pods, budgets=budgets)
+    found = stage(state, drain=1, says=BUDGET_ERROR, pods=pods, budgets=budgets)
     with pytest.raises(CheckFailed) as caught, drained(found.ctx("w1")):
         raise AssertionError("the work was begun")
     return caught.value, found
@@ -130,7 +148,7 @@ def test_a_failed_drain_uncordons_and_names_the_budget() -> None:
 
 
 def test_a_failed_drain_keeps_a_users_cordon() -> None:
-    _, found = blocked(pod("web-5d8f-x2x4z"), [budget("web", "web", 0)], marks="true\t")
+    _, found = blocked(pod("web-5d8f-x2x4z"), [budget("web", "web", 0)], node(unschedulable=True))
     assert patches(found) == []
 
 
@@ -159,7 +177,7 @@ def test_a_drain_without_an_api_uncordons_if_it_can() -> None:
     found = Stage(VIP)
     host = found.hosts["cp1"]
     expect_workload(host)
-    host.expect(re.compile(STATE), "\t")
+    host.expect(STATE, node())
     host.expect(re.compile(PATCH))
     host.expect(re.compile(PATCH), exit_code=1, stderr="connection refused")
     host.expect(re.compile(DRAIN), error=Unreachable("the connection was lost", host="cp1"))
@@ -167,12 +185,16 @@ def test_a_drain_without_an_api_uncordons_if_it_can() -> None:
         raise AssertionError("the work was begun")
 
 
-@pytest.mark.parametrize("failing", [STATE, PATCH])
-def test_a_node_that_cannot_be_read_or_cordoned_is_not_worked_on(failing: str) -> None:
+@pytest.mark.parametrize(
+    ("state", "action"),
+    [(printed(failed(404, 'nodes "w1" not found')), "read"), (node(), "changed")],
+    ids=["read", "cordon"],
+)
+def test_a_node_that_cannot_be_read_or_cordoned_is_not_worked_on(state: bytes, action: str) -> None:
     found = Stage(VIP)
-    found.expect(failing, exit_code=1, stderr='nodes "w1" not found', on="cp1")
-    found.expect(STATE, "\t", on="cp1")
-    with pytest.raises(CommandFailed, match="the node cannot be"), drained(found.ctx("w1")):
+    found.hosts["cp1"].expect(STATE, state)
+    found.expect(PATCH, exit_code=1, stderr='nodes "w1" not found', on="cp1")
+    with pytest.raises(CommandFailed, match=f"the node cannot be {action}"), drained(found.ctx("w1")):
         raise AssertionError("the work was begun")
     assert not any(" drain " in line for line in found.hosts["cp1"].commands)
 
@@ -183,7 +205,7 @@ def test_the_timeout_comes_from_the_inventory(scale, seconds) -> None:
     cluster = replace(VIP, settings=VIP.settings.model_copy(update=given))
     found = Stage(cluster)
     expect_workload(found.hosts["cp1"])
-    found.expect(STATE, "\t", on="cp1")
+    found.hosts["cp1"].expect(STATE, node())
     found.expect(PATCH, on="cp1")
     found.expect(DRAIN, on="cp1")
     with drained(found.ctx("w1")):
@@ -206,7 +228,7 @@ def test_without_a_control_plane_the_api_cannot_be_queried() -> None:
         (pod("hook-1", namespace="guard"), admission(webhook()), "pods.guard.example"),
     ],
 )
-def test_pods_created_during_the_run_are_protected(pods: str, webhooks: bytes, says: str) -> None:
+def test_pods_created_during_the_run_are_protected(pods: str, webhooks: Responses, says: str) -> None:
     found = stage(pods=pods, webhooks=webhooks)
     with pytest.raises(CheckFailed, match="none was evicted") as caught, drained(found.ctx("w1")):
         raise AssertionError("the work was begun")
@@ -225,7 +247,7 @@ def test_uncordoning_is_retried_while_a_webhook_recovers() -> None:
     found = Stage(VIP)
     host = found.hosts["cp1"]
     expect_workload(host)
-    host.expect(re.compile(STATE), "\t")
+    host.expect(STATE, node())
     host.expect(re.compile(DRAIN))
     for ends in (0, 1, 1, 0):
         host.expect(re.compile(PATCH), exit_code=ends, stderr="failed calling webhook")
@@ -238,7 +260,7 @@ def test_a_node_that_stays_cordoned_has_a_next_step() -> None:
     found = Stage(VIP)
     host = found.hosts["cp1"]
     expect_workload(host)
-    host.expect(re.compile(STATE), "\t")
+    host.expect(STATE, node())
     host.expect(re.compile(DRAIN))
     for ends in (0, 1):
         host.expect(re.compile(PATCH), exit_code=ends, stderr="failed calling webhook")

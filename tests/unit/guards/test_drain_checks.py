@@ -15,6 +15,7 @@ from kbootstrap.steps.step import Change
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.guards.stage import Stage
 from tests.support.guards.workload import METRICS, Object, admission, api, budget, expect_workload, pod, webhook
+from tests.support.responses import NO_RESPONSE
 
 VIP = TOPOLOGIES["vip"]
 NODES = Drains([{"w1"}, {"w2"}])
@@ -83,7 +84,7 @@ def test_without_drains_the_api_is_not_queried() -> None:
 
 def test_the_next_control_plane_host_is_queried_after_a_failure() -> None:
     stage = Stage(VIP)
-    expect_workload(stage.hosts["cp1"], services=b"")
+    expect_workload(stage.hosts["cp1"], services=NO_RESPONSE)
     expect_workload(stage.hosts["cp2"], pod("alone", kind=""))
     with pytest.raises(PreflightFailed):
         require(stage)
@@ -92,7 +93,7 @@ def test_the_next_control_plane_host_is_queried_after_a_failure() -> None:
 def test_an_unreachable_api_does_not_block_the_run() -> None:
     stage = Stage(VIP)
     for name in ("cp1", "cp2", "cp3"):
-        expect_workload(stage.hosts[name], services=b"")
+        expect_workload(stage.hosts[name], services=NO_RESPONSE)
     require(stage)
     assert "the check is repeated before each node is drained" in stage.notes[0]
 

@@ -1,6 +1,5 @@
 """A node gets a subnet of the current pod CIDR: its pods stop first, then it is re-registered."""
 
-import json
 from ipaddress import IPv4Network
 
 import pytest
@@ -8,11 +7,15 @@ import pytest
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.errors import CheckFailed, CommandFailed
 from kbootstrap.guards.registration import reregistered
+from kbootstrap.kube.requests import ApiResponse
 from tests.support.golden import contexts
 from tests.support.guards.stage import Stage, expect_facts
+from tests.support.guards.workload import CUT_OFF
+from tests.support.responses import NO_RESPONSE, failed, listing, ok, printed, request_for
 
 HOSTS = contexts.TOPOLOGIES["vip"].hosts
 MOVING = {"pods": "10.200.0.0/16", "former_pods": ["10.244.0.0/16"]}
+READ_NODE = request_for("/api/v1/nodes/w1")
 
 
 def node(name: str, part: str) -> dict[str, object]:
@@ -27,8 +30,8 @@ def stage(*parts: str, ends: int = 0, flannel: object = None, **network: object)
     """Set up a cluster with w1 and nodes that have these subnets."""
     found = Stage(contexts.cluster(HOSTS, {"network": {**MOVING, **network}, "flannel": flannel or {}}))
     nodes = [node("w1", "10.244.3.0/24"), *(node(f"n{number}", part) for number, part in enumerate(parts))]
-    expect_facts(found.hosts["cp1"], {ClusterNodes(): json.dumps({"kind": "NodeList", "items": nodes}).encode()})
-    found.expect(".*kubectl .* get node w1 --output=json", json.dumps(nodes[0]), on="cp1")
+    expect_facts(found.hosts["cp1"], {ClusterNodes(): printed(listing(*nodes))})
+    found.hosts["cp1"].expect(READ_NODE, printed(ok(nodes[0])))
     found.expect(".*systemctl stop flanneld.service kubelet.service.*", exit_code=ends, on="w1")
     found.expect(".*kubectl .* replace .*", on="cp1")
     return found
@@ -57,11 +60,11 @@ def test_a_full_cidr_is_reported_before_any_change() -> None:
     assert "w1" not in found.ran
 
 
-@pytest.mark.parametrize("output", [b"", b'{"kind":"Status","code":429}\n', b'{"kind":"NodeList","items":[{"meta'])
-def test_no_subnet_is_free_while_the_nodes_are_unknown(output: bytes) -> None:
+@pytest.mark.parametrize("response", [NO_RESPONSE, failed(429), CUT_OFF])
+def test_no_subnet_is_free_while_the_nodes_are_unknown(response: ApiResponse) -> None:
     found = Stage(contexts.cluster(HOSTS, {"network": MOVING}))
-    expect_facts(found.hosts["cp1"], {ClusterNodes(): output})
-    found.expect(".*kubectl .* get node w1 --output=json", json.dumps(node("w1", "10.244.3.0/24")), on="cp1")
+    expect_facts(found.hosts["cp1"], {ClusterNodes(): printed(response)})
+    found.hosts["cp1"].expect(READ_NODE, printed(ok(node("w1", "10.244.3.0/24"))))
     with pytest.raises(CheckFailed, match="did not list the nodes"), reregistered(found.ctx("w1")):
         raise AssertionError("the work was begun")
     assert "w1" not in found.ran

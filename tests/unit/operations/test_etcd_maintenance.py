@@ -11,7 +11,7 @@ from kbootstrap.components.etcd import backup, defrag
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.operations.etcd_maintenance import Maintenance, make_plan, recorded
-from tests.support.local_host import shell
+from tests.support.local_host import problem_here
 from tests.support.rollouts import ctx
 
 
@@ -46,6 +46,7 @@ def test_a_unit_is_stopped_only_if_other_hosts_take_over(cluster: Cluster, units
 
 
 @pytest.mark.parametrize(("position", "passes"), [("ab 9 - 1 1\n", True), ("ab 8 - 1 1\n", False), ("", False)])
-def test_compaction_waits_for_the_recorder(tmp_path: Path, position: str, passes: bool) -> None:
+def test_compaction_waits_for_the_recorder(tmp_path: Path, position: str, passes: bool, monkeypatch) -> None:
     (tmp_path / "position").write_text(position)
-    assert shell(recorded(9).probe.replace(str(backup.RECORDER_STATE), str(tmp_path))).ok is passes
+    monkeypatch.setattr(backup, "RECORDER_STATE", tmp_path)
+    assert (problem_here(recorded(9)) == "") is passes

@@ -7,7 +7,7 @@ import pytest
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.events import Event, Note
 from kbootstrap.model.reference.openings import host_openings
-from kbootstrap.operations import up as firewall_peers
+from kbootstrap.operations.runner import firewall_peers
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request

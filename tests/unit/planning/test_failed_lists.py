@@ -7,12 +7,13 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.cluster.registrations import SavedNodes
 from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.node_ports import NodePorts
 from kbootstrap.facts.kubernetes.objects import Ingresses
 from kbootstrap.facts.kubernetes.releases import RELEASES, ApiVersions
+from kbootstrap.facts.kubernetes.service_cidrs import NodePorts
 from kbootstrap.health.status.foreign import NetworkDaemonSets
 from kbootstrap.operations.runner.converge import warn_of_failed_lists
-from tests.support.status.basic import NOW
+from tests.support.guards.workload import CUT_OFF, parsed
+from tests.support.responses import NO_RESPONSE, failed, ok, printed
 
 LISTS = (LastAppliedRecords, ClusterNodes, SavedNodes, NodePorts, Ingresses, ApiVersions, NetworkDaemonSets)
 
@@ -25,9 +26,9 @@ def warnings(*hosts):
 
 @pytest.mark.parametrize("fact", [RELEASES, *(kind() for kind in LISTS)], ids=lambda fact: type(fact).__name__)
 def test_a_failed_list_is_not_an_empty_one(fact):
-    for output in (b"", b'{"kind":"Status","code":429}\n', b'{"kind":"List","items":[{"meta'):
-        assert fact.value(output, NOW) is None
-    empty = fact.value(b'{"kind":"List","items":null}\n', NOW)
+    for response in (NO_RESPONSE, failed(429), CUT_OFF):
+        assert parsed(fact, printed(response)) is None
+    empty = parsed(fact, printed(ok({"kind": "List", "items": None})))
     assert empty is not None
     assert len(empty) == 0
 

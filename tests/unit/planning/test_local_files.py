@@ -41,7 +41,7 @@ class Site:
         monkeypatch.setattr(
             planner,
             "InstalledArtifacts",
-            lambda cluster, *_: SimpleNamespace(cluster=cluster, architectures=dict.fromkeys(_[0], "amd64")),
+            lambda cluster, *_, **__: SimpleNamespace(cluster=cluster, architectures=dict.fromkeys(_[0], "amd64")),
         )
         monkeypatch.setattr(planner, "fetch_cluster_artifacts", self._fetch)
         monkeypatch.setattr(planner, "gather_pki", lambda *_: None)

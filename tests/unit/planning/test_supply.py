@@ -56,7 +56,7 @@ class Site:
         self.connections[host].expect(re.compile("dd if=/var/tmp/x .*"), f"exported by {host}")
         self.images[host] = dict.fromkeys((PAUSE, COREDNS), Imported(image, pinned=bool(image)))
 
-    def read_facts(self, connection, facts):
+    def read_facts(self, connection, facts, **_):
         def value(fact):
             if isinstance(fact, DeliveredState):
                 return self.files[connection.name].get(fact.path, NOT_DELIVERED)
@@ -108,7 +108,7 @@ class Site:
 @pytest.fixture
 def site(tmp_path, monkeypatch):
     site = Site(Cache(tmp_path))
-    monkeypatch.setattr(installed, "read_facts", site.read_facts)
+    monkeypatch.setattr("kbootstrap.facts.fact.read_facts", site.read_facts)
     monkeypatch.setattr(supply, "fetch_host_packages", lambda *_: {})
     for source, kind in {ReleaseSource: "download", PullSource: "pull", BuildSource: "build"}.items():
         monkeypatch.setattr(source, "provide", site.source(kind))

@@ -13,7 +13,7 @@ import pytest
 from kbootstrap.kube.tls import tls_context
 from kbootstrap.probes.http import exchange
 from kbootstrap.probes.http.connection import HttpConnection, connect_tcp, open_connection
-from kbootstrap.probes.http.exchange import ConnectionPool, Destination, Outcome, send_once
+from kbootstrap.probes.http.exchange import ConnectionPool, Destination, RequestOutcome, send_once
 from kbootstrap.probes.spec import Target
 from tests.support.probes.server import OK, SHUTTING_DOWN, React, Reaction, Request, Server, answer, serving
 
@@ -31,11 +31,11 @@ def way(server: Server) -> Destination:
     return Destination(server.target, tls_context(credentials), credentials.server_name)
 
 
-async def send_new(way: Destination, body: bytes = b"", timeout: float = TIMEOUT) -> Outcome:
+async def send_new(way: Destination, body: bytes = b"", timeout: float = TIMEOUT) -> RequestOutcome:
     return await send_once(way, way.request("/x", body), time.monotonic() + timeout)
 
 
-async def kept(way: Destination, times: int = 2, timeout: float = TIMEOUT) -> list[Outcome]:
+async def kept(way: Destination, times: int = 2, timeout: float = TIMEOUT) -> list[RequestOutcome]:
     """Send requests in sequence on a keep-alive connection."""
     line = ConnectionPool(way)
     outcomes = []
@@ -53,8 +53,8 @@ def once(react: Reaction, *, on: int = 0) -> React:
 
 def test_a_successful_response(tmp_path: Path) -> None:
     with serving(tmp_path) as server:
-        assert asyncio.run(send_new(way(server))) == Outcome(body=b"{}")
-        assert asyncio.run(send_new(way(server), b'{"a": 1}')) == Outcome(body=b"{}")
+        assert asyncio.run(send_new(way(server))) == RequestOutcome(body=b"{}")
+        assert asyncio.run(send_new(way(server), b'{"a": 1}')) == RequestOutcome(body=b"{}")
     assert [(request.connection, request.method, request.body) for request in server.requests] == [
         (0, "GET", b""),
         (1, "POST", b'{"a": 1}'),
@@ -91,20 +91,20 @@ def test_connection_refused() -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
     outcome = asyncio.run(send_new(Destination(Target("127.0.0.1", port, "w1"))))
-    assert outcome == Outcome("w1: connection refused", maybe_executed=False)
+    assert outcome == RequestOutcome("w1: connection refused", maybe_executed=False)
 
 
 def test_a_stalled_handshake_differs_from_a_connect_timeout(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0), backlog=0) as silent, serving(tmp_path) as server:
         target = Target("127.0.0.1", silent.getsockname()[1])
         there = Destination(target, way(server).tls, "127.0.0.1")
-        assert asyncio.run(send_new(there, timeout=SHORT)) == Outcome("connected, no TLS handshake")
+        assert asyncio.run(send_new(there, timeout=SHORT)) == RequestOutcome("connected, no TLS handshake")
         # The backlog is full, so the SYN gets no reply.
         fillers = [socket.socket() for _ in range(4)]
         for filler in fillers:
             filler.setblocking(False)
             filler.connect_ex((target.host, target.port))
-        assert asyncio.run(send_new(there, timeout=SHORT)) == Outcome("no connection")
+        assert asyncio.run(send_new(there, timeout=SHORT)) == RequestOutcome("no connection")
         for filler in fillers:
             filler.close()
 
@@ -124,7 +124,7 @@ def test_a_server_without_tls(tmp_path: Path) -> None:
         writer.write(b"220 ready\r\n")
         writer.close()  # since Python 3.12, the server waits for its connections when it stops
 
-    async def ask(tls: ssl.SSLContext) -> Outcome:
+    async def ask(tls: ssl.SSLContext) -> RequestOutcome:
         async with await asyncio.start_server(greet, "127.0.0.1", 0) as mail:
             return await send_new(Destination(Target("127.0.0.1", mail.sockets[0].getsockname()[1]), tls, "127.0.0.1"))
 
@@ -135,7 +135,7 @@ def test_a_server_without_tls(tmp_path: Path) -> None:
 
 def test_a_connection_is_reused(tmp_path: Path) -> None:
     with serving(tmp_path) as server:
-        assert asyncio.run(kept(way(server), 5)) == [Outcome(body=b"{}")] * 5
+        assert asyncio.run(kept(way(server), 5)) == [RequestOutcome(body=b"{}")] * 5
     assert server.connections == 1
 
 
@@ -152,9 +152,9 @@ def test_a_request_is_retried_when_the_server_closes_the_connection(
 ) -> None:
     with serving(tmp_path, once(reaction, on=1)) as server:
         assert asyncio.run(kept(way(server), 3)) == [
-            Outcome(body=b"{}"),
-            Outcome(retry_reason=reason, body=b"{}"),
-            Outcome(body=b"{}"),
+            RequestOutcome(body=b"{}"),
+            RequestOutcome(retry_reason=reason, body=b"{}"),
+            RequestOutcome(body=b"{}"),
         ]
     assert server.connections == 2
 
@@ -191,7 +191,7 @@ def test_a_request_is_retried_only_once(tmp_path: Path) -> None:
 
 def test_an_idle_connection_that_the_server_closes_is_reopened_silently(tmp_path: Path) -> None:
     with serving(tmp_path, once(Reaction(answer(Connection="close"), "close"))) as server:
-        assert asyncio.run(kept(way(server), 2)) == [Outcome(body=b"{}")] * 2
+        assert asyncio.run(kept(way(server), 2)) == [RequestOutcome(body=b"{}")] * 2
     assert server.connections == 2
 
 
@@ -204,7 +204,7 @@ def test_a_write_executed_before_its_retry_is_acknowledged(tmp_path: Path) -> No
         created.add(request.body)
         return Reaction(then="reset") if request.body == b"b" else OK
 
-    async def write() -> list[Outcome]:
+    async def write() -> list[RequestOutcome]:
         line = ConnectionPool(way(server))
         return [
             await line.send(line._way.request("/x", body, keep=True), time.monotonic() + TIMEOUT)
@@ -213,13 +213,13 @@ def test_a_write_executed_before_its_retry_is_acknowledged(tmp_path: Path) -> No
 
     with serving(tmp_path, react) as server:
         assert asyncio.run(write()) == [
-            Outcome(body=b"{}"),
-            Outcome(retry_reason="connection reset by peer, without a response"),
+            RequestOutcome(body=b"{}"),
+            RequestOutcome(retry_reason="connection reset by peer, without a response"),
         ]
 
 
 def test_a_write_whose_retry_fails_may_have_been_executed(tmp_path: Path) -> None:
-    async def write(server: Server) -> Outcome:
+    async def write(server: Server) -> RequestOutcome:
         line = ConnectionPool(way(server))
         await line.send(line._way.request("/x", b"a", keep=True), time.monotonic() + TIMEOUT)
         server.listener.shutdown(socket.SHUT_RDWR)
@@ -232,18 +232,18 @@ def test_a_write_whose_retry_fails_may_have_been_executed(tmp_path: Path) -> Non
 
 
 def test_a_late_response_blocks_no_other_request(tmp_path: Path) -> None:
-    async def ask() -> list[Outcome]:
+    async def ask() -> list[RequestOutcome]:
         line = ConnectionPool(way(server))
 
-        async def within(timeout: float) -> Outcome:
+        async def within(timeout: float) -> RequestOutcome:
             return await line.send(line._way.request("/x", keep=True), time.monotonic() + timeout)
 
         first = await within(TIMEOUT)
         return [first, *await asyncio.gather(within(SHORT), within(TIMEOUT)), await within(TIMEOUT)]
 
     with serving(tmp_path, once(Reaction(then="hang"), on=1)) as server:
-        good = Outcome(body=b"{}")
-        assert asyncio.run(ask()) == [good, Outcome("no response", maybe_executed=True), good, good]
+        good = RequestOutcome(body=b"{}")
+        assert asyncio.run(ask()) == [good, RequestOutcome("no response", maybe_executed=True), good, good]
     assert [request.connection for request in server.requests] == [0, 0, 1, 1]
 
 
@@ -251,7 +251,7 @@ async def in_pairs(way: Destination, times: int, pause: float = 0.0) -> None:
     line = ConnectionPool(way)
     for _ in range(times):
         asks = (line.send(way.request("/x", keep=True), time.monotonic() + TIMEOUT) for _ in range(2))
-        assert await asyncio.gather(*asks) == [Outcome(body=b"{}")] * 2
+        assert await asyncio.gather(*asks) == [RequestOutcome(body=b"{}")] * 2
         await asyncio.sleep(pause)
 
 
@@ -272,14 +272,14 @@ def test_concurrent_handshakes_are_limited(tmp_path: Path, monkeypatch: pytest.M
         at_once -= 1
         return await open_connection(*args)
 
-    async def ask(way: Destination, times: int) -> list[Outcome]:
+    async def ask(way: Destination, times: int) -> list[RequestOutcome]:
         line = ConnectionPool(way)
         deadline = time.monotonic() + TIMEOUT
         return await asyncio.gather(*(line.send(way.request("/x", keep=True), deadline) for _ in range(times)))
 
     monkeypatch.setattr(exchange, "open_connection", slowly)
     with serving(tmp_path) as server:
-        assert asyncio.run(ask(way(server), 20)) == [Outcome(body=b"{}")] * 20
+        assert asyncio.run(ask(way(server), 20)) == [RequestOutcome(body=b"{}")] * 20
     assert most == exchange.MAX_HANDSHAKES
     lines = {request.connection for request in server.requests}
     assert len(lines) < 20, "who waited took a connection that was idle"
@@ -290,14 +290,14 @@ def test_waiting_for_a_handshake_slot_times_out(tmp_path: Path, monkeypatch: pyt
         await asyncio.sleep(60)
         raise AssertionError
 
-    async def ask(way: Destination) -> list[Outcome]:
+    async def ask(way: Destination) -> list[RequestOutcome]:
         line = ConnectionPool(way)
         deadline = time.monotonic() + SHORT
         return await asyncio.gather(*(line.send(way.request("/x", keep=True), deadline) for _ in range(6)))
 
     monkeypatch.setattr(exchange, "open_connection", never)
     with serving(tmp_path) as server:
-        assert asyncio.run(ask(way(server))) == [Outcome("connected, no TLS handshake")] * 6
+        assert asyncio.run(ask(way(server))) == [RequestOutcome("connected, no TLS handshake")] * 6
 
 
 def test_an_unused_spare_connection_is_closed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -309,7 +309,7 @@ def test_an_unused_spare_connection_is_closed(tmp_path: Path, monkeypatch: pytes
 
 def test_an_unsolicited_response_closes_the_connection(tmp_path: Path) -> None:
     with serving(tmp_path, once(Reaction(answer() * 2))) as server:
-        assert asyncio.run(kept(way(server), 2)) == [Outcome(body=b"{}")] * 2
+        assert asyncio.run(kept(way(server), 2)) == [RequestOutcome(body=b"{}")] * 2
     assert server.connections == 2
 
 

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rich.console import Console
 
-from kbootstrap.probes.http.exchange import Outcome
+from kbootstrap.probes.http.exchange import RequestOutcome
 from kbootstrap.probes.ledger import build_ledger
 from kbootstrap.probes.recording import Annotation, Observation, ProberStats, Span
 from kbootstrap.probes.reports.page import html
@@ -25,8 +25,10 @@ BEGAN = 1000.0
 STARTED = datetime(2026, 11, 21, 6, 0, tzinfo=UTC)
 
 OUTCOMES = st.one_of(
-    st.just(Outcome()),
-    st.builds(Outcome, error=st.text(max_size=5), retry_reason=st.text(max_size=5), maybe_executed=st.booleans()),
+    st.just(RequestOutcome()),
+    st.builds(
+        RequestOutcome, error=st.text(max_size=5), retry_reason=st.text(max_size=5), maybe_executed=st.booleans()
+    ),
 )
 
 
@@ -56,7 +58,7 @@ def summary_of(*outcomes: str, ended: float = 10.0) -> Summary:
 
 
 @given(st.lists(st.tuples(st.integers(0, 2), st.integers(0, 10**6), st.floats(0, 1e6), st.floats(0, 60), OUTCOMES)))
-def test_samples_round_trip(written: list[tuple[int, int, float, float, Outcome]]) -> None:
+def test_samples_round_trip(written: list[tuple[int, int, float, float, RequestOutcome]]) -> None:
     lines = [sample_line(*sample) for sample in written] + [event_line(REPLICAS, 1.0, 2)]
     read = read_samples(["a", "b", "c"], lines)
     assert sum(one.requests for one in read.tracks) == len(written)

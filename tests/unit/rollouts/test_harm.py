@@ -1,13 +1,14 @@
 """Which changes of a node and its pods are blamed on a rollout."""
 
-import json
 from contextlib import nullcontext
+from dataclasses import replace
 from datetime import datetime
 
 import pytest
 
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
 from kbootstrap.rollouts.harm import UNREADY_SECONDS, NodeHarmed, NodeWatch
+from tests.support.responses import listing, ok
 
 NOW = datetime.fromisoformat("2027-01-01T00:10:00Z")
 RUNNING = {"phase": "Running"}
@@ -23,11 +24,8 @@ def reports(pod=RUNNING, conditions="Ready", pods="110", since="00:00"):
         "allocatable": {"pods": pods},
     }
     metadata = {"uid": "1", "namespace": "shop", "name": "web", "ownerReferences": [{"kind": "DaemonSet", "uid": "2"}]}
-    lists = (
-        {"kind": "NodeList", "items": [{"metadata": {"name": "w1"}, "spec": {}, "status": status}]},
-        {"kind": "PodList", "items": pod and [{"metadata": metadata, "spec": {}, "status": pod}]},
-    )
-    return NodeReports("w1").value("".join(f"{json.dumps(one)}\n" for one in lists).encode(), NOW)
+    nodes = replace(listing({"metadata": {"name": "w1"}, "spec": {}, "status": status}), at=NOW)
+    return NodeReports("w1").value([nodes, ok({"items": pod and [{"metadata": metadata, "spec": {}, "status": pod}]})])
 
 
 def watch(before):

@@ -18,7 +18,7 @@ from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.verify.catalogue import cluster_suites
-from kbootstrap.verify.reports.report import CLUSTER, Outcome
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.local_host import LocalConnection
 from tests.support.verify.world import failed_tests, outcomes_of
@@ -45,7 +45,7 @@ class World:
     cluster: Cluster
     directory: Path
 
-    def outcomes(self, **answers: str) -> list[Outcome]:
+    def outcomes(self, **answers: str) -> list[CaseOutcome]:
         """Run the suite. Keyword arguments replace the default responses, by scheme and hostname."""
         responses = {**GOOD, **{url: answers[key] for url in GOOD for key in answers if key in url.replace("://", "_")}}
         cases = " ".join(f"{url}) {answer} ;;" for url, answer in responses.items())

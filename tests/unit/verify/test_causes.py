@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.errors import Problem
 from kbootstrap.verify import causes
-from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus, Reason
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome, OutcomeStatus, Reason
 from tests.support.status import basic
 
 OF_W1 = Problem.of("w1", "pod-network-overridden", "has another file", "move it")
@@ -19,7 +19,9 @@ def hints(monkeypatch, problems, *failures):
     monkeypatch.setattr(causes, "read_status", lambda _cluster: basic.status())
     monkeypatch.setattr(causes, "diagnose", lambda *_: problems)
     monkeypatch.setattr(causes, "examine", lambda _cluster, stalls: [replace(s, is_permitted=False) for s in stalls])
-    outcomes = [Outcome(at, "smoke", f"test_{item}", "", OutcomeStatus.FAILED, 0, Reason("")) for at, item in failures]
+    outcomes = [
+        CaseOutcome(at, "smoke", f"test_{item}", "", OutcomeStatus.FAILED, 0, Reason("")) for at, item in failures
+    ]
     return [outcome.finding.hint for outcome in causes.with_causes(basic.CLUSTER, outcomes)]
 
 

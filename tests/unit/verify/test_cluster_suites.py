@@ -14,7 +14,7 @@ import pytest
 from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.model.sections.addons import Addons
 from kbootstrap.verify.catalogue import cluster_suites
-from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome, OutcomeStatus
 from kbootstrap.verify.support import waiting
 from tests.support.verify.world import (
     Answer,
@@ -44,7 +44,7 @@ ETCD = next(response[1] for command, response in recorded("hosts")["cp1"].items(
 
 def run(
     monkeypatch: pytest.MonkeyPatch, hosts: dict[str, RecordedHost], api: RecordedKube, suites: tuple[str, ...]
-) -> list[Outcome]:
+) -> list[CaseOutcome]:
     use_kube(monkeypatch, api)
     return outcomes_of(CLUSTER, suites, hosts)
 
@@ -150,7 +150,7 @@ ETCD_FAULTS: list[tuple[str, Callable[[TwoMembers], None]]] = [
 ]
 
 
-def run_etcd_suite(answers: dict[str, Answer]) -> list[Outcome]:
+def run_etcd_suite(answers: dict[str, Answer]) -> list[CaseOutcome]:
     hosts = {name: recorded_host(name, answers[name]) for name in ("cp1", "w1")}
     return outcomes_of(CLUSTER, ["cluster/test_etcd.py"], hosts, cluster=two_member_cluster())
 

@@ -5,7 +5,7 @@ import pytest
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify import layout
 from kbootstrap.verify.catalogue import host_suites
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus
 from tests.support.golden.contexts import TOPOLOGIES, slowed
 from tests.support.verify.world import Answer, RecordedHost, failed_tests, outcomes_of
 
@@ -23,7 +23,7 @@ CONNECTIONS = """\
 HEALTHY = (Answer("/readyz", "ok"), Answer("ipvsadm", CONNECTIONS))
 
 
-def run_suite(*broken: Answer, cluster: Cluster = CLUSTER) -> list[Outcome]:
+def run_suite(*broken: Answer, cluster: Cluster = CLUSTER) -> list[CaseOutcome]:
     host = RecordedHost(DIRECTOR, {}, (*broken, *HEALTHY))
     return outcomes_of(DIRECTOR, [SUITE], {DIRECTOR: host}, cluster=cluster)
 

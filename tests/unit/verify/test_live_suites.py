@@ -14,7 +14,7 @@ from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.model.cluster import Role
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.catalogue import live_suites
-from kbootstrap.verify.reports.report import LIVE, Outcome, OutcomeStatus
+from kbootstrap.verify.reports.report import LIVE, CaseOutcome, OutcomeStatus
 from kbootstrap.verify.support import manifests, sandbox, waiting
 from kbootstrap.verify.support.kube import Object
 from tests.support.golden import contexts
@@ -68,7 +68,7 @@ class FakeHost:
 
 def run_suites(
     monkeypatch: pytest.MonkeyPatch, api: FakeCluster, *, image_problems: dict[str, str] | None = None, **cp1: str
-) -> list[Outcome]:
+) -> list[CaseOutcome]:
     monkeypatch.setattr(sandbox, "PODS_SECONDS", 0.0)
     monkeypatch.setattr(sandbox, "DELETE_SECONDS", 0.1)
     monkeypatch.setattr(sandbox, "INTERVAL", 0.01)

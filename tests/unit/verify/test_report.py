@@ -11,12 +11,12 @@ from rich.console import Console
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.verify.reports.junit import junit
-from kbootstrap.verify.reports.report import Outcome, OutcomeStatus, Reason, Report
+from kbootstrap.verify.reports.report import CaseOutcome, OutcomeStatus, Reason, Report
 from kbootstrap.verify.reports.summary import summary
 from kbootstrap.verify.verification import scope
 from tests.support.verify.world import recorded_cluster
 
-FAILED = Outcome(
+FAILED = CaseOutcome(
     "cp1",
     "sockets",
     "test_port[etcd, 2379]",
@@ -25,8 +25,8 @@ FAILED = Outcome(
     0.25,
     Reason("port 2379 of etcd", "127.0.0.1", "nothing", "ss --listening", "line 1\nline 2"),
 )
-PASSED = Outcome("cp1", "etcd", "test_healthy", "The member answers", OutcomeStatus.PASSED, 0.5)
-SKIPPED = Outcome("live", "network", "test_dns", "DNS works", OutcomeStatus.SKIPPED, 0.0, Reason("there is no pod"))
+PASSED = CaseOutcome("cp1", "etcd", "test_healthy", "The member answers", OutcomeStatus.PASSED, 0.5)
+SKIPPED = CaseOutcome("live", "network", "test_dns", "DNS works", OutcomeStatus.SKIPPED, 0.0, Reason("there is no pod"))
 REPORT = Report("demo", (FAILED, PASSED, SKIPPED), 3.0, ("Something was left out.",))
 
 
@@ -89,13 +89,15 @@ def test_junit() -> None:
 
 @given(st.text())
 def test_junit_is_valid_for_any_host_output(output: str) -> None:
-    broken = Outcome("cp1", "x", "t", output, OutcomeStatus.FAILED, 0.0, Reason(output, output=output))
+    broken = CaseOutcome("cp1", "x", "t", output, OutcomeStatus.FAILED, 0.0, Reason(output, output=output))
     ElementTree.fromstring(junit(Report(output, (broken,), 0.0)))
 
 
 @given(st.text())
 def test_the_summary_renders_any_host_output(output: str) -> None:
-    broken = Outcome("cp1", "x", "t", output, OutcomeStatus.FAILED, 0.0, Reason(output, output, output, output, output))
+    broken = CaseOutcome(
+        "cp1", "x", "t", output, OutcomeStatus.FAILED, 0.0, Reason(output, output, output, output, output)
+    )
     rendered(Report("demo", (broken,), 0.0, (output,)), verbose=True)
 
 

@@ -16,7 +16,7 @@ import pytest
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.transport.connection import Result
 from kbootstrap.verify.remote import borrow_connections, serve_commands
-from kbootstrap.verify.reports.report import CLUSTER, Outcome, OutcomeStatus
+from kbootstrap.verify.reports.report import CLUSTER, CaseOutcome, OutcomeStatus
 from kbootstrap.verify.runner import workers
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.runner.workers import SessionPool
@@ -34,8 +34,8 @@ def job(*suites: str) -> SessionSpec:
     return SessionSpec(HOST, suites, recorded_cluster(), (HOST,), 14, now)
 
 
-def run(pool: SessionPool, connection: object, *suites: str) -> list[Outcome]:
-    outcomes: list[Outcome] = []
+def run(pool: SessionPool, connection: object, *suites: str) -> list[CaseOutcome]:
+    outcomes: list[CaseOutcome] = []
     pool.run(job(*suites), {HOST: connection}, outcomes.append)  # type: ignore[dict-item]
     return outcomes
 
@@ -109,7 +109,7 @@ def test_a_session_queries_a_thousand_hosts() -> None:
             return Result(self.name, script, 0, response.encode(), b"", 0.0)
 
     hosts = {name: Trusting(name) for name in (HOST, *(f"w{number}" for number in range(1, 1000)))}
-    outcomes: list[Outcome] = []
+    outcomes: list[CaseOutcome] = []
     SessionPool().run(replace(job("cluster/test_hosts.py"), hosts=tuple(hosts)), hosts, outcomes.append)
     assert [outcome.finding.found for outcome in outcomes if outcome.verdict is not OutcomeStatus.PASSED] == [
         "w777: another"

@@ -1,8 +1,9 @@
 """The API from a client's point of view."""
 
+from kbootstrap.facts.kubernetes.api import conditions
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.runner.session import SessionSpec
-from kbootstrap.verify.support.kube import Kube, conditions
+from kbootstrap.verify.support.kube import Kube
 
 
 def test_access(spec: SessionSpec) -> None:

@@ -10,7 +10,7 @@ from shlex import quote
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, is_real_server
 from kbootstrap.model.local_files import read_file
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application

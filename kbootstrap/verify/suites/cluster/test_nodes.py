@@ -6,12 +6,13 @@ import pytest
 
 from kbootstrap.components.cluster.node_labels import labels_of, node_metadata
 from kbootstrap.components.node.kubelet import taints
+from kbootstrap.facts.kubernetes.api import conditions
 from kbootstrap.facts.kubernetes.nodes import CORDONED, PRESSURES, node_ips
 from kbootstrap.facts.kubernetes.service_cidrs import MIGRATION_LABEL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.values.families import comma_list
-from kbootstrap.verify.support.kube import Kube, Object, conditions
+from kbootstrap.verify.support.kube import Kube, Object
 
 
 @pytest.fixture(scope="module")

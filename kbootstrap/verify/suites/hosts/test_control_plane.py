@@ -6,7 +6,7 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.components.control_plane import authorization
 from kbootstrap.components.control_plane.kube_apiserver import UNIT
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.verify.layout import Flag

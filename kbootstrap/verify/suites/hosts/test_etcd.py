@@ -2,7 +2,7 @@
 
 from testinfra.host import Host as Remote
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.support.queries import etcdctl, max_time
 

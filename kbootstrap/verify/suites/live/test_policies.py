@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import pytest
 
-from kbootstrap.facts.curl import CURL
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import manifests, waiting

@@ -17,8 +17,7 @@ import yaml
 
 from kbootstrap.artifacts.artifact import ArtifactKind
 from kbootstrap.artifacts.catalogue import load_digests
-from kbootstrap.artifacts.store.cache import default_cache, sha256_of
-from kbootstrap.artifacts.store.index import Index
+from kbootstrap.artifacts.store.cache import Index, default_cache, sha256_of
 from kbootstrap.pki.issue import create_ca, issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
 from tests.support.contracts.cached import is_native

@@ -189,9 +189,9 @@ class Apiserver:
         except ApiError as error:
             return error.status["code"], compact(error.status) + "\n"
         if "as=Table" in accept:
-            cells = ([one["metadata"]["name"], "Ready" if is_ready(one) else "NotReady"] for one in response["items"])
+            cells = ([one["metadata"]["name"], _node_status(one)] for one in response["items"])
             response = {"kind": "Table", "rows": [{"cells": row} for row in cells]}
-        return 200, compact(response) + "\n"
+        return 200, json.dumps(response, indent=2) if path == "/version" else compact(response) + "\n"
 
     def _respond(self, method, path, query, body):
         if path in ("/api", "/apis"):
@@ -221,6 +221,10 @@ class Apiserver:
         if method == "DELETE":
             return self.delete(old)
         return self.patch(resource, namespace, name, body, replace=method == "PUT")
+
+
+def _node_status(node):
+    return ("Ready" if is_ready(node) else "NotReady") + ",SchedulingDisabled" * bool(node["spec"].get("unschedulable"))
 
 
 def _discovery(version):

@@ -32,7 +32,9 @@ def etcdctl(shell, *arguments):
     server = connect(urls := setting("endpoints"))
     if words[0] == "endpoint":
         urls = [*filter(None, map(_client_url, server.database.members))] if "cluster" in found else urls.split(",")
-        return for_each(shell, urls, lambda url: _endpoint(connect(url), url, words[1], found.get("w")))
+        entries = [entry for url in urls if (entry := _endpoint(connect, url, words[1]))]
+        shell.print(json.dumps(entries, separators=(",", ":")) + "\n")
+        return len(entries) == len(urls) and all(entry.get("health", True) for entry in entries)
     if server.is_learner:
         raise OSError("Error: etcdserver: rpc not supported for learner")
     if found.get("consistency") != "s" and words[0] not in ("snapshot", "defrag"):
@@ -62,24 +64,21 @@ def etcdctl(shell, *arguments):
     raise Unsupported(f"etcdctl {words}")
 
 
-def _endpoint(server, url, query, form):
-    database, version = server.database, server.process.version
+def _endpoint(connect, url, query):
+    """The entry of the JSON output; None if there is none for a member that does not respond."""
+    try:
+        server = connect(url)
+    except OSError as error:
+        return {"endpoint": url, "health": False, "error": str(error)} if query == "health" else None
+    database = server.database
     if query == "health":
-        if not server.leader or server.is_learner:
-            raise OSError(f"{url} is unhealthy: failed to commit proposal")
-        return f"{url} is healthy: successfully committed proposal\n"
+        is_healthy = bool(server.leader) and not server.is_learner
+        return {"endpoint": url, "health": is_healthy, "error": "" if is_healthy else "failed to commit proposal"}
     if query == "hashkv":
-        return json.dumps([{"HashKV": {"header": _header(server), "hash": database.hash, "compact_revision": -1}}])
-    if form == "json":
-        status = {"header": _header(server), "version": version, "leader": server.leader, "raftTerm": 2}
-        status |= {"raftIndex": database.index, "raftAppliedIndex": database.index, "isLearner": server.is_learner}
-        status |= {"dbSize": DB_BYTES, "dbSizeInUse": DB_BYTES}
-        return json.dumps([{"Endpoint": url, "Status": status}], separators=(",", ":")) + "\n"
-    if form == "fields":
-        fields = {"MemberID": server.id, "Leader": server.leader, "DBSize": DB_BYTES, "DBSizeInUse": DB_BYTES}
-        return joined(f'"{name}" : {value}' for name, value in fields.items())
-    roles = f"{server.leader == server.id}, {server.is_learner}".lower()
-    return f"{url}, {server.id:x}, {version}, 2 MB, {roles}, 2, {database.index}, {database.index}, \n"
+        return {"HashKV": {"header": _header(server), "hash": database.hash, "compact_revision": -1}}
+    status = {"header": _header(server), "version": server.process.version, "leader": server.leader, "raftTerm": 2}
+    status |= {"raftIndex": database.index, "raftAppliedIndex": database.index, "isLearner": server.is_learner}
+    return {"Endpoint": url, "Status": status | {"dbSize": DB_BYTES, "dbSizeInUse": DB_BYTES}}
 
 
 def _list(members, form):

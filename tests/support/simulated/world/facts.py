@@ -4,7 +4,6 @@ A fact's own script runs, except for the facts here: they need a kernel or perl,
 """
 
 import base64
-import json
 import re
 
 from kbootstrap.facts.fact import CommandFact
@@ -13,7 +12,7 @@ from tests.support.simulated.shell.files import archive
 from tests.support.simulated.shell.interpreter import Shell
 from tests.support.simulated.shell.programs import joined
 from tests.support.simulated.world import network, smoke, systemd
-from tests.support.simulated.world.apiserver import is_ready, providers
+from tests.support.simulated.world.apiserver import providers
 from tests.support.simulated.world.trust import kubeconfig
 
 NOT_LISTENING = base64.b64encode(b" 7").decode()
@@ -29,7 +28,7 @@ def read(host, facts):
         return joined((model(host, fact) for fact in facts), "\x1e" * issubclass(kind, CommandFact))
     shell = Shell(host)
     shell.variables["SSH_CONNECTION"] = f"198.18.0.1 50000 {host.address} 22"
-    shell.script(kind.script(facts))
+    shell.script("\n".join((*kind.setup(facts), kind.script(facts))))
     return shell.streams[1].text
 
 
@@ -61,11 +60,6 @@ def _flannel(host, fact):
     return joined((*(f"subnet {subnet}" for subnet in subnets), *routes))
 
 
-def _dns(host, fact):
-    pods = _listed(host, str(fact.kubeconfig), "pods", "kube-system", "k8s-app=kube-dns")
-    return json.dumps({}) + "\n" + f"host {fact.service} 0\n" * any(map(is_ready, pods))
-
-
 def _sysctl(host, fact):
     """The kernel has the values of kbootstrap's file, except for forwarding, which pods change."""
     if proc_path(fact.key) == smoke.FORWARDING and host.running("kubelet"):
@@ -94,22 +88,18 @@ def _missing_programs(host, fact):
 
 _MODELS = {
     "CertificateFiles": _certificates,
-    "ClusterDns": _dns,
+    "ClusterDns": lambda _, fact: f"host {fact.service} 0\n",
     "Datagrams": lambda _, fact: " ".join(map(str, ("heard", *fact.peers))),
-    "DnsQueries": lambda _, fact: f"host {fact.service} 0\n",
     "Flannel": _flannel,
-    "FullSizeDns": _dns,
-    "KubeletAccess": lambda _, fact: joined(f"result 200 /api/v1/nodes/{node}/proxy/" for node in fact.nodes),
-    "LastLogLine": lambda *_: "",
     "MissingMounts": lambda *_: "",
     "KmsFailures": _kms,
     "MissingAtStart": _missing_programs,
     "Neighbour": lambda *_: "",
-    "NewestServiceDns": lambda *_: "",
     "PeerPorts": lambda host, fact: joined(
         f"{peer} {network.port_state(host, str(peer.address), peer.port)}" for peer in fact.peers
     ),
     "PodProbes": smoke.probes,
+    "ResolvesOutside": lambda *_: "",
     "SourcesReachable": lambda *_: "yes",
     "SyncLatency": lambda *_: "copied, 0.001 s\n",
     "SysctlValue": _sysctl,

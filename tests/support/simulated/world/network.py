@@ -152,7 +152,7 @@ def curl(shell, *arguments):
     words, status = [*arguments], 0
     for line in lines(shell.read()) if "--config" in words else ():
         name, _, value = line.partition(" = ")
-        words += [f"--{name}", *([json.loads(value) if value[0] == '"' else value] if value else [])]
+        words += [f"--{name}", *([json.loads(value, strict=False) if value[0] == '"' else value] if value else [])]
     for transfer in "\0".join(words).split("\0--next\0"):
         found, urls = options(
             transfer.split("\0"),
@@ -168,5 +168,8 @@ def curl(shell, *arguments):
                 shell.streams[2].write(f"curl: {error}\n" * ("show-error" in found))
             status = 7 if error else 22 if code >= 400 and "fail" in found else 0
             summary = found.get("write-out", "").replace("%{http_code}", f"{code:03}").replace("%{errormsg}", error)
-            shell.print(("" if status or "output" in found else body) + summary.replace("%{time_total}", "0.004"))
+            summary = summary.replace("%{exitcode}", str(status)).replace("%{time_total}", "0.004")
+            shell.print(("" if status or "output" in found else body) + summary)
+            if status and "--fail-early" in arguments:
+                return status
     return status

@@ -1,18 +1,17 @@
 """Helm releases: the changes that they need, and how a plan describes them."""
 
 import base64
-import json
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from kbootstrap.checks.catalogue import KUBECTL
 from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.charts import DIRECTORY, PackedChart, Release, Uninstall
 from kbootstrap.engine.script import task_script
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.packed import pack
+from kbootstrap.facts.kubernetes.pods import PodErrors
 from kbootstrap.facts.kubernetes.releases import (
     CHART_LABEL,
     CONTENT_LABEL,
@@ -26,7 +25,7 @@ from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Step
 from tests.support.local_host import shell
-from tests.support.status.basic import NOW
+from tests.support.responses import NO_RESPONSE, listing
 
 KEY = ReleaseKey("shop", "web")
 CHART = Archive("shop", "1.2.3", b"archive", {"shop/Chart.yaml": b"", "shop/values.yaml": b"a: 1"})
@@ -104,20 +103,27 @@ def test_values_are_not_passed_as_arguments() -> None:
     assert f"--values={DIRECTORY}/0.yaml --values={DIRECTORY}/1.yaml" in script
 
 
-@pytest.mark.parametrize(("code", "says"), [(0, ""), (1, "Error: no\nweb-1: 0/1 nodes are available")])
+@pytest.mark.parametrize(("code", "says"), [(0, ""), (1, "Error: no")])
 def test_helm_gets_its_files_and_leaves_none(tmp_path: Path, code: int, says: str) -> None:
-    helm, pods, directory = tmp_path / "program", tmp_path / "pods", tmp_path / "run/helm"
+    helm, directory = tmp_path / "program", tmp_path / "run/helm"
     helm.write_text(f'#!/bin/sh\ncat "$HOME"/*.yaml >"$0.log"\n[ {code} = 0 ] || echo "Error: no" >&2; exit {code}\n')
-    pods.write_text("#!/bin/sh\necho 'db-0: '; echo 'web-1: 0/1 nodes are available'\n")
-    for file in (helm, pods):
-        file.chmod(0o755)
+    helm.chmod(0o755)
     script = task_script([due(Release(PACKED, None, {}, {}))], "", "marker").text
-    for theirs, here in ((HELM.path(), helm), (KUBECTL, pods), (DIRECTORY, directory)):
+    for theirs, here in ((HELM.path(), helm), (DIRECTORY, directory)):
         script = script.replace(str(theirs), str(here))
     result = shell(script)
     assert (result.exit_code, result.errors) == (code, says)
     assert Path(f"{helm}.log").read_text() == "password: hunter2\n{}"
     assert not directory.exists()
+
+
+def test_a_failure_is_followed_by_the_errors_of_its_pods() -> None:
+    pending = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "0/1 nodes are available"}]}
+    pods = listing(made("Pod", "db-0"), made("Pod", "web-1", status=pending))
+    evidence = due(Release(PACKED, None, {}, {})).evidence
+    assert isinstance(evidence, PodErrors)
+    assert evidence.queries == ("/api/v1/namespaces/shop/pods",)
+    assert evidence.value([pods]) == "web-1: 0/1 nodes are available"
 
 
 def test_deleted_volumes_are_in_the_title() -> None:
@@ -163,7 +169,6 @@ def test_a_killed_revision_becomes_a_failed_one() -> None:
 def test_releases_are_read_from_the_cluster() -> None:
     labels = {"name": "web", "owner": "helm", "status": "deployed", CHART_LABEL: "web", CONTENT_LABEL: "abc.3"}
     metadata = {"name": "sh.helm.release.v1.web.v3", "namespace": "shop", "labels": labels}
-    answer = {"kind": "PartialObjectMetadataList", "items": [{"metadata": metadata}]}
-    assert HelmReleases().value(json.dumps(answer).encode(), NOW) == (Revision(KEY, 3, "deployed", "web", "abc.3"),)
-    assert HelmReleases().value(b"", NOW) is None
+    assert HelmReleases().value([listing({"metadata": metadata})]) == (Revision(KEY, 3, "deployed", "web", "abc.3"),)
+    assert HelmReleases().value([NO_RESPONSE]) is None
     assert Revision(KEY, 3, "deployed").secret == metadata["name"]

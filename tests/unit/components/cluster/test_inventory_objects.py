@@ -15,11 +15,13 @@ from kbootstrap.components.cluster.inventory_objects import (
     LastApplied,
     LastAppliedRecords,
 )
+from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.manifests import with_ownership
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.discovery import Resource, Resources
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
-from tests.support.status.basic import NOW
+from tests.support.responses import listing
 
 
 def made(kind: str, name: str, api: str = "v1", **more: object) -> Object:
@@ -142,19 +144,22 @@ def test_secrets_are_not_shown() -> None:
 
 def test_applied_objects_are_recorded_in_the_cluster() -> None:
     secret = LastApplied("shop", (SHOP, SECRET)).secret()
-    answer = json.dumps({"kind": "SecretList", "apiVersion": "v1", "items": [secret]}).encode()
-    assert LastAppliedRecords().value(answer, NOW) == memory(SHOP, SECRET)
-    damaged = json.dumps({"kind": "SecretList", "items": [{**secret, "data": {"objects": "x"}}]}).encode()
-    assert [one.objects for one in LastAppliedRecords().value(damaged, NOW).values()] == [()]
+    assert LastAppliedRecords().value([listing(secret)]) == memory(SHOP, SECRET)
+    damaged = listing({**secret, "data": {"objects": "x"}})
+    assert [one.objects for one in LastAppliedRecords().value([damaged]).values()] == [()]
 
 
-def test_custom_kinds_are_queried_by_name() -> None:
-    script = AppliedObjects.script([AppliedObjects.of([WIDGET, CONFIG])])
-    assert "get Widget.v1.example.com --all-namespaces --selector=kbootstrap.io/objects-of" in script
-    assert "/api/v1/configmaps?labelSelector=kbootstrap.io/objects-of&" in script
-    answers = b'{"apiVersion":"v1","kind":"List","items":[' + json.dumps(with_ownership(WIDGET)).encode() + b"]}\n"
-    fact = AppliedObjects(())
-    assert AppliedObjects.parse([fact], answers)[fact] == {ObjectKey.of(WIDGET): with_ownership(WIDGET)}
+def test_custom_kinds_are_listed_through_discovery() -> None:
+    fact = AppliedObjects.of([WIDGET, CONFIG])
+    assert [request.path for request in fact.requests] == ["/api/v1/configmaps?labelSelector=kbootstrap.io/objects-of"]
+    lookup = Lookup(Facts({fact: {}}))
+    assert (fact.live(lookup), lookup.unread) == ({}, [Resources()])
+    lookup = Lookup(Facts({fact: {}, Resources(): {("example.com", "Widget"): Resource("widgets", True, ("v1",))}}))
+    fact.live(lookup)
+    [widgets] = lookup.unread
+    assert widgets.request.path == "/apis/example.com/v1/widgets?labelSelector=kbootstrap.io%2Fobjects-of"
+    lookup = Lookup(lookup.seen.merged(Facts({widgets: listing(with_ownership(WIDGET))})))
+    assert fact.live(lookup) == {ObjectKey.of(WIDGET): with_ownership(WIDGET)}
 
 
 @pytest.mark.parametrize(("says", "code"), [('the server doesn\'t have a resource type "Widget"', 0), ("forbidden", 1)])

@@ -10,7 +10,7 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.cluster.registrations import AssignPodCidrs
 from kbootstrap.components.cluster.service_accounts import token_refreshes
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api_requests import Response
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.objects.manifests import ObjectKey
 from tests.support.golden.contexts import TOPOLOGIES, ctx
 from tests.support.local_host import shell
@@ -23,7 +23,7 @@ def assign_subnet():
 
 def remove_retired_cas():
     step = RetiredCas(ctx(TOPOLOGIES["vip"], "cp1").pki)
-    return step.diff(Facts(dict.fromkeys(step.needs(), Response())), frozenset()).script
+    return step.diff(Facts(dict.fromkeys(step.needs(), ApiResponse())), frozenset()).script
 
 
 def refresh_tokens():

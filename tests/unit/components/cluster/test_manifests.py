@@ -7,13 +7,16 @@ import yaml
 from kbootstrap.components.cluster.core_addons import coredns, rbac
 from kbootstrap.components.cluster.kubectl import with_retries
 from kbootstrap.components.cluster.manifests import ManagedObjects, Manifests, ObjectKind, digest_of
-from kbootstrap.facts.fact import Facts, scale_assignment
+from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.api import list_path
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
+from kbootstrap.transport.timeouts import scale_assignment
 from tests.support.golden.contexts import TOPOLOGIES, ctx
 from tests.support.local_host import shell
+from tests.support.responses import failed, listing, ok, printed
 
 YAML = b"""\
 # A comment alone makes an empty document.
@@ -118,17 +121,18 @@ def test_all_manifests_are_queried_at_once() -> None:
 
 
 def test_api_responses_are_parsed() -> None:
-    output = (
-        b'{"kind":"ConfigMapList","apiVersion":"v1","items":[{"metadata":'
-        b'{"name":"one","namespace":"kube-system","annotations":{"kbootstrap.io/digest":"abc"}}}]}\n'
-        b'{"kind":"ClusterRoleList","apiVersion":"rbac.authorization.k8s.io/v1","items":[{"metadata":{"name":"two"}}]}\n'
-        b'{"kind":"DeploymentList","apiVersion":"apps/v1","items":null}\n'
-        b'{"kind":"Status","code":403}\n'
-        b'{"kind":"ServiceList","ite'
+    one = {"metadata": {"name": "one", "namespace": "kube-system", "annotations": {"kbootstrap.io/digest": "abc"}}}
+    others = ManagedObjects(tuple(ObjectKind("v1", kind) for kind in ("Pod", "Secret", "Service")))
+    output = printed(
+        listing({"metadata": {"name": "two"}}),
+        listing(one),
+        ok({"kind": "PodList", "items": None}),
+        failed(403),
+        ApiResponse(200, text='{"kind":"ServiceList","ite'),
     )
-    found = ManagedObjects.parse([KINDS], output)[KINDS]
-    assert {key: digest_of(item) for key, item in found.items()} == {ONE: "abc", TWO: ""}
-    assert ManagedObjects.parse([KINDS], b"") == {KINDS: {}}
+    found = Facts(ManagedObjects.parse([KINDS, others], output))
+    assert {key: digest_of(item) for key, item in found[KINDS].items()} == {ONE: "abc", TWO: ""}
+    assert found[others] == Facts(ManagedObjects.parse([KINDS], b""))[KINDS] == {}
 
 
 @pytest.mark.parametrize(

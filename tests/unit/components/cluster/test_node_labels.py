@@ -36,7 +36,7 @@ if command[0] in ("patch", "taint"):
         sys.exit("killed")
     open(path + ".steps", "w").write(str(steps - 1))
 if command[0] == "get":
-    print("".join(f"{t['key']}:{t['effect']}\\n" for t in taints), end="")
+    print("".join(f"{t['key']}:{t['effect']} " for t in taints), end="")
 elif command[0] == "patch":
     for part, values in json.loads(options["patch"])["metadata"].items():
         merged = {**node["metadata"].get(part, {}), **values}

@@ -23,7 +23,7 @@ from kbootstrap.components.cluster.registrations import (
 from kbootstrap.facts.fact import Facts
 from tests.support.golden import contexts
 from tests.support.local_host import shell
-from tests.support.status.basic import NOW
+from tests.support.responses import listing
 
 NEW = IPv4Network("10.200.1.0/24")
 NODE: dict[str, Any] = {
@@ -132,8 +132,7 @@ def test_other_nodes_reread_its_subnet() -> None:
 
 
 def test_only_nodes_deleted_by_a_run_are_recreated() -> None:
-    answer = {"kind": "ConfigMapList", "items": [{"metadata": {"labels": {"kbootstrap.io/node": "w1"}}}]}
-    kept = SavedNodes().value(json.dumps(answer).encode(), NOW)
+    kept = SavedNodes().value([listing({"metadata": {"labels": {"kbootstrap.io/node": "w1"}}})])
     assert kept == {"w1"}
     assert RecreateNode("w2").diff(Facts({SavedNodes(): kept}), frozenset()) is None
 

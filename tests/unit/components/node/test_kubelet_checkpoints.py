@@ -2,8 +2,7 @@
 
 import pytest
 
-from kbootstrap.components.node.kubelet import CONFIG, DIRECTORY
-from kbootstrap.components.node.kubelet_checkpoints import outdated_checkpoints
+from kbootstrap.components.node.kubelet import CONFIG, DIRECTORY, outdated_checkpoints
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT, PathStat, PathState
 

@@ -12,7 +12,7 @@ from kbootstrap.components.node.flannel import CNI_SCRIPT, flannel
 from kbootstrap.components.node.images import Imported, ImportedImage, ImportedImages, images
 from kbootstrap.components.node.kubelet import CONFIG, CONTROL_PLANE_TAINT, kubelet, taints
 from kbootstrap.components.shell.scripts import script_paths
-from kbootstrap.facts.fact import Facts, scale_assignment
+from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.model.cluster import Cluster, Taint
 from kbootstrap.model.sections.settings import Settings
@@ -20,9 +20,10 @@ from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change, Step
 from kbootstrap.steps.unit import Unit
+from kbootstrap.transport.timeouts import scale_assignment
 from tests.support.golden.contexts import TOPOLOGIES, ctx
 from tests.support.local_host import shell, standalone
-from tests.support.status.basic import NOW
+from tests.support.responses import listing, ok
 
 VIP = TOPOLOGIES["vip"]
 LOCAL = TOPOLOGIES["local"]
@@ -202,16 +203,18 @@ kubectl() {{
 
 
 def test_labels_and_taints_are_read() -> None:
-    output = (
-        b'{"kind":"NodeList","items":['
-        b'{"metadata":{"name":"w1","labels":{"a":"b","r":""}},"spec":{"taints":[{"effect":"NoSchedule","key":"k"}]}},'
-        b'{"metadata":{"name":"w2","annotations":{"x":"y"}},"spec":{}}]}\n'
+    nodes = listing(
+        {
+            "metadata": {"name": "w1", "labels": {"a": "b", "r": ""}},
+            "spec": {"taints": [{"effect": "NoSchedule", "key": "k"}]},
+        },
+        {"metadata": {"name": "w2", "annotations": {"x": "y"}}, "spec": {}},
     )
-    assert ClusterNodes().value(output, NOW) == {
+    assert ClusterNodes().value([nodes]) == {
         "w1": NodeMetadata({"a": "b", "r": ""}, frozenset({Taint("k", "", "NoSchedule")})),
         "w2": NodeMetadata({}, frozenset(), {"x": "y"}),
     }
-    assert ClusterNodes().value(b'{"kind":"NodeList","items":null}\n', NOW) == {}
+    assert ClusterNodes().value([ok({"kind": "NodeList", "items": None})]) == {}
 
 
 def test_a_node_cordoned_by_kbootstrap_is_uncordoned(tmp_path: Path) -> None:

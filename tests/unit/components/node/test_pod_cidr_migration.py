@@ -8,10 +8,11 @@ import pytest
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.kube_controller_manager import kube_controller_manager
-from kbootstrap.components.node.flannel import NETWORK_CONFIG, pod_cidr_fact
+from kbootstrap.components.node.flannel import NETWORK_CONFIG
 from kbootstrap.components.node.kube_proxy import CONFIG
 from kbootstrap.components.node.pod_cidr_migration import ResumePods, leave_network, pod_cidr_migration
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.nodes import NodePodCidr
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
@@ -24,7 +25,7 @@ MOVING = contexts.cluster(HOSTS, {"network": {"pods": str(NEW), "former_pods": [
 
 def node(part: str | None) -> HostContext:
     place = contexts.ctx(MOVING, "w1")
-    found = Facts({pod_cidr_fact(place.host): IPv4Network(part) if part else None})
+    found = Facts({NodePodCidr("w1"): IPv4Network(part) if part else None})
     return replace(place, facts=place.facts.merged(found))
 
 

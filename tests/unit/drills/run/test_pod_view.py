@@ -1,6 +1,5 @@
 """A drill's budgets for pods, read from the cluster; the nodes' readiness; and the restart of a hung daemon."""
 
-import json
 import re
 import time
 from dataclasses import replace
@@ -17,6 +16,7 @@ from kbootstrap.drills.run.failover_settings import SCRIPT, read_settings
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from tests.support.drills.stage import VIP, Stage, drill, track
+from tests.support.responses import listing, printed
 
 FAST = FailoverSettings(True, True, 18, 1, 12, {})
 UPSTREAM = FailoverSettings(False, False, 50, 5, 15, {})
@@ -62,7 +62,7 @@ def test_settings_are_those_of_the_running_process():
     stage = Stage()
     flags = "node-monitor-grace-period=1m30s\nnode-monitor-period=500ms\nleader-elect-lease-duration=\n"
     stage.hosts["cp1"].expect(SCRIPT, flags)
-    stage.hosts["cp1"].expect(re.compile("(?s).*kube-dns.*"), f"{json.dumps({'items': []})}\n" * 3)
+    stage.hosts["cp1"].expect(re.compile("(?s).*(kube-dns|/api/v1/pods).*"), printed(listing()))
     assert replace(read_settings(stage.ctx), backends={}) == FailoverSettings(False, False, 90, 0.5, 15, {})
 
 

@@ -5,18 +5,17 @@ from ipaddress import IPv6Interface, IPv6Network
 
 import pytest
 
-from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.health import HealthResult
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.facts.network.pod_network import Flannel, FlannelState
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.rules.diagnosis import diagnose
-from kbootstrap.health.status.status import all_facts, build_full_status
+from kbootstrap.health.status.status import build_full_status
 from kbootstrap.model.sections.settings import Settings
 from tests.support.preflight_facts import VIP, cluster
 from tests.support.status.basic import NOW, view
-from tests.support.status.runtime import CIDRS, NODES, good
+from tests.support.status.runtime import CIDRS, NODES, gathered, good
 
 NETWORK = {"pods": ["10.244.0.0/16", "fd00:244::/48"], "services": ["10.96.0.0/16", "fd00:96::/108"]}
 CLUSTER = cluster(Settings.model_validate({"endpoint": {"vip": [str(VIP), "2001:db8::100"]}, "network": NETWORK}))
@@ -37,8 +36,7 @@ def reported(containing, value):
             return replace(good(host, fact), interfaces=(replace(link, addresses6=(IPv6Interface("2001:db8::100"),)),))
         return FlannelState(CIDRS[host.name], ROUTES) if isinstance(fact, Flannel) else good(host, fact)
 
-    seen = {host.name: Facts({one: value_of(host, one) for one in all_facts(CLUSTER, host)}) for host in CLUSTER.hosts}
-    return diagnose(build_full_status(CLUSTER, seen, {}, NOW), CLUSTER.settings)
+    return diagnose(build_full_status(CLUSTER, gathered(CLUSTER, value_of), {}, NOW), CLUSTER.settings)
 
 
 @pytest.mark.parametrize(

@@ -1,13 +1,12 @@
 """Whatever follows the API is judged by its newest input against its result."""
 
-import json
 from dataclasses import replace
 
 import pytest
 
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.kubernetes.admission import Admission, DryRunRequest, WebhookOrigins
-from kbootstrap.facts.kubernetes.api_requests import Request, Response
+from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.lists import Listing, ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState
@@ -17,8 +16,10 @@ from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.health.rules.diagnosis import NOT_OF_RUNS
 from kbootstrap.health.status.followers import FOLLOWERS
 from kbootstrap.health.status.snapshot import LISTS
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.layouts.daemon_config import ConfiguredDaemon, DaemonConfig
 from kbootstrap.model.cluster import Taint
+from tests.support.responses import NO_RESPONSE, failed, ok
 from tests.support.status.basic import NOW, leases, view
 from tests.support.status.objects import ago, condition, item, problems, read
 from tests.support.status.runtime import NODES
@@ -195,10 +196,10 @@ def test_what_a_partial_list_lacks_may_exist():
 
 def test_a_failed_list_is_not_an_empty_one():
     jobs = next(fact for fact in LISTS if fact.kind == "Job")
-    assert jobs.value(b"", NOW) is jobs.value(b'{"kind":"Status","code":500}\n', NOW) is None
-    assert jobs.value(b'{"kind":"Status","code":404}\n', NOW).items == ()
-    assert not jobs.value(json.dumps({"kind": "JobList", "metadata": {"continue": "x"}}).encode(), NOW).is_complete
-    empty = jobs.value(b'{"kind":"JobList"}', NOW)
+    assert jobs.value([NO_RESPONSE]) is jobs.value([failed(500)]) is None
+    assert jobs.value([failed(404)]).items == ()
+    assert not jobs.value([ok({"kind": "JobList", "metadata": {"continue": "x"}})]).is_complete
+    empty = jobs.value([ok({"kind": "JobList"})])
     [problem] = problems(answers={ObjectList: lambda _host, fact: None if fact == jobs else empty})
     assert (problem.code, "did not list Job," in problem.message) == ("objects-unlisted", True)
     answers = {
@@ -206,7 +207,7 @@ def test_a_failed_list_is_not_an_empty_one():
             None if fact == jobs else Listing([item(fact.kind)] * (fact.kind == "ReplicaSet"), False, NOW)
         )
     }
-    cause, stall = problems(answers=answers | {Request: Response(500, {"message": "cannot decode"})})
+    cause, stall = problems(answers=answers | {ResponseTo: ApiResponse(500, {"message": "cannot decode"})})
     assert (cause.message, stall.hint) == ("fails to list Job: cannot decode", "first repair API [objects-unlisted]")
 
 
@@ -223,9 +224,13 @@ def test_a_suspect_that_cannot_be_examined_is_not_cleared(fails):
     [
         ({}, "shop/a", "ruled out: a stopped daemon, its permissions; a guess: "),
         ({LastError: "no luck"}, "its last error: no luck", "ruled out"),
-        ({Request: Response(201, {"status": {"allowed": False}})}, "may not update jobs.batch/status", "on cp1: `"),
+        (
+            {ResponseTo: ApiResponse(201, {"status": {"allowed": False}})},
+            "may not update jobs.batch/status",
+            "on cp1: `",
+        ),
         ({LastError: CONVERSION}, "Kind=Thing failed", "repair the conversion webhook of the CRD for Thing"),
-        ({Request: Response()}, "shop/a", "ruled out: a stopped daemon; a guess"),
+        ({ResponseTo: ApiResponse()}, "shop/a", "ruled out: a stopped daemon; a guess"),
         ({ConfiguredDaemon: DaemonConfig({"controllers": "*,-job"})}, "cp1 runs with --controllers=*,-job", "unless"),
         ({ConfiguredDaemon: DaemonConfig({"controllers": "*,tokencleaner"})}, "shop/a", "ruled out"),
     ],

@@ -1,6 +1,5 @@
 """The weak points of a cluster that kubeadm manages, and advice that works there."""
 
-import json
 from dataclasses import replace
 from pathlib import PurePosixPath
 
@@ -9,8 +8,9 @@ import pytest
 from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.kubernetes.dns import LabeledDns
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
-from kbootstrap.facts.network.dns import DnsQueries, DnsResponse, DnsServers
+from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
@@ -23,9 +23,10 @@ from kbootstrap.model.cluster import Role
 from kbootstrap.model.sections.settings import Network
 from kbootstrap.pki.encryption import ensure_key
 from tests.support.preflight_facts import cluster
+from tests.support.responses import NO_RESPONSE, listing
 from tests.support.status.basic import certificate, member, node, view
 from tests.support.status.basic import status as own_status
-from tests.support.status.foreign import CLUSTER, DAEMON, QUERIES, status
+from tests.support.status.foreign import CLUSTER, DAEMON, DNS, status
 
 
 def weak(changed, of=CLUSTER):
@@ -126,15 +127,15 @@ def test_advice_needs_no_command_that_is_refused(changed, what, advice):
 )
 def test_failed_dns_queries(response, what, advice):
     settings = CLUSTER.settings.model_copy(update={"network": Network(cni="none")})
-    found = diagnose(status({DnsQueries: (response,)}), settings)[-1]
+    found = diagnose(status({ClusterDns: (response,)}), settings)[-1]
     assert (what in found.message, advice in str(found.hint)) == (True, True), found
 
 
 def test_a_dns_service_without_endpoints_is_not_healthy():
     api = replace(status({}).api, dns=Replicas(2, 2))
-    [found] = diagnose(status({DnsServers: None, ApiState: api}), CLUSTER.settings)
+    [found] = diagnose(status({LabeledDns: None, ApiState: api}), CLUSTER.settings)
     assert ("no endpoint" in found.message, str(found.hint).startswith("kubectl")) == (True, True), found
-    assert diagnose(status({DnsQueries: (), ApiState: api}), CLUSTER.settings) == []
+    assert diagnose(status({ClusterDns: (), ApiState: api}), CLUSTER.settings) == []
 
 
 def test_dns_servers_are_the_ready_ipv4_pods_of_a_service_with_any_name():
@@ -148,8 +149,10 @@ def test_dns_servers_are_the_ready_ipv4_pods_of_a_service_with_any_name():
 
     def servers(*slices):
         service = {"metadata": {"name": "coredns"}, "spec": {"clusterIPs": ["fd00::3", "10.233.0.3"]}}
-        return DnsServers("api").value(f"{json.dumps({'items': [service]})}\n{json.dumps({'items': slices})}".encode())
+        return LabeledDns().value([listing(service), listing(*slices)])
 
     ipv4 = endpoints("IPv4", ("10.233.64.2", True), ("10.233.64.3", False))
-    assert servers(endpoints("IPv6", ("fd01::2", True)), ipv4) == QUERIES
-    assert servers(endpoints("IPv4", ("10.233.64.3", False))) is servers() is DnsServers("api").value(b"") is None
+    assert servers(endpoints("IPv6", ("fd01::2", True)), ipv4) == DNS
+    assert (
+        servers(endpoints("IPv4", ("10.233.64.3", False))) is servers() is LabeledDns().value([NO_RESPONSE] * 2) is None
+    )

@@ -8,7 +8,7 @@ import pytest
 from kbootstrap.components.cluster.manifests import Manifests
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
-from kbootstrap.facts.network.dns import LOCAL_POD, OUTSIDE, SERVFAIL, DnsResponse, FullSizeDns
+from kbootstrap.facts.network.dns import LOCAL_POD, OUTSIDE, SERVFAIL, ClusterDns, DnsResponse
 from kbootstrap.facts.network.packet_path import ChosenRoutes, DroppingChains, RoutingRules
 from kbootstrap.facts.network.pod_network import FirstCniConfig, Flannel
 from kbootstrap.facts.network.resolver import DnsPodServers
@@ -18,7 +18,7 @@ from tests.support.status.basic import CLUSTER, view
 from tests.support.status.objects import item, problems
 from tests.support.status.runtime import CIDRS, NODES, good
 
-WORKING = good(CLUSTER.host("w1"), FullSizeDns("", None, None))
+WORKING = good(CLUSTER.host("w1"), ClusterDns("", None, None))
 LOST = (WORKING[0], replace(WORKING[1], rcode=None))
 
 
@@ -76,7 +76,7 @@ def routing(chosen, rules=(), more=()):
 def test_policy_routing_precedes_the_queries_that_it_loses():
     rules = ("5270: from all lookup 52",)
     assert problems(answers=routing({}, rules)) == []
-    cause, lost = problems(answers=routing({"10.244.0.2": ""}, rules) | on_w1(FullSizeDns, LOST))
+    cause, lost = problems(answers=routing({"10.244.0.2": ""}, rules) | on_w1(ClusterDns, LOST))
     assert cause.text.startswith("w1: its packets for the pods of cp1 are discarded")
     assert rules[0] in cause.message
     assert lost.hint == "first repair w1 [route-overridden]"
@@ -100,13 +100,13 @@ def test_the_kernels_answers():
 
 def test_a_node_that_does_not_forward():
     answers = {DroppingChains: ("ip filter FORWARD",)}
-    assert problems(answers=answers | on_w1(FullSizeDns, (*WORKING, replace(WORKING[1], source=LOCAL_POD)))) == []
-    [problem] = problems(answers=answers | on_w1(FullSizeDns, (*WORKING, replace(LOST[1], source=LOCAL_POD))))
+    assert problems(answers=answers | on_w1(ClusterDns, (*WORKING, replace(WORKING[1], source=LOCAL_POD)))) == []
+    [problem] = problems(answers=answers | on_w1(ClusterDns, (*WORKING, replace(LOST[1], source=LOCAL_POD))))
     assert (problem.where, problem.code, "ip filter FORWARD on w1" in problem.hint) == ("w1", "pod-traffic-lost", True)
 
 
 def test_lost_packets_without_a_known_cause_get_a_guess():
-    [problem] = problems(answers=on_w1(FullSizeDns, LOST) | {DroppingChains: ("inet vpn input",)})
+    [problem] = problems(answers=on_w1(ClusterDns, LOST) | {DroppingChains: ("inet vpn input",)})
     assert problem.hint.startswith("ruled out: flannel's routes, policy routing; a guess: packets are dropped")
     assert "inet vpn input on w1" in problem.hint
 
@@ -116,9 +116,9 @@ def test_lost_packets_without_a_known_cause_get_a_guess():
 )
 def test_outside_names_that_the_host_resolves(former, advice):
     failed = DnsResponse(OUTSIDE, "10.244.0.2", "cp1", SERVFAIL)
-    [problem] = problems(answers=on_w1(FullSizeDns, (*WORKING, failed)) | {DnsPodServers: former})
+    [problem] = problems(answers=on_w1(ClusterDns, (*WORKING, failed)) | {DnsPodServers: former})
     assert (problem.code, problem.hint.startswith(advice)) == ("dns-not-forwarding", True)
-    assert problems(answers=on_w1(FullSizeDns, (*WORKING, replace(failed, rcode=3)))) == []
+    assert problems(answers=on_w1(ClusterDns, (*WORKING, replace(failed, rcode=3)))) == []
 
 
 ROLE = Manifests.from_yaml(

@@ -6,18 +6,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.fact import Facts, Unknown
 from kbootstrap.facts.installed.etcd import EtcdStatus
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
-from kbootstrap.facts.network.dns import ClusterDns
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.status.status import second_facts
 from kbootstrap.hosts import gather
 from tests.support.status.basic import CLUSTER, MEMBERS, STOPPED, everywhere, fact_of, problems, status
-from tests.support.status.runtime import fact, seen
+from tests.support.status.runtime import DNS_PODS, fact, seen
 
 MEMBER = fact_of("cp1", EtcdStatus)
 TIMED_OUT = HealthResult(0, 2.0, "Operation timed out after 2001 milliseconds with 0 bytes received")
@@ -44,14 +44,12 @@ def test_other_apiservers_stand_in_for_the_first():
     assert asked_again(cp1={LeaseAges(): None}) == {name: [LeaseAges()] for name in MEMBERS}
 
 
-@pytest.mark.parametrize(("ready", "answered", "again"), [(2, "", True), (2, "w1", False), (0, "", False)])
-def test_the_endpoints_of_ready_dns_pods_are_listed_again_if_no_node_got_them(ready, answered, again):
-    changed = {
-        name: {one: () for one in facts if isinstance(one, ClusterDns) and name != answered}
-        for name, facts in seen({}).items()
-    }
-    changed["cp1"][ApiState()] = replace(seen({})["cp1"][ApiState()], dns=Replicas(2, ready))
-    assert (fact("cp2", ClusterDns) in asked_again(**changed).get("cp2", ())) == again
+@pytest.mark.parametrize(
+    ("ready", "listed", "again"), [(2, None, True), (2, {}, True), (2, DNS_PODS, False), (0, {}, False)]
+)
+def test_the_endpoints_of_ready_dns_pods_are_listed_again_if_no_host_got_them(ready, listed, again):
+    changed = {DnsEndpoints(): listed, ApiState(): replace(seen({})["cp1"][ApiState()], dns=Replicas(2, ready))}
+    assert (DnsEndpoints() in asked_again(cp1=changed).get("cp2", ())) == again
 
 
 def test_no_fact_is_read_a_third_time(monkeypatch):
@@ -64,6 +62,14 @@ def test_no_fact_is_read_a_third_time(monkeypatch):
 
 def test_a_ready_api_overrules_late_members():
     assert problems(status({name: {MEMBER: None} for name in MEMBERS})) == []
+
+
+def test_a_late_member_is_reported_with_the_reason():
+    changed = everywhere(Health, TIMED_OUT)
+    changed["cp1"][MEMBER] = Unknown(None, "context deadline exceeded")
+    [problem] = (one for one in problems(status(changed)) if "its etcd member" in one.message)
+    assert (problem.where, problem.code) == ("cp1", "state-unknown")
+    assert problem.message.endswith("has not responded (context deadline exceeded)")
 
 
 @pytest.mark.parametrize(("late", "lost"), [*product(["cp1", "cp1 cp2", "cp1 cp2 cp3"], ["", "w1", "cp3"])])

@@ -1,11 +1,11 @@
 """What the cluster fails to do is reported, with or without a known cause; an application's trouble is not."""
 
-import json
 from dataclasses import replace
 from datetime import timedelta
 
 import pytest
 
+from kbootstrap.facts.fact import Unknown
 from kbootstrap.facts.installed.etcd import SlowSyncs
 from kbootstrap.facts.kubernetes.admission import NEW_LEASE, NEW_POD, Admission, WebhookOrigin, WebhookOrigins
 from kbootstrap.facts.kubernetes.leases import LeaseAges, lease_age
@@ -19,7 +19,9 @@ from kbootstrap.facts.system.swap import SwapAtBoot
 from kbootstrap.facts.system.units import UnitState
 from kbootstrap.health.status.status import build_full_status
 from kbootstrap.model.cluster import Taint
+from tests.support import responses
 from tests.support.preflight_facts import FREE_SPACE
+from tests.support.responses import failed, listing, ok
 from tests.support.status.basic import CLUSTER, MEMBERS, NOW, STOPPED, leases, problems, view
 from tests.support.status.runtime import NODES, fact, seen
 
@@ -36,26 +38,22 @@ def codes(**changed):
     return [(problem.where, problem.code) for problem in problems(status(**changed))]
 
 
-def response(code, message):
-    return json.dumps({"kind": "Status", "code": code, "message": message}).encode() + b"\n"
-
-
 @pytest.mark.parametrize(
-    ("output", "expected"),
+    ("response", "expected"),
     [
-        (b'{"kind":"Pod"}\n', Admission()),
-        (response(403, "exceeded quota"), Admission(denial="exceeded quota")),
+        (ok({"kind": "Pod"}), Admission()),
+        (failed(403, "exceeded quota"), Admission(denial="exceeded quota")),
         (
-            response(500, 'admission webhook "a" denied the request'),
+            failed(500, 'admission webhook "a" denied the request'),
             Admission("", 'admission webhook "a" denied the request'),
         ),
-        (response(500, DEAD_WEBHOOK), Admission(DEAD_WEBHOOK)),
-        (response(504, "Timeout"), None),
-        (b"", None),
+        (failed(500, DEAD_WEBHOOK), Admission(DEAD_WEBHOOK)),
+        (failed(504, "Timeout"), None),
+        (responses.NO_RESPONSE, None),
     ],
 )
-def test_a_dry_run_works_fails_or_is_unknown(output, expected):
-    assert NEW_POD.value(output) == expected
+def test_a_dry_run_works_fails_or_is_unknown(response, expected):
+    assert NEW_POD.value([response]) == expected
 
 
 def test_a_dead_webhook_is_the_cause_of_stale_leases():
@@ -146,9 +144,9 @@ def test_only_pods_without_a_sandbox_or_a_node_are_stuck():
         pod("failing", 60, PodReadyToStartContainers="False", Ready="False"),
         pod("unseen", 70, node=""),
     ]
-    result = StuckPods().value(b'{"kind":"PodList"}\n' + json.dumps({"kind": "PodList", "items": pods}).encode(), NOW)
+    result = StuckPods().value([listing(), listing(*pods)])
     assert [(pod.name, pod.is_noticed) for pod in result] == [("unseen", False), ("failing", True)]
-    assert StuckPods().value(b"", NOW) is None
+    assert StuckPods().value([responses.NO_RESPONSE] * 2) is None
 
 
 def test_a_read_only_disk_precedes_the_pods_that_fail_on_it():
@@ -195,3 +193,18 @@ LARGE_LOST = (DnsResponse("host", "10.244.0.2", "cp1", 0), DnsResponse(FULL_SIZE
 )
 def test_one_failure_is_one_problem(host, changed, expected):
     assert codes(**{host: changed}) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("unread", "code"),
+    [
+        (NEW_POD, "state-unknown"),
+        (SecretsError(), "state-unknown"),
+        (LeaseAges(), "state-unknown"),
+        (StuckPods(), "state-unknown"),
+        (ApiState(), "nodes-unlisted"),
+    ],
+)
+def test_a_failed_request_is_reported_with_the_reason(unread, code):
+    [problem] = problems(status(cp1={unread: Unknown(None, "Connection reset by peer")}))
+    assert (problem.code, problem.message.endswith(" (Connection reset by peer)")) == (code, True)

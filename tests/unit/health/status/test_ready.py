@@ -7,6 +7,7 @@ import pytest
 from kbootstrap.errors import InvalidInput, Unhealthy
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
 from kbootstrap.facts.network.pod_network import FirstCniConfig
 from kbootstrap.facts.system.command import Succeeds
@@ -15,7 +16,7 @@ from kbootstrap.health.status import new_service
 from kbootstrap.hosts.gather import GatheredFacts
 from tests.support.status.basic import CLUSTER, NOW
 from tests.support.status.operations import MIXED, recorded
-from tests.support.status.runtime import fact, seen
+from tests.support.status.runtime import DNS_PODS, fact, seen
 
 BROKEN = {"w1": {fact("w1", Succeeds, "kube-proxy"): False}}
 
@@ -28,9 +29,11 @@ def simulate(monkeypatch, readings):
     monkeypatch.setattr(ready, "datetime", SimpleNamespace(now=lambda _zone: NOW))
     monkeypatch.setattr(ready, "PAUSE_SECONDS", 30)
     monkeypatch.setattr(
-        ready, "gather_facts_over", lambda *_: GatheredFacts(seen(readings[min(len(slept), len(readings) - 1)]), {})
+        ready,
+        "gather_facts_over",
+        lambda *_, **__: GatheredFacts(seen(readings[min(len(slept), len(readings) - 1)]), {}),
     )
-    monkeypatch.setattr(ready, "follow_up", lambda _cluster, _connections, gathered, _then: gathered)
+    monkeypatch.setattr(ready, "complete_facts", lambda _cluster, _connections, gathered: gathered)
     return slept
 
 
@@ -93,10 +96,12 @@ def work(monkeypatch, readings, stale=0):
     slept, scripts = simulate(monkeypatch, readings), []
     cp1 = SimpleNamespace(name="cp1", run_script=lambda script: scripts.append(script) or SimpleNamespace(ok=True))
 
-    def query(_connection, facts):
-        return Facts({facts[0]: (DnsResponse("host", "10.244.0.2", "cp1", 3 * (len(scripts) <= stale)),)})
+    def read(_connection, wanted):
+        if wanted == DnsEndpoints():
+            return DNS_PODS
+        return (DnsResponse("host", "10.244.0.2", "cp1", 3 * (len(scripts) <= stale)),)
 
-    monkeypatch.setattr(new_service, "read_facts", query)
+    monkeypatch.setattr(new_service, "read_fact", read)
     try:
         ready.require_working(CLUSTER, {"cp1": cp1}, lambda _: None)
     finally:

@@ -13,6 +13,7 @@ from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus, KeySpaceHash, ListedMember
 from kbootstrap.facts.installed.health import Health, HealthResult
+from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.kubernetes.nodes import ApiState, Replicas
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.network.dns import ClusterDns, DnsResponse
@@ -49,6 +50,7 @@ def test_a_dns_service_without_endpoints_is_not_healthy():
     unsent = {name: ready.get(name, {}) | {fact(name, ClusterDns): ()} for name in NODES}
     [(where, what, _)] = reported(**unsent)
     assert (where, "no endpoint" in what) == ("CoreDNS", True)
+    assert reported(**ready | {"cp1": ready["cp1"] | {DnsEndpoints(): {}}}) == reported(**unsent)
     assert reported(**unsent | {"w1": {}}) == []
 
 

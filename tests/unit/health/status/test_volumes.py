@@ -4,7 +4,7 @@ from dataclasses import replace
 from datetime import timedelta
 
 from kbootstrap.facts.installed.volume_backups import VolumeResult, VolumeRun
-from kbootstrap.facts.kubernetes.claims import ClaimsToBackUp
+from kbootstrap.facts.kubernetes.volumes import ClaimsToBackUp
 from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volume_backups
 from kbootstrap.health.status.backups import Overview
 from kbootstrap.health.status.status import Status

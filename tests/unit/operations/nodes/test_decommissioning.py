@@ -20,6 +20,7 @@ from kbootstrap.pki.rotation import add_readers
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.transport.connection import Connection
 from tests.support.guards.stage import Stage
+from tests.support.responses import failed, ok, printed
 from tests.support.rollouts import ctx
 
 CLUSTER = ctx(3, 1)
@@ -34,7 +35,7 @@ class World:
         self.drains = drains
         self.keys = {host.name: KEYS for host in CLUSTER.control_planes}
         self.stage = Stage(CLUSTER)
-        self.stage.expect(".* get node .* --ignore-not-found .*", "node/it\n" if known else "")
+        self.stage.expect(".*/api/v1/nodes/.*", printed(ok({"kind": "Node"}) if known else failed(404)))
         monkeypatch.setattr(decommissioning, "GUARDS", {name: self.guard(name) for name in GUARDS})
         monkeypatch.setattr(
             decommissioning, "remove_members", lambda _cluster, _hosts, leaving, _emit: self.done.append("etcd")

@@ -10,8 +10,20 @@ from kbootstrap.pki.digests import key_ids
 from tests.support.rotations import BEFORE, DONE, NOW, TRUST, stages
 
 
-def listing(*rows):
-    return SimpleNamespace(list=lambda *_: rows)
+def listing(*items):
+    return SimpleNamespace(list=lambda *_: items)
+
+
+def secret(name, **data):
+    return {"metadata": {"namespace": "a", "name": name}, "data": data or None}
+
+
+def pod(name, starts, config_maps, **metadata):
+    return {
+        "metadata": {"namespace": "a", "name": name, **metadata},
+        "spec": {"volumes": [{"projected": {"sources": [{"configMap": {"name": one}}]}} for one in config_maps]},
+        "status": {"containerStatuses": [{"state": {"running": {"startedAt": start}}} for start in starts]},
+    }
 
 
 def token(pki):
@@ -21,18 +33,19 @@ def token(pki):
 
 def test_token_secrets_from_any_earlier_key_are_renewed():
     _, _, switch, *_, newest = stages(DONE, "service-account")
-    hosts = listing(("a/restored", token(BEFORE)), ("a/old", token(DONE)), ("a/new", token(newest)), ("a/empty", ""))
+    tokens = {"restored": token(BEFORE), "old": token(DONE), "new": token(newest)}
+    hosts = listing(*(secret(name, token=value) for name, value in tokens.items()), secret("empty"))
     assert old_token_secrets(hosts, switch.rotation) == ["a/restored", "a/old", "a/empty"]
 
 
 def test_pods_from_before_the_previous_rotation_must_restart():
     earlier, later = (f"{NOW + timedelta(minutes=minutes):%FT%TZ}" for minutes in (-1, 1))
     hosts = listing(
-        ("a/old", earlier, "kube-root-ca.crt", ""),
-        ("a/old-sidecar", f"{later} {earlier}", "settings kube-root-ca.crt", ""),
-        ("a/restarted", later, "kube-root-ca.crt", ""),
-        ("a/no-token", earlier, "", ""),
-        ("a/terminating", earlier, "kube-root-ca.crt", later),
+        pod("old", [earlier], ["kube-root-ca.crt"]),
+        pod("old-sidecar", [later, earlier], ["settings", "kube-root-ca.crt"]),
+        pod("restarted", [later], ["kube-root-ca.crt"]),
+        pod("no-token", [earlier], []),
+        pod("terminating", [earlier], ["kube-root-ca.crt"], deletionTimestamp=later),
     )
     assert stranded_pods(hosts, TRUST.rotation) == []
     assert stranded_pods(hosts, stages(DONE, "ca", NOW + timedelta(hours=1))[1].rotation) == ["a/old", "a/old-sidecar"]

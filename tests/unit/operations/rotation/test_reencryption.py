@@ -6,7 +6,7 @@ import pytest
 
 from kbootstrap.errors import CheckFailed
 from kbootstrap.facts.fact import Facts
-from kbootstrap.facts.kubernetes.api_requests import Resource, Resources
+from kbootstrap.facts.kubernetes.discovery import Resource, Resources
 from kbootstrap.operations.rotation import reencryption
 from kbootstrap.operations.rotation.reencryption import etcd_prefixes, header, locate, reencrypt, stored_headers
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, new_secret, secretbox

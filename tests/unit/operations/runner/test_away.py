@@ -23,9 +23,13 @@ def test_a_run_that_cannot_skip_them_is_refused() -> None:
 
 
 def test_the_etcd_gate_queries_only_members_that_are_not_away() -> None:
-    probe = etcd_in_sync(CheckContext(replace(CLUSTER, away=frozenset({"cp1"})), CLUSTER.host("cp2"), ())).probe
-    assert probe.count("ETCDCTL_ENDPOINTS=https://198.18.0.12:2379,https://198.18.0.13:2379 ") == 2
-    assert "members=2 " in probe
+    test = etcd_in_sync(CheckContext(replace(CLUSTER, away=frozenset({"cp1"})), CLUSTER.host("cp2"), ())).test
+    health, status = test.facts
+    for fact in (health, status):
+        assert "ETCDCTL_ENDPOINTS=https://198.18.0.12:2379,https://198.18.0.13:2379 " in fact.command
+    healthy, member = [{"endpoint": "any", "health": True}], {"Status": {}}
+    assert test.problem(Facts({health: healthy, status: [member] * 2})) == ""
+    assert "1 of 2 members" in test.problem(Facts({health: healthy, status: [member]}))
 
 
 @pytest.mark.parametrize("content", [b"", b"[]", b"{", b'{"serial": "1"}', b'{"hosts": [1]}', b'{"hosts": "w1"}'])

@@ -1,40 +1,41 @@
 """Changing the NodePort range: Services outside it are reported until the apiservers are updated."""
 
-import json
-from typing import ClassVar
+import secrets
 
 import pytest
 
 from kbootstrap.components.control_plane.kube_apiserver import FLAGS
 from kbootstrap.events import Event, Note
 from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.kubernetes.service_cidrs import NodePorts
+from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.planning.transitions.services import FLAG, warn_of_node_ports
+from tests.support.fakes import FakeConnection
 from tests.support.golden import contexts
-from tests.support.local_host import LocalConnection, api_says
+from tests.support.guards.stage import BOUNDARY, expect_facts
+from tests.support.responses import failed, listing, printed
 
 
 def service(name: str, **spec: object) -> dict[str, object]:
     return {"metadata": {"namespace": "shop", "name": name}, "spec": spec}
 
 
-SERVICES = [
+SERVICES = listing(
     service("db", ports=[{"port": 5432}]),
     service("web", ports=[{"port": 80, "nodePort": 32100}, {"port": 443, "nodePort": 30443}]),
     service("tcp", ports=[{"port": 80, "nodePort": 30080}], healthCheckNodePort=31555),
     service("elsewhere"),
-]
+)
 
 
-class Host(LocalConnection):
-    """Build a host whose apiserver lists these Services."""
-
-    response: ClassVar = {"kind": "ServiceList", "items": SERVICES}
-
-    def run_script(self, script: str, **more: object) -> object:
-        return super().run_script(api_says(json.dumps(self.response)) + script, **more)
+@pytest.fixture(autouse=True)
+def boundary(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(secrets, "token_hex", lambda _bytes: BOUNDARY)
 
 
-def warnings_for(wanted: str, was: str | None = "30000-32767", **settings: object) -> list[str]:
+def warnings_for(
+    wanted: str, was: str | None = "30000-32767", services: ApiResponse = SERVICES, **settings: object
+) -> list[str]:
     """Return the notes for the given ranges of the inventory and the apiservers."""
     cluster = contexts.cluster(
         contexts.TOPOLOGIES["vip"].hosts,
@@ -42,7 +43,9 @@ def warnings_for(wanted: str, was: str | None = "30000-32767", **settings: objec
     )
     events: list[Event] = []
     seen = {"w1": Facts({}), "cp1": Facts({FLAGS: {FLAG: (was,)} if was else {}})}
-    warn_of_node_ports(cluster, {"cp1": Host("cp1")}, seen, events.append)
+    host = FakeConnection("cp1")
+    expect_facts(host, {NodePorts(): printed(services)})
+    warn_of_node_ports(cluster, {"cp1": host}, seen, events.append)
     return [event.text for event in events if isinstance(event, Note)]
 
 
@@ -58,9 +61,8 @@ def test_no_warning_when_no_port_is_outside_or_nothing_changes(wanted: str, was:
     assert warnings_for(wanted, was) == []
 
 
-def test_a_failed_list_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Host, "response", {"kind": "Status", "code": 429})
-    [text] = warnings_for("30000-31000")
+def test_a_failed_list_is_reported() -> None:
+    [text] = warnings_for("30000-31000", services=failed(429))
     assert "did not list Services" in text
 
 

@@ -1,4 +1,7 @@
-"""Query and change etcd with etcdctl, on a cluster's hosts or in a scratch environment."""
+"""Query and change etcd with etcdctl, on a cluster's hosts or in a scratch environment.
+
+`EtcdClient` asks now. An `EtcdFact` asks in a batch of facts, and `etcdctl_command` as a part of a change.
+"""
 
 import json
 import shlex
@@ -10,6 +13,39 @@ from typing import Any, NamedTuple
 
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.transport.connection import Connection
+from kbootstrap.transport.timeouts import scaled
+
+DIAL_TIMEOUT = 2
+
+
+def etcdctl_command(etcdctl: str, *arguments: str, seconds: int) -> str:
+    """Return shell that runs `etcdctl`, which is a command with an endpoint and credentials."""
+    return f"{etcdctl} {shlex.join(_with_timeout(arguments, seconds))}"
+
+
+def _with_timeout(arguments: Sequence[str], seconds: float) -> Sequence[str]:
+    return (f"--command-timeout={seconds:.0f}s", *arguments)
+
+
+def query_script(etcdctl: str, arguments: str, seconds: int, endpoints: Sequence[str] = (), rounds: int = 1) -> str:
+    """Return shell that prints etcd's response for `parse_reply`. Each of its `rounds` may take `seconds`, scaled."""
+    target = f"ETCDCTL_ENDPOINTS={','.join(endpoints)} " if endpoints else ""
+    limit = scaled(seconds * rounds + 1)
+    timeouts = f"--dial-timeout={scaled(DIAL_TIMEOUT)}s --command-timeout={scaled(seconds)}s"
+    return f"{target}GOMAXPROCS=1 timeout {limit} {etcdctl} {timeouts} {arguments} --write-out=json 2>&1"
+
+
+def parse_reply(output: bytes) -> tuple[Any, str]:
+    """Return the JSON of a response, or None; and etcdctl's last error. etcdctl's own log is JSON too."""
+    response, error = None, "no response"
+    for line in output.decode(errors="replace").splitlines():
+        if line.startswith('{"level"'):
+            continue
+        try:
+            response = json.loads(line)
+        except ValueError:
+            error = line.removeprefix("Error: ") or error
+    return response, error
 
 
 class Range(NamedTuple):
@@ -31,7 +67,7 @@ class EtcdClient:
     def run(self, *arguments: str, seconds: float | None = None) -> str:
         """Run a command and return its output as text."""
         seconds = seconds or self.seconds
-        return self.etcdctl((f"--command-timeout={seconds:.0f}s", *arguments), seconds)
+        return self.etcdctl(_with_timeout(arguments, seconds), seconds)
 
     def query(self, *arguments: str, seconds: float | None = None) -> Any:  # noqa: ANN401 - JSON
         """Run a command and return etcd's response."""

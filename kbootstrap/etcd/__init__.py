@@ -1,1 +1,0 @@
-"""The client of etcd. Scripts of changes, checks and facts call `layout.etcdctl` themselves."""
