@@ -25,7 +25,7 @@ def read(host, facts):
     if kind.__name__ == "PathState":
         return _paths(host.disk, [str(fact.path) for fact in facts])
     if model := _MODELS.get(kind.__name__):
-        return joined((model(host, fact) for fact in facts), "\x1e" * issubclass(kind, CommandFact))
+        return ("\x1e" * issubclass(kind, CommandFact)).join(model(host, fact) for fact in facts)
     shell = Shell(host)
     shell.variables["SSH_CONNECTION"] = f"198.18.0.1 50000 {host.address} 22"
     shell.script("\n".join((*kind.setup(facts), kind.script(facts))))
