@@ -118,7 +118,7 @@ def test_the_backup_of_a_member_that_is_cut_off_is_used_only_if_it_is_all_that_i
     looked = testbed.run("backup", "kubectl", "--identity", IDENTITY, "--", "get", late)
     looked.expect(0, f"{stale} is dated later, but was taken without quorum")
 
-    testbed.on_all(f"systemctl stop etcd && rm -r /var/lib/etcd/member {DIRECTORY}/{PREFIX}*", ("etcd1", "etcd2"))
+    testbed.on_all(f"systemctl stop etcd && rm -rf /var/lib/etcd/member {DIRECTORY}/{PREFIX}*", ("etcd1", "etcd2"))
     testbed.ssh("etcd3", "nft delete table inet cut")
     for file in cluster.directory.glob("*-etcd[12].*"):
         file.unlink()
