@@ -137,6 +137,7 @@ kill $!; kill -KILL ${{member[3]}}
 listen 'INET->new(LocalPort => 1' sleep & started etcd.service
 watch etcd.service=http://127.0.0.1:1
 await '[ -e {FAST.directory}/etcd.service ]'; sleep 2
+set +e  # as in a batch of facts
 {HANGS.command}
 """
     assert restarts(commands) == ["unresponsive etcd.service"]

@@ -2,6 +2,10 @@
 
 import pytest
 
+from tests.support.local import pytest_configure
+
+__all__ = ["pytest_configure"]
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--update-golden", action="store_true", help="regenerate the golden files")

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 _getaddrinfo = socket.getaddrinfo
+_EXAMPLES = re.compile(r"198\.1[89]\.0\.|192\.0\.2\.")
 _PORTABLE = re.compile(r"python[\d.]*|kbootstrap|git|uname")
 _LINUX_PATH = re.compile(r"/proc(/|$)|/sys/|/dev/full|/etc/os-release")
 
@@ -18,6 +19,13 @@ def local_getaddrinfo(host: str | None, *arguments: Any, **options: Any) -> Any:
     if re.search(r"\w\.[a-z]+\.?$", str(host)) and host != socket.gethostname():
         raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     return _getaddrinfo(host, *arguments, **options)
+
+
+def refuse_other_hosts(event: str, arguments: tuple[Any, ...]) -> None:
+    """An audit hook. Fail a test that connects to an address of the examples, as one does whose stub is not used."""
+    is_tcp = event == "socket.connect" and arguments[0].type == socket.SOCK_STREAM and isinstance(arguments[1], tuple)
+    if is_tcp and _EXAMPLES.match(arguments[1][0]):
+        pytest.fail(f"the test connects to {arguments[1][0]}, which is none of its own hosts")
 
 
 def skip_linux_only(event: str, arguments: tuple[Any, ...]) -> None:

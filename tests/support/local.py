@@ -24,6 +24,7 @@ gc.set_threshold(100_000)  # with the default, garbage collection takes a sixth 
 for variable in ("KBOOTSTRAP_MIRROR", "KBOOTSTRAP_REGISTRY_MIRROR", "KBOOTSTRAP_DIGESTS"):
     os.environ.pop(variable, None)  # they are meant for the downloads of `make test`
 socket.getaddrinfo = any_machine.local_getaddrinfo
+sys.addaudithook(any_machine.refuse_other_hosts)
 if sys.platform != "linux":
     sys.addaudithook(any_machine.skip_linux_only)
 

@@ -143,7 +143,7 @@ OUTPUTS: Mapping[str, Callable[[], str]] = {
     "probe-report": _probe_report,
     "rehearsal": Rehearsal("demo-20261121T010000Z-cp1", TIME, USER, True, 1.5, 2, 3, True, {"secrets": 4}).as_json,
     "status": lambda: _printed(
-        status.status, cluster_status, cluster_status.read_status, _fixture("status", status, status.show_status)
+        status.status, status, status._read_status, _fixture("status", status, status.show_status)
     ),
 }
 """Functions that return JSON lines, by the name of their golden file."""

@@ -189,22 +189,24 @@ EVERYTHING = re.compile(".*", re.DOTALL)
         (("b", "c"), "a", "a"),
     ],
 )
-def test_a_check_may_run_on_another_host(targets: tuple[str, ...], connected: str, expected: str) -> None:
+def test_a_check_may_run_on_another_host(targets, connected, expected, monkeypatch):
     """It runs on the first connected host, but is still reported for the original one."""
-    hosts = {name: FakeConnection(name) for name in connected}
-    for host in hosts.values():
-        host.expect(EVERYTHING, "not ready", exit_code=1)
+    hosts, asked = {name: LocalConnection(name) for name in connected}, set()
+    run_script = LocalConnection.run_script
+    monkeypatch.setattr(
+        LocalConnection, "run_script", lambda host, *more, **how: asked.add(host.name) or run_script(host, *more, **how)
+    )
     runner = Runner(
         plan=Plan(Playbook(name="some", phases=(Phase(phase="one", always=True),)), (Task("one", "a", ()),)),
         connections=hosts,
         deliver=lambda _connection, _digests: "",
-        checks=lambda _task: [Check("node-ready", "true", deadline=1, run_on=targets)],
+        checks=lambda _task: [Check("node-ready", "false", deadline=0.1, run_on=targets)],
         emit=lambda _event: None,
     )
     with pytest.raises(CheckFailed) as caught:
         runner.run()
     assert caught.value.host == "a"
-    assert [name for name, host in hosts.items() if host.ran] == [expected]
+    assert asked == {expected}
 
 
 def test_a_host_lost_during_a_check_fails(world: World) -> None:

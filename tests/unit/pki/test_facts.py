@@ -51,7 +51,7 @@ def facts(name: str, files: Mapping[PurePosixPath, bytes] | None = None, remains
 
 def read_fact(fact: CertificateFiles | ClusterRemnants) -> Any:
     script = type(fact).script([fact])  # type: ignore[list-item]
-    output = subprocess.run(["sh"], input=script.encode(), capture_output=True, check=True).stdout
+    output = subprocess.run(["sh"], input=script.encode(), capture_output=True, check=False).stdout
     return type(fact).parse([fact], output)[fact], output  # type: ignore[list-item,index]
 
 
