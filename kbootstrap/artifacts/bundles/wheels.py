@@ -9,7 +9,7 @@ import subprocess
 import venv
 import zipfile
 from collections.abc import Collection
-from importlib.metadata import distribution
+from importlib.metadata import Distribution, distribution
 from itertools import product
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
@@ -44,8 +44,8 @@ def collect_wheels(pythons: Collection[str], architectures: Collection[str], wor
         raise ArtifactError(f"cannot create a venv to pack wheels: {error}", hint="install python3-venv") from error
     own = _own_wheel(work, pip)
     pinned = work / "constraints.txt"
-    pinned.write_text("".join(f"{name}=={version}\n" for name, version in sorted(_dependency_versions().items())))
     for python, arch in product(sorted(pythons), architectures):
+        pinned.write_text("".join(f"{name}=={version}\n" for name, version in _dependency_versions(python).items()))
         platforms = [f"--platform=manylinux_2_{minor}_{MACHINES[arch]}" for minor in _GLIBC]
         platforms.append(f"--platform=manylinux2014_{MACHINES[arch]}")
         options = ("--only-binary=:all:", *platforms, f"--python-version={python}", f"--constraint={pinned}")
@@ -82,9 +82,9 @@ def _own_wheel(work: Path, pip: Path) -> Path:
     return target
 
 
-def _dependency_versions() -> dict[str, str]:
-    """The installed versions of kbootstrap's direct and transitive dependencies."""
-    versions: dict[str, str] = {}
+def _dependency_versions(python: str) -> dict[str, str]:
+    """The installed versions of kbootstrap's direct and transitive dependencies, unless they need a later Python."""
+    packages: dict[str, Distribution] = {}
     pending = [NAME]
     while pending:
         try:
@@ -92,8 +92,13 @@ def _dependency_versions() -> dict[str, str]:
         except ModuleNotFoundError:  # for another platform, or an extra that is not installed
             continue
         name = package.metadata["Name"]
-        if name not in versions:
-            versions[name] = package.version
+        if name not in packages:
+            packages[name] = package
             pending += [match[0] for text in package.requires or () if (match := _REQUIREMENT.match(text))]
-    del versions[NAME]
-    return versions
+    del packages[NAME]
+    return {name: package.version for name, package in sorted(packages.items()) if _runs_on(package, python)}
+
+
+def _runs_on(package: Distribution, python: str) -> bool:
+    oldest = re.search(r">=\s*3\.(\d+)", "".join(package.metadata.get_all("Requires-Python") or ()))
+    return oldest is None or int(oldest[1]) <= int(python.partition(".")[2])

@@ -5,6 +5,7 @@ third-party plugins, and `group_vars` and `host_vars` only next to the inventory
 """
 
 import os
+import platform
 import re
 import subprocess
 import sys
@@ -50,14 +51,16 @@ class Ansible:
     ) -> tuple[str, list[str]]:
         """Return the output and warnings of `ansible-inventory --list` for these sources. Raises AnsibleFailed."""
         named = [f"--inventory={source}" for source in sources]
-        arguments = ["--list", f"--playbook-dir={self.home}", *named, *self.vault]
+        output = self.home / "listing.json"  # on standard output, ansible-core 2.22 masks what is from vaults
+        arguments = ["--list", f"--output={output}", f"--playbook-dir={self.home}", *named, *self.vault]
         if limit is not None:
             arguments.append(f"--limit={limit}")
         settings = {"ANSIBLE_INVENTORY_PLUGIN_EXTS": f".yml,.yaml,{sources[0].suffix}"}  # YAML may have any name
         if not variable_dirs:
             settings["ANSIBLE_VARS_ENABLED"] = ""
         result = self._run("ansible-inventory", arguments, settings)
-        return result.stdout, [text for kind, text in _MESSAGE.findall(result.stderr) if kind == "WARNING"]
+        warnings = [text for kind, text in _MESSAGE.findall(result.stderr) if kind == "WARNING"]
+        return output.read_text(encoding="utf-8", errors="replace"), warnings
 
     def decrypt(self, texts: Sequence[str]) -> list[str | None]:
         """Decrypt vault texts; the result is None for each one that the passwords do not unlock."""
@@ -87,6 +90,12 @@ class Ansible:
             raise CommandFailed(f"{command[0]} cannot be run: {error.strerror}", hint=hint) from None
         except subprocess.TimeoutExpired:
             raise CommandFailed(f"{program} timed out after {_TIMEOUT} s") from None
+        if result.returncode and result.stderr.startswith("Traceback"):  # before it has read anything
+            raise CommandFailed(
+                f"{program} does not start on Python {platform.python_version()}",
+                output=result.stderr.splitlines()[-1],
+                hint=f"{sys.executable} -m pip install --upgrade ansible-core",
+            )
         if result.returncode:
             raise AnsibleFailed([text for _, text in _MESSAGE.findall(result.stderr)] or [f"{program} failed"])
         return result

@@ -66,7 +66,7 @@ def install_release(commit: str) -> Path:
             source = Path(directory)
             _export(commit, source)
             # As constraints, so that the lock file's development tools are left out.
-            pins = re.findall(r"^[a-z]\S*==\S+", (source / "requirements.lock").read_text(), re.MULTILINE)
+            pins = re.findall(r"^[a-z]\S*==[^\\\n]+", (source / "requirements.lock").read_text(), re.MULTILINE)
             (source / "constraints.txt").write_text("\n".join(pins))
             subprocess.run([sys.executable, "-m", "venv", "--without-pip", environment], check=True)
             pip = [sys.executable, "-m", "pip", "--python", environment, "--disable-pip-version-check", "--quiet"]

@@ -452,3 +452,14 @@ def test_without_ansible(import_: Import, monkeypatch: pytest.MonkeyPatch) -> No
     with pytest.raises(CommandFailed, match="/nowhere/ansible-inventory cannot be run") as caught:
         import_(MASTER)
     assert "pip install ansible-core" in str(caught.value.hint)
+
+
+def test_an_ansible_that_does_not_start_is_not_blamed_on_the_file(import_, tmp_path, monkeypatch):
+    program = tmp_path / "bin/ansible-inventory"
+    program.parent.mkdir()
+    program.write_text(f"#!{sys.executable}\nimport dataclasses; dataclasses.removed")
+    program.chmod(0o755)
+    monkeypatch.setattr("sys.executable", str(program.with_name("python")))
+    with pytest.raises(CommandFailed, match=r"does not start on Python 3\.") as caught:
+        import_(MASTER)
+    assert "has no attribute 'removed'" in caught.value.output
