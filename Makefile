@@ -22,7 +22,7 @@ UNIT := $(PYTEST) --numprocesses=4 tests/unit tests/golden
 LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 --dist=loadfile --no-loadscope-reorder tests/golden tests/contracts tests/unit
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
 PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
-NEWER = $(shell sed -n 's/^NEWER = "\(.*\)"/\1/p' tests/support/e2e/versions.py)
+NEWER = $(shell $(BIN)/python -c 'from tests.support.e2e.versions import NEWER; print(NEWER)')
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
 BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
@@ -103,6 +103,7 @@ binaries: lab-packages $(VENV)/.installed
 	@nice $(FETCH)
 	@nice $(FETCH) --kubernetes $(NEWER)
 	@nice $(FETCH) helm crane age
+	@[ -z "$(DEFAULTS)" ] || nice $(KBOOTSTRAP) artifacts fetch --kubernetes $(NEWER)
 
 contracts: test-packages binaries ## Run all contract tests against the programs that kbootstrap depends on
 	@$(FETCH) restic

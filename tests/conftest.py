@@ -7,6 +7,8 @@ import pytest
 
 from kbootstrap.masking import text
 
+os.environ.setdefault("KBOOTSTRAP_TODAY", "2026-06-01")  # before any supported release nears its end of life
+
 pytest.register_assert_rewrite("tests.support")
 
 

@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from tests.suites import SUITES, TESTS, Needs, needs_of, path_of
-from tests.support.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES
+from tests.support.e2e.versions import DEFAULT, LAB_INVENTORY, SUBSTITUTES, USES_DEFAULTS
 
 Command = list[str | Path]
 
@@ -30,6 +30,8 @@ def fetch_commands(needs: Needs) -> Iterator[Command]:
     fetch: Command = [BIN / "kbootstrap", "artifacts", "fetch", "--inventory", LAB_INVENTORY, "--kubernetes"]
     for version in dict.fromkeys((DEFAULT, *needs.versions)):
         yield [*fetch, version]
+    if USES_DEFAULTS:  # those that the lab's inventory replaces
+        yield [BIN / "kbootstrap", "artifacts", "fetch", "--kubernetes", DEFAULT]
     if needs.artifacts:
         names = (f"{name}={SUBSTITUTES[name]}" if name in SUBSTITUTES else name for name in needs.artifacts)
         yield [*fetch, DEFAULT, *names]

@@ -118,8 +118,8 @@ SUITES = {
     ),
     "releases": Suite(
         "Clusters, plans, backups and bundles of earlier releases; upgrade paths; upstream's conformance tests",
-        80,
-        "takeover_latest takeover takeover_bundles pinned_binaries upgrade_path etcd_versions conformance",
+        95,
+        "takeover_latest takeover takeover_bundles pinned_binaries upgrade_path etcd_versions outdated conformance",
     ),
     "platforms": Suite(
         "Other distributions, providers, disks and firewalls; LVS, arm64 and Vagrant under emulation",
@@ -163,7 +163,9 @@ NEEDS = {
     "losses gathering pages": Needs(artifacts=(*MONITORING_IMAGES, *ADDON_IMAGES)),
     "upgrade maintenance upgrade_away timing": Needs(versions=(NEWER,), artifacts=JOURNEY),
     "upgrade_single rotation_single load_balancers upgrade_tier": Needs(versions=(NEWER,)),
-    "upgrade_path etcd_versions": Needs(versions=PATH),
+    "upgrade_path": Needs(versions=PATH),
+    "etcd_versions": Needs(artifacts=("age",)),
+    "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
     "continuous bad_day drills_total_loss": Needs(artifacts=(*BACKUPS, *VOLUMES)),

@@ -22,7 +22,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04]
-        python: ["3.11", "3.12", "3.13", "3.14"]
+        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         include:
           - {os: macos-15, python: "3.13"}
     runs-on: ${{ matrix.os }}
@@ -57,7 +57,7 @@ jobs:
         with:
           fetch-depth: 0 # compatibility tests read earlier releases from the history
           persist-credentials: false
-      - run: sudo env CI=true make test
+      - run: sudo env CI=true DEFAULTS=1 make test
 
   artifacts:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
@@ -67,5 +67,19 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - run: scripts/make-venv .venv
-      # Fails if a default is no longer published, and also if a newer patch is.
-      - run: .venv/bin/kbootstrap artifacts check
+      # Exit code 2 means only that a newer patch is published, which must not hide a download that has vanished.
+      - run: .venv/bin/kbootstrap artifacts check || [ $? = 2 ]
+
+  # The default versions of the add-ons that a machine without internet access cannot build.
+  defaults:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [test-journey-addons PART=traefik, test-journey-addons PART=policies, test-services PART=platform_monitoring]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with: {persist-credentials: false}
+      - run: sudo env CI=true DEFAULTS=1 make ${{ matrix.target }}

@@ -19,7 +19,7 @@ from kbootstrap.artifacts.obtain import jobs_for
 from kbootstrap.artifacts.release import ReleaseSource, downloads
 from kbootstrap.artifacts.source import ArtifactJob, SourceSettings
 from kbootstrap.model.objects.images import ImageName
-from kbootstrap.model.registry_servers import registry_servers
+from kbootstrap.model.registry_servers import RegistryServer, registry_servers
 from kbootstrap.model.versions import Version
 
 _CONCURRENCY = 8
@@ -79,40 +79,73 @@ def check_availability(wanted: Sequence[ArtifactRef], settings: SourceSettings) 
         return list(pool.map(_Checker(ReleaseSource(settings)).check, jobs))
 
 
+def project_lookup(job: ArtifactJob, settings: SourceSettings) -> Lookup:
+    """Look up a project's image, or the first of its files."""
+    return next(_Checker(ReleaseSource(settings)).lookups(job))
+
+
+def image_lookup(name: ImageName, settings: SourceSettings) -> Lookup:
+    """Look up an image at its registry's mirrors and then at the registry, as a pull does.
+
+    It is missing if a server says so and none has it: behind a mirror, the registry itself is often out of reach.
+    """
+    lookups = []
+    for server in registry_servers(name.registry, settings.registries):
+        lookups.append(_look_up("image", str(name), partial(_require_manifest, name, server, settings)))
+        if lookups[-1].status is Status.OK:
+            return lookups[-1]
+    return next((lookup for lookup in lookups if lookup.status is Status.MISSING), lookups[0])
+
+
+def _require_manifest(name: ImageName, server: RegistryServer, settings: SourceSettings) -> None:
+    RegistryClient(name, server, settings).require_manifest()
+
+
+def newest_patch(
+    known: Version, look_up: Callable[[Version], Lookup], *, also_older: bool = False
+) -> tuple[Version | None, Lookup | None]:
+    """Return the newest patch release after `known`, if any, and the inconclusive lookup that ended the search, if any.
+
+    It tries the addresses of the following patch numbers: a Git tag does not show that anything was published. With
+    `also_older`, it goes on with `known` and the earlier ones if there is no later one.
+    """
+    latest = None
+    for patch in range(known.patch + 1, known.patch + _MAX_PATCHES):
+        lookup = look_up(candidate := replace(known, patch=patch))
+        if lookup.status is Status.UNKNOWN:
+            return latest, lookup
+        if lookup.status is Status.OK:
+            latest = candidate
+        elif patch - (latest or known).patch > _SKIPPED_PATCHES:
+            break
+    else:
+        return None, replace(lookup, status=Status.UNKNOWN, detail="the server claims to have every version")
+    for patch in range(known.patch, -1, -1)[:_MAX_PATCHES] if also_older and latest is None else ():
+        lookup = look_up(candidate := replace(known, patch=patch))
+        if lookup.status is not Status.MISSING:
+            return (candidate, None) if lookup.status is Status.OK else (None, lookup)
+    return latest, None
+
+
 @dataclass(frozen=True, slots=True)
 class _Checker:
     source: ReleaseSource
 
     def check(self, job: ArtifactJob) -> Availability:
-        lookups = self._lookups(job)
+        lookups = self.lookups(job)
         first = next(lookups)
         if first.status is Status.UNKNOWN:  # further requests would only wait for the same timeout
             return Availability(job.project_name, job.version, (first,), None)
         others = tuple(lookups)
-        newer, inconclusive = self._newer_patch(job)
-        return Availability(job.project_name, job.version, (first, *others, *inconclusive), newer)
+        newer, inconclusive = newest_patch(
+            Version.parse(job.version), lambda version: next(self.lookups(replace(job, version=str(version))))
+        )
+        found = (first, *others, *([inconclusive] if inconclusive else ()))
+        return Availability(job.project_name, job.version, found, str(newer) if newer else None)
 
-    def _newer_patch(self, job: ArtifactJob) -> tuple[str | None, list[Lookup]]:
-        """Return the newest later patch release, if any, and the inconclusive lookup that ended the search, if any.
-
-        It tries the addresses of the following patch numbers: a Git tag does not show that anything was published.
-        """
-        current = latest = Version.parse(job.version)
-        for patch in range(current.patch + 1, current.patch + _MAX_PATCHES):
-            candidate = replace(current, patch=patch)
-            lookup = next(self._lookups(replace(job, version=str(candidate))))
-            if lookup.status is Status.OK:
-                latest = candidate
-            elif lookup.status is Status.UNKNOWN or patch - latest.patch > _SKIPPED_PATCHES:
-                inconclusive = [lookup] if lookup.status is Status.UNKNOWN else []
-                return (None if latest == current else str(latest)), inconclusive
-        return None, [replace(lookup, status=Status.UNKNOWN, detail="the server claims to have every version")]
-
-    def _lookups(self, job: ArtifactJob) -> Iterator[Lookup]:
+    def lookups(self, job: ArtifactJob) -> Iterator[Lookup]:
         if job.project.image is not None:
-            name = ImageName.parse(job.project.image.reference(job.version))
-            client = RegistryClient(name, registry_servers(name.registry, {})[-1], self.source.settings)
-            yield _look_up("image", str(name), client.require_manifest)
+            yield image_lookup(ImageName.parse(job.project.image.reference(job.version)), self.source.settings)
         for file, digests in downloads(job).items():
             url = self.source.url(file)
             yield _look_up("download", url, partial(self._require_file, url))

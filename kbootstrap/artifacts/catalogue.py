@@ -3,6 +3,7 @@
 import os
 import re
 from collections.abc import Mapping
+from datetime import date
 from functools import cache
 from importlib.resources import files
 from pathlib import Path
@@ -34,6 +35,7 @@ class Catalogue(Recipe):
     """Releases by Kubernetes minor version, and the projects that their components come from."""
 
     releases: Mapping[str, Release]
+    end_of_life: Mapping[str, Mapping[str, date]]
     projects: Mapping[str, Project]
 
     def release(
@@ -54,6 +56,14 @@ class Catalogue(Recipe):
     def newest(self) -> Version:
         """The newest tested Kubernetes version."""
         return max(Version.parse(release.newest) for release in self.releases.values())
+
+    def nearest(self, version: Version) -> Release:
+        """The release of a Kubernetes version; for one outside the catalog, the oldest or the newest."""
+        return min(self.releases.values(), key=lambda release: abs(Version.parse(release.newest).minor - version.minor))
+
+    def end_of(self, project: str, version: Version) -> date | None:
+        """The end of life of a version's minor release, if its project has announced one."""
+        return self.end_of_life.get(project, {}).get(version.series)
 
     def entries(self) -> dict[str, CatalogueEntry]:
         """Return the catalog entry of every binary and image, by artifact name."""

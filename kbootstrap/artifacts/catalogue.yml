@@ -1,15 +1,16 @@
 # What can be installed, which versions belong together, and how each project's files are had.
-# After adding a Kubernetes release, run scripts/daemon-config-keys.
+# CONTRIBUTING.md has the checklist for a new Kubernetes release.
 # Placeholders in `download` and `stamp`: {version} without a leading v, {major}, {minor}, {arch} (amd64, arm64), {name};
 # in `download` also {os} (linux, darwin) and {machine}, another name of the architecture (x86_64, arm64).
 # `darwin` is like `download`, for binaries that run on a Mac as the control machine. Without it, they are built there.
 
 # Per Kubernetes minor: the newest tried patch, and the companions of every patch of that minor.
-# Each version here needs a record in publications.yml.
+# Each version here needs a record in publications.yml. A minor inherits the companions of the one before, and lists those
+# that differ. None is ever removed, since its clusters must still be restored and upgraded: `end_of_life` marks it.
 releases:
   "1.35":
     newest: 1.35.12
-    companions: &companions
+    companions: &1-35
       etcd: 3.6.18
       containerd: 2.3.9
       runc: 1.5.4
@@ -21,7 +22,7 @@ releases:
       kube-router: 2.11.2
       agnhost: 2.63.0
       metrics-server: 0.9.1
-      traefik: 3.8.0
+      traefik: 3.8.3
       local-path-provisioner: 0.0.37
       busybox: 1.37.0
       helm: 4.3.3
@@ -42,8 +43,39 @@ releases:
       node-exporter: 1.13.1
       distribution: 3.1.4
       syncthing: 1.30.0
-  "1.36": {newest: 1.36.8, companions: *companions}
-  "1.37": {newest: 1.37.3, companions: *companions}
+  "1.36":
+    newest: 1.36.8
+    companions: &1-36 {<<: *1-35}
+  "1.37":
+    newest: 1.37.3
+    companions: &1-37 {<<: *1-36}
+
+# The last day of security fixes, by minor release. etcd and runc announce no dates.
+end_of_life:
+  kubernetes: # kubernetes/website: data/releases/schedule.yaml and eol.yaml. Those before 1.35 are for kubeadm's clusters.
+    "1.22": 2022-12-08
+    "1.23": 2023-02-28
+    "1.24": 2023-07-28
+    "1.25": 2023-10-28
+    "1.26": 2024-02-28
+    "1.27": 2024-07-16
+    "1.28": 2024-10-22
+    "1.29": 2025-02-28
+    "1.30": 2025-07-15
+    "1.31": 2025-11-11
+    "1.32": 2026-02-28
+    "1.33": 2026-06-28
+    "1.34": 2026-10-27
+    "1.35": 2027-02-28
+    "1.36": 2027-06-28
+    "1.37": 2027-10-28
+  containerd: # containerd/containerd: RELEASES.md, which names only the month for 1.7 and 2.0
+    "1.6": 2025-08-23
+    "1.7": 2026-09-30
+    "2.0": 2027-03-31
+    "2.1": 2026-07-03
+    "2.2": 2026-11-06
+    "2.3": 2028-04-30
 
 projects:
   kubernetes:

@@ -68,11 +68,11 @@ projects:
   busybox:
     1.37.0: *by-tag
   traefik:
-    3.8.0:
+    3.8.3:
       evidence: indirect
       where: >-
-        the tag is in use on Docker Hub, with a digest; upstream's workflow sync-docker-images.yaml copies tags to
-        ghcr.io, where 3.7.13 is the latest that was seen
+        the Go module, dated 2026-12-17; 3.8.0 is the latest image that was seen on Docker Hub, and 3.7.13 on ghcr.io,
+        to which upstream's workflow sync-docker-images.yaml copies the tags
   victoria-metrics:
     1.154.0: &on-docker-hub
       evidence: indirect

@@ -140,12 +140,17 @@ def _located(issue: Problem, document: Document) -> Problem:
     return replace(problem, code=issue.code, location=tuple(issue.location))
 
 
+def emit_warnings(warnings: Iterable[Problem], document: Document, emit: Sink) -> None:
+    """Send warnings about the inventory to `emit`, with their positions in the file."""
+    for problem in (_located(warning, document) for warning in warnings):
+        hint = f" ({problem.hint})" if problem.hint else ""
+        emit(Note(f"{problem.place}: {problem.message}{hint}", level="warning"))
+
+
 def _errors(issues: Iterable[Problem], document: Document, emit: Sink) -> Iterator[Problem]:
     """Yield the issues that are errors, as Problems located in the inventory file; send warnings to `emit`."""
     for issue in issues:
-        problem = _located(issue, document)
         if issue.warning:
-            hint = f" ({problem.hint})" if problem.hint else ""
-            emit(Note(f"{problem.place}: {problem.message}{hint}", level="warning"))
+            emit_warnings([issue], document, emit)
         else:
-            yield problem
+            yield _located(issue, document)

@@ -26,6 +26,12 @@ class Version:
             raise ValueError(f"{text!r} is not a version: expected three numbers such as 1.36.4")
         return cls(*(int(part) for part in match.groups()))
 
+    @classmethod
+    def search(cls, text: str) -> Self | None:
+        """Return the first version in a text, such as an image's tag or the output of `--version`."""
+        match = _VERSION.search(text)
+        return cls.parse(match[0]) if match else None
+
     @property
     def series(self) -> str:
         """The version's `major.minor` part, e.g. `1.36`."""

@@ -15,6 +15,7 @@ from kbootstrap.facts.installed.versions import VersionsInUse
 from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy import skew
+from kbootstrap.model.policy.etcd_versions import patch_before_upgrade
 from kbootstrap.model.versions import Version
 
 VERSIONS = VersionsInUse(str(OPT), skew.VERSIONED_COMPONENTS)
@@ -129,7 +130,7 @@ def previous_version(versions: skew.Installed, entries: Iterable[JournalEntry]) 
 
 
 def require_etcd_upgrade_path(wanted: Version, facts: Mapping[str, Facts], away: Sequence[str] = ()) -> None:
-    """Raise PreflightFailed if etcd would move up or down by more than one minor version. Patches may be skipped.
+    """Raise PreflightFailed if etcd would move up or down by more than one minor version, or up from an early patch.
 
     Its minor version cannot change at all while members are `away`: they would hold back the cluster's version, and
     could not read its data after a downgrade. Source: etcd's documentation, "Upgrading" and "Downgrading".
@@ -147,6 +148,16 @@ def require_etcd_upgrade_path(wanted: Version, facts: Mapping[str, Facts], away:
         raise PreflightFailed(
             f"etcd cannot go to {wanted} in one step ({where})",
             hint="etcd moves one minor version at a time: set the next one in `artifacts.versions` first",
+        )
+    early = {
+        host: old for host, old in versions.items() if old.minor < wanted.minor and old < patch_before_upgrade(old)
+    }
+    if early and all(version.minor < wanted.minor for version in versions.values()):  # otherwise it is under way
+        needed = patch_before_upgrade(min(early.values()))
+        raise PreflightFailed(
+            f"etcd needs at least {needed} on every member before it can go to {wanted.series}"
+            f" ({', '.join(f'{host} {version}' for host, version in early.items())})",
+            hint=f"first set `artifacts: {{versions: {{etcd: {needed}}}}}`, or a later patch, and try again",
         )
     if away and (others := [version for version in versions.values() if version.series != wanted.series]):
         raise PreflightFailed(

@@ -1,14 +1,18 @@
-"""etcd is downgraded by two minor versions, one at a time, and keeps its data."""
+"""etcd goes up and down one minor version at a time, and keeps its data. Backups are restored across versions."""
 
 import json
+import re
 from ipaddress import IPv4Network
+
+import pyrage
 
 from kbootstrap.lab.spec import standard
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.versions import lab_release
 
 SUBNET = IPv4Network("198.18.61.0/24")
-PATH = ("3.7.1", "3.6.18", "3.5.33")
+OLDER, DEFAULT, NEWER = "3.5.33", lab_release().etcd, "3.7.5"
 
 
 def running(testbed: Testbed) -> set[str]:
@@ -17,19 +21,46 @@ def running(testbed: Testbed) -> set[str]:
     return {json.loads(status)[0]["Status"]["version"] for status in output.values()}
 
 
-def test_etcd_is_downgraded_one_minor_at_a_time(testbeds: TestbedFactory) -> None:
-    first, *earlier = PATH
-    testbed = testbeds(
-        standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0),
-        {"artifacts": {"versions": {"etcd": first}}},
-    )
+def written(testbed: Testbed) -> list[str]:
+    return testbed.kubectl("get secrets --output=jsonpath={.items[*].metadata.name}").split()
+
+
+def write_and_back_up(testbed: Testbed, name: str) -> str:
+    testbed.kubectl(f"create secret generic {name} --from-literal=a=b")
+    (backup,) = json.loads(testbed.run("backup", "run", "--json").expect().out.splitlines()[0]).values()
+    return backup
+
+
+def move(testbed: Testbed, version: str) -> None:
+    before = written(testbed)
+    testbed.change({"artifacts": {"versions": {"etcd": version}}})
+    testbed.run("up").expect(0, "is ready")
+    assert (running(testbed), written(testbed)) == ({version}, before)
+    testbed.require_converged()
+
+
+def test_etcd_changes_its_minor_version_and_restores_other_versions(testbeds: TestbedFactory, tmp_path) -> None:
+    key, identity = pyrage.x25519.Identity.generate(), tmp_path / "key.txt"
+    identity.write_text(f"{key}\n")
+    spec = standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0)
+    testbed = testbeds(spec, {"backup": {"recipients": [str(key.to_public())]}})
+    restore = ("--identity", str(identity), "--yes", "--no-verify")
     testbed.run("up").expect()
-    testbed.kubectl("create configmap kept --from-literal=a=b")
-    for version in earlier:
-        testbed.write({"artifacts": {"versions": {"etcd": version}}})
-        testbed.run("up").expect(0, "is ready")
-        assert running(testbed) == {version}
-        assert testbed.kubectl("get configmap kept --output=jsonpath={.data.a}") == "b"
-        testbed.require_converged()
+    of_default = write_and_back_up(testbed, "first")
+    move(testbed, NEWER)
+    of_newer = write_and_back_up(testbed, "second")
+    testbed.run("restore", of_default, *restore).expect()
+    assert (running(testbed), written(testbed)) == ({NEWER}, ["first"])
+
+    move(testbed, DEFAULT)
+    refusal = testbed.run("restore", of_newer, *restore)
+    assert (refusal.code != 0, written(testbed)) == (True, ["first"]), refusal.text
+    (advised,) = re.findall(r"set `artifacts: \{versions: \{etcd: (\S+)\}\}`", refusal.text)
+    testbed.change({"artifacts": {"versions": {"etcd": advised}}})
+    testbed.run("restore", of_newer, *restore).expect()
+    assert (running(testbed), written(testbed)) == ({NEWER}, ["first", "second"])
+
+    move(testbed, DEFAULT)
+    move(testbed, OLDER)
     snapshots = testbed.on_all("ls /var/lib/kbootstrap/snapshots/*.sha256 | wc -l")
-    assert set(snapshots.values()) <= {"1", "2"}, snapshots
+    assert set(snapshots.values()) <= {"1", "2", "3"}, snapshots

@@ -39,7 +39,10 @@ def test_discover_and_status_change_no_file(testbed: Testbed) -> None:
     }
     roles = {"cp1": ["control-plane", "etcd"], "w1": ["worker"], **members}
     assert {name: host["roles"] for name, host in found["hosts"].items()} == roles
-    assert foreign.weak_points(testbed) == ["backups: kbootstrap takes none"]
+    assert foreign.weak_points(testbed) == [
+        "backups: kbootstrap takes none",
+        "Kubernetes: 1.29 has had no security fixes since its end of life on 2025-02-28",
+    ]
     testbed.run("certs", "check", "--wide").expect(0, "member-cp1.pem")
     testbed.run("adopt", "--plan").expect(REFUSED, "kubespray's etcd", f"does not install Kubernetes {OLDER}")
     assert foreign.checksums(testbed) ^ before == set()

@@ -83,6 +83,9 @@ def test_versions_digests_records_and_examples_are_raised_together(tree: Path, u
     assert all(later(EXAMPLE_VERSION) in file.read_text() for file in (*tree.glob(FILES[1]), *tree.glob(FILES[3])))
     digests = (tree / "kbootstrap/artifacts/digests.yml").read_text()
     assert run(tree, "flannel").stdout.startswith("next:")
+    minor = str(Version(0, Version.parse(FLANNEL).minor + 1, 1))
+    publish_flannel(upstream, minor, "amd64")
+    assert run(tree, "flannel").stdout.startswith(f"flannel: the next minor release is published, {minor};")
     assert (tree / "kbootstrap/artifacts/digests.yml").read_text() == digests
 
 

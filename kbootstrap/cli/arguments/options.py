@@ -2,6 +2,7 @@
 
 import os
 import sys
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -10,7 +11,7 @@ import typer
 
 from kbootstrap.cli.arguments import completion
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Event, Note, Sink
 
 if TYPE_CHECKING:
@@ -100,13 +101,21 @@ def load(
     return cluster
 
 
-def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = True, strict: bool = True) -> "Cluster":
+def read_inventory(
+    inventory: Path,
+    *,
+    local: bool,
+    emit: Sink,
+    files: bool = True,
+    strict: bool = True,
+    advise: Callable[["Cluster"], Iterable[Problem]] = lambda _: (),
+) -> "Cluster":
     """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here.
 
-    Without `files`, they are not checked at all.
+    Without `files`, they are not checked at all. `advise` returns further warnings about a valid inventory.
     """
     from kbootstrap.artifacts.catalogue import load_catalogue
-    from kbootstrap.model.load import load_document
+    from kbootstrap.model.load import emit_warnings, load_document
     from kbootstrap.model.validation.other_formats import reject_other_format
     from kbootstrap.model.yaml.document import parse_document, read_text
 
@@ -114,7 +123,11 @@ def read_inventory(inventory: Path, *, local: bool, emit: Sink, files: bool = Tr
     reject_other_format(text, path)
     document = parse_document(text, path)
     known = tuple(load_catalogue().releases)
-    return load_document(document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict)
+    cluster = load_document(
+        document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict
+    )
+    emit_warnings(advise(cluster), document, emit)
+    return cluster
 
 
 def display_name(inventory: Path) -> str:

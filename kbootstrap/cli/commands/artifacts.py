@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, ArtifactRef, Origin
-from kbootstrap.cli.arguments.options import Json, Wide, load, parse_version
+from kbootstrap.cli.arguments.options import Json, Wide, load, parse_version, print_note
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
@@ -179,8 +179,9 @@ def check(
     arch: Arch = Architecture.AMD64,
     as_json: Json = False,
 ) -> None:
-    """Check that artifacts are published and up to date.
+    """Check that the default versions are published.
 
+    It reads no inventory: `outdated` compares a cluster's versions.
     Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
     is published.
     """
@@ -197,6 +198,7 @@ def check(
         console.print(_availability_table(results))
         if worst in _ADVICE:
             console.print(f"next: {_ADVICE[worst]}")
+        console.print("[dim]No inventory was read: `kbootstrap outdated` compares a cluster's versions.[/]")
     raise typer.Exit(_EXIT_CODES[worst])
 
 
@@ -233,9 +235,13 @@ def verify(wide: Wide = False, as_json: Json = False) -> None:
 
 def _release(kubernetes: str | None) -> "ReleaseSet":
     from kbootstrap.artifacts.catalogue import load_catalogue
+    from kbootstrap.model.policy.minors import UNTESTED, is_next_minor
 
     catalogue = load_catalogue()
-    return catalogue.release(parse_version(kubernetes) if kubernetes else catalogue.newest())
+    version = parse_version(kubernetes) if kubernetes else catalogue.newest()
+    if is_next_minor(version, catalogue.releases):  # there is no inventory that could allow it
+        print_note(Note(UNTESTED.format(version=version), level="warning"))
+    return catalogue.release(version, allow_next_minor=True)
 
 
 def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:

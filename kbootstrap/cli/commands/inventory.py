@@ -134,6 +134,8 @@ def validate(
     json_: options.Json = False,
 ) -> None:
     """Validate an inventory without contacting any host."""
+    from kbootstrap.health.versions.support import version_warnings
+
     warnings: list[str] = []
     console = Output(stderr=True, aside=True)
 
@@ -143,7 +145,7 @@ def validate(
             if not json_:
                 console.print(f"[yellow]warning:[/] {escape(event.text)}")
 
-    cluster = options.read_inventory(inventory, local=local, emit=collect_warning)
+    cluster = options.read_inventory(inventory, local=local, emit=collect_warning, advise=version_warnings)
     if json_:
         typer.echo(json.dumps({"valid": True, "warnings": warnings, **_as_value(cluster)}))
     else:

@@ -53,10 +53,17 @@ def status(
 
     from kbootstrap.health.rules.backups import claims_without_backup
     from kbootstrap.health.rules.diagnosis import diagnose
+    from kbootstrap.health.rules.objects import ignored_annotations
+    from kbootstrap.health.rules.versions import oldest_version
     from kbootstrap.health.rules.weak_points import weak_points
+    from kbootstrap.health.versions.support import version_warnings
 
     problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
     weak += claims_without_backup(report, cluster.settings)
+    weak += (
+        *ignored_annotations(report, cluster.settings),
+        *version_warnings(cluster, oldest_version(report) or cluster.kubernetes),
+    )
     drilled = _newest_drills(report)
     if json_:
         value = {
@@ -303,12 +310,17 @@ def _certificates(status: "Status") -> Iterator[str]:
 
 def _updates(status: "Status") -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
+    from kbootstrap.facts.system.boot import OLD_PODS
+
     findings = [
         finding for host, updates in status.hosts.updates.items() for finding in _update_findings(host, updates)
     ]
     unstartable = {host for host, runtime in status.host_runtimes.items() if runtime.missing}
-    due = (host for host in status.hosts.reboot_reasons if host not in unstartable)
-    findings += [("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host) for host in due]
+    for host, reasons in status.hosts.reboot_reasons.items():
+        if host not in unstartable and {*reasons} - {OLD_PODS}:
+            findings.append(("! reboot needed (`kbootstrap patch`, or `reboot --only-needed`)", host))
+        if host not in unstartable and OLD_PODS in reasons:
+            findings.append((f"! {OLD_PODS} (`kbootstrap reboot --only-needed`)", host))
     for what, same in grouped(findings, itemgetter(0)).items():
         yield escape(f"{what}: {named(host for _, host in same)}")
 

@@ -1,4 +1,4 @@
-"""The installed and running versions of the binaries that kbootstrap manages."""
+"""The installed and running versions of the binaries on a host."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -44,6 +44,20 @@ done"""
             with suppress(ValueError):  # a symlink that kbootstrap did not create
                 versions[program] = BinaryVersions(Version.parse(link), _version_from_path(running))
         return versions
+
+
+@dataclass(frozen=True, slots=True)
+class ReportedVersion(CommandFact[Version | None]):
+    """The version that a binary of another tool prints; None if it is not installed."""
+
+    binary: str
+
+    @property
+    def command(self) -> str:
+        return f"PATH=$PATH:/usr/local/sbin:/usr/local/bin:/opt/bin {self.binary} --version"
+
+    def value(self, output: bytes) -> Version | None:
+        return Version.search(output.decode(errors="replace"))
 
 
 def _version_from_path(program: str) -> Version | None:

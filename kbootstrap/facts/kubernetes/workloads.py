@@ -1,10 +1,10 @@
-"""The replica counts and the rollouts of workloads."""
+"""The replica counts, images and rollouts of workloads."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from kbootstrap.facts.kubernetes.api import ApiFact
+from kbootstrap.facts.kubernetes.api import ApiFact, all_items
 from kbootstrap.facts.kubernetes.nodes import Replicas, replicas
 from kbootstrap.kube.requests import ApiRequest, ApiResponse, quick
 
@@ -32,6 +32,22 @@ class WorkloadReplicas(ApiFact[Mapping[Workload, Replicas]]):
 
     def value(self, responses: Sequence[ApiResponse]) -> Mapping[Workload, Replicas]:
         return {workload: replicas(one.body) for workload, one in zip(self.workloads, responses, strict=True) if one.ok}
+
+
+@dataclass(frozen=True, slots=True)
+class WorkloadImages(ApiFact[frozenset[str]]):
+    """The images of the Deployments, DaemonSets and StatefulSets in the `namespaces`. Read on a control-plane host."""
+
+    namespaces: tuple[str, ...]
+
+    @property
+    def requests(self) -> Sequence[ApiRequest]:
+        kinds = ("deployments", "daemonsets", "statefulsets")
+        return quick(*(Workload(namespace, kind).path for namespace in self.namespaces for kind in kinds))
+
+    def value(self, responses: Sequence[ApiResponse]) -> frozenset[str]:
+        pods = (item["spec"]["template"]["spec"] for item in all_items(responses))
+        return frozenset(container["image"] for pod in pods for container in pod["containers"])
 
 
 def rollout_problem(workload: Mapping[str, Any]) -> str:

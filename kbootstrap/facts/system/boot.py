@@ -23,6 +23,12 @@ _STATISTICS = "/proc/stat"
 """The file that contains the boot time (man 5 proc)."""
 _PROCESSES = "/proc"
 
+OLD_PODS = "pods on a former containerd or runc"
+"""The reason for a reboot after either has changed: a pod keeps its shim, and the isolation that runc gave it."""
+_TASKS = "/run/containerd/io.containerd.runtime.v2.task/k8s.io"
+"""Where containerd writes the config.json of each container when it starts it."""
+_RUNTIMES = ZIPAPP.parents[1]
+
 _REPLACED_CODE = r" ..x. .* /(usr|lib|lib64|bin|sbin)/.* \(deleted\)$"
 """A line of /proc/PID/maps for a binary or library that an update has replaced."""
 
@@ -48,6 +54,10 @@ def reboot_reasons_script() -> str:
         processes=_PROCESSES,
         replaced_code=_REPLACED_CODE,
         zipapp=ZIPAPP,
+        tasks=_TASKS,
+        containerd=_RUNTIMES / "containerd/current",
+        runc=_RUNTIMES / "runc/current",
+        old_pods=OLD_PODS,
     )
 
 

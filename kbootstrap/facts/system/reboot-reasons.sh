@@ -4,6 +4,9 @@
 [ ! -e "$required" ] || echo "$required exists"
 booted=$(sed -n 's/^btime //p' "$statistics")
 find "$kernels" -maxdepth 1 -name 'vmlinu[xz]-*' -newerct "@$booted" -printf 'new kernel %f\n' 2>/dev/null || :
+# find compares with the time of the link itself, which is when the version was switched.
+[ ! -L "$runc" ] || find "$tasks" -maxdepth 2 -name config.json \( ! -newer "$containerd" -o ! -newer "$runc" \) \
+  -printf "$old_pods\n" -quit 2>/dev/null || :
 
 root=$(sed -n '/^0::\|:name=systemd:/ { s|/init.scope$||p; T; q; }' "$processes/1/cgroup" 2>/dev/null) || :
 service="^$root/system[.]slice/\([^/]*[.]slice/\)*[^/]*[.]service\$"

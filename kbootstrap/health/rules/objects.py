@@ -3,11 +3,13 @@
 from collections.abc import Iterator
 
 from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.kubernetes.ingresses import NGINX_PREFIX
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
+from kbootstrap.grouping import named
 from kbootstrap.health.advice import REVERT_OBJECTS
 from kbootstrap.health.status.status import Status
 from kbootstrap.health.status.units import UNKNOWN
-from kbootstrap.model.sections.addons import PART_OF, is_service
+from kbootstrap.model.sections.addons import PART_OF, enabled_addons, is_service
 from kbootstrap.model.sections.settings import Settings
 
 
@@ -61,3 +63,31 @@ def failed_charts(status: Status, _: Settings) -> Iterator[Problem]:
                 f"its last upgrade is {state}",
                 Advice("{} retries it and reports any error", "up"),
             )
+
+
+def ignored_annotations(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Warn of the Ingresses that an add-on serves without regard to their annotations for ingress-nginx."""
+    for controller in (entry for entry in enabled_addons(settings.addons) if entry.addon.ingress):
+        namespaces = getattr(controller.settings, "namespaces", ())
+        served = [
+            ingress
+            for ingress in status.objects.nginx_ingresses
+            if ingress.ingress_class == controller.name and ingress.namespace in (namespaces or [ingress.namespace])
+        ]
+        if served:
+            # Those that restrict access come first, since the list is shortened.
+            keys = sorted(
+                {key for one in served for key in one.annotations}, key=lambda key: (not _restricts(key), key)
+            )
+            served.sort(key=lambda ingress: not any(map(_restricts, ingress.annotations)))
+            names = named(f"{ingress.namespace}/{ingress.name}" for ingress in served)
+            what = f"serves the Ingresses {names}, and ignores their annotations {NGINX_PREFIX}*: {named(keys)}"
+            advice = "move what they do into the applications and remove them, or use a controller that implements them"
+            if _restricts(keys[0]):
+                advice = f"they are open to anyone who reaches {controller.name}: {advice}"
+            yield Problem.of(controller.name, "ingress-annotations-ignored", what, advice, warning=True)
+
+
+def _restricts(annotation: str) -> bool:
+    """Whether an annotation for ingress-nginx is about authentication, or an allowlist or denylist."""
+    return annotation.startswith("auth-") or annotation.endswith("-source-range")

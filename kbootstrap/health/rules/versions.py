@@ -14,6 +14,14 @@ from kbootstrap.records.admission import way_on
 from kbootstrap.records.request import Kind
 
 
+def oldest_version(status: Status) -> Version | None:
+    """Return the oldest Kubernetes version that a control plane or a kubelet has; None if none is known."""
+    kubelets = kubelet_versions(status.api.nodes if status.api else ()).values()
+    return min(
+        [*kubelets, *(one for runtime in status.host_runtimes.values() for one in runtime.versions)], default=None
+    )
+
+
 def older_version(status: Status) -> Iterator[Problem]:
     """Report an inventory from before the last upgrade. Alone it harms nothing, but repairs are refused with it."""
     installed = {version for runtime in status.host_runtimes.values() for version in runtime.versions}

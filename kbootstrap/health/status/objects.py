@@ -1,10 +1,11 @@
 """What the inventory runs in the cluster: add-ons and charts; and the claims that should have a backup."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.ingresses import NginxIngress, NginxIngresses
 from kbootstrap.facts.kubernetes.nodes import Replicas
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, StatusReleases, latest_revisions
 from kbootstrap.facts.kubernetes.volumes import BoundClaim, ClaimsToBackUp
@@ -15,6 +16,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import enabled_addons
 
 CLAIMS = ClaimsToBackUp()
+NGINX_INGRESSES = NginxIngresses()
 _RELEASES = StatusReleases()
 
 
@@ -28,6 +30,8 @@ class ObjectsState:
     """The Helm status of each chart, such as "deployed", or UNKNOWN; empty if it has no release."""
     claims: tuple[BoundClaim, ...] | None
     """The claims that should have a backup; read only if backups are enabled."""
+    nginx_ingresses: Sequence[NginxIngress] = ()
+    """The Ingresses with annotations for ingress-nginx; read only if an add-on is an ingress controller."""
 
 
 def object_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -41,7 +45,8 @@ def object_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 def objects_state(cluster: Cluster, facts: Mapping[str, Facts]) -> ObjectsState:
     """Evaluate the facts of the hosts that could be read."""
     claims = next((claims for facts in facts.values() if (claims := facts.get(CLAIMS, None)) is not None), None)
-    return ObjectsState(_addons(cluster, facts), _charts(cluster, facts), claims)
+    ingresses = next(filter(None, (of_host.get(NGINX_INGRESSES, None) for of_host in facts.values())), ())
+    return ObjectsState(_addons(cluster, facts), _charts(cluster, facts), claims, ingresses)
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadReplicas:

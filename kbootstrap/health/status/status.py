@@ -41,7 +41,7 @@ from kbootstrap.health.status.hosts import UPDATES, HostsState, host_facts, host
 from kbootstrap.health.status.in_effect import InEffect, effect_facts, further_effect_facts, in_effect
 from kbootstrap.health.status.late import late_facts
 from kbootstrap.health.status.nodes import NodesState, nodes_state
-from kbootstrap.health.status.objects import CLAIMS, ObjectsState, object_facts, objects_state
+from kbootstrap.health.status.objects import CLAIMS, NGINX_INGRESSES, ObjectsState, object_facts, objects_state
 from kbootstrap.health.status.operations import RUN_FACTS, RunsState, runs_state
 from kbootstrap.health.status.outcomes import Outcomes, evidence_facts, outcome_facts, outcomes
 from kbootstrap.health.status.runtime import HostRuntime, Runtime, cause_facts, runtime, runtime_facts
@@ -60,6 +60,7 @@ from kbootstrap.hosts.gather import (
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import ingress_controllers
 from kbootstrap.records.inventory_history import history_facts, inventory_problems
 from kbootstrap.records.unfinished import operation_facts, unfinished_operations
 from kbootstrap.transport.connection import Connection
@@ -292,7 +293,12 @@ class _Reader:
 
     def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         """Return the facts that only the command `status` shows."""
-        return (UPDATES, CLAIMS) if host == cluster.first_control_plane and cluster.settings.backup.on else (UPDATES,)
+        facts: list[Fact[Any]] = [UPDATES]
+        if host == cluster.first_control_plane and cluster.settings.backup.on:
+            facts.append(CLAIMS)
+        if host == cluster.first_control_plane and ingress_controllers(cluster.settings.addons):
+            facts.append(NGINX_INGRESSES)
+        return facts
 
     def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
         return replace(status, runtime=runtime(cluster, facts, status.api), in_effect=in_effect(cluster, facts))

@@ -4,6 +4,7 @@ from collections.abc import Collection
 
 from kbootstrap.model.versions import Version
 
+UPGRADE_KBOOTSTRAP = "upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`)"
 UNTESTED = "Kubernetes {version} is untested: it gets the configuration and components of the previous minor version"
 
 
@@ -17,7 +18,7 @@ def unsupported_hint(version: Version, known: Collection[str]) -> str:
     """The next step for a version whose minor version is not among the `known` ones."""
     hint = f"use any patch of {', '.join(known)}"
     if version > _newest(known):
-        hint = f"upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`), or {hint}"
+        hint = f"{UPGRADE_KBOOTSTRAP}, or {hint}"
     if is_next_minor(version, known):
         hint += f"; to try {version.series} untested, set `artifacts: {{allow_next_minor: true}}` in the inventory"
     return hint

@@ -11,6 +11,8 @@ from kbootstrap.layouts.kubeadm import KUBEADM, MANIFESTS, STATIC_PODS
 from kbootstrap.layouts.objects import SystemObjects
 from kbootstrap.layouts.setup import Setup
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.policy.etcd_versions import patch_before_upgrade
+from kbootstrap.model.policy.minors import UPGRADE_KBOOTSTRAP
 from kbootstrap.model.versions import Version
 from kbootstrap.operations.adoption.flags import REPEATABLE, daemons_of, unsupported_flags
 
@@ -42,10 +44,11 @@ def cluster_obstacles(cluster: Cluster) -> Iterator[Problem]:
         if cluster.kubernetes < _WITH_ETCD_3_6:
             remedy += (
                 f". Before {_WITH_ETCD_3_6.series}, which brings etcd 3.6, move etcd to the newest 3.5,"
-                " at least 3.5.26, as its upgrade guide asks: kubeadm's own may be older"
+                f" at least {patch_before_upgrade(Version(3, 5, 0))}, as its upgrade guide asks:"
+                " kubeadm's own may be older"
             )
         if cluster.kubernetes > load_catalogue().newest():
-            remedy = "upgrade kbootstrap (`kbootstrap manual upgrades upgrade-kbootstrap`)"
+            remedy = UPGRADE_KBOOTSTRAP
         yield obstacle(f"kbootstrap does not install Kubernetes {cluster.kubernetes}", remedy)
 
 

@@ -19,7 +19,7 @@ from kbootstrap.lab.inventory import inventory
 from kbootstrap.lab.lab import Lab
 from kbootstrap.lab.spec import LabSpec, standard
 from kbootstrap.model.sections.addons import known_addons
-from tests.support.e2e.versions import SUBSTITUTES
+from tests.support.e2e.versions import LAB_VERSIONS, SUBSTITUTES
 
 PROGRAM = Path(os.environ.get("KBOOTSTRAP", Path(sys.executable).with_name("kbootstrap")))
 """The CLI under test. Set `KBOOTSTRAP` to test another one, such as an installed package."""
@@ -118,6 +118,7 @@ class Testbed:
         """Write the inventory, with the overrides in `more`."""
         wanted = yaml.safe_load(inventory(self.spec))
         del wanted["power"]["status"]  # earlier releases read this inventory too
+        wanted["artifacts"]["versions"] = {**LAB_VERSIONS}
         for settings in (LONG_TIMEOUTS, self.settings, more):
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))

@@ -1,5 +1,7 @@
 """The versions that end-to-end tests install."""
 
+import os
+from dataclasses import replace
 from pathlib import Path
 
 import yaml
@@ -14,17 +16,25 @@ _LAB = yaml.safe_load(LAB_INVENTORY.read_text())
 DEFAULT: str = _LAB["cluster"]["kubernetes"]
 """The version of the lab's inventory."""
 
-LAB_VERSIONS: dict[str, str] = _LAB["artifacts"].get("versions", {})
+USES_DEFAULTS = bool(os.environ.get("DEFAULTS"))
+"""Whether the tests run the catalog's defaults in place of the versions below, which takes internet access."""
+
+LAB_VERSIONS: dict[str, str] = {} if USES_DEFAULTS else _LAB["artifacts"].get("versions", {})
 """The versions that the lab's inventory pins, by project."""
 
-NEWER = "1.37.3"
+_NEWEST = {int(series.partition(".")[2]): release.newest for series, release in load_catalogue().releases.items()}
+_MINOR = Version.parse(DEFAULT).minor
+
+NEWER = _NEWEST[_MINOR + 1]
 """One minor version above the default."""
 
-PATH = ("1.35.12", DEFAULT, "1.37.2", NEWER)
+_EARLIER_PATCH = replace(Version.parse(NEWER), patch=max(Version.parse(NEWER).patch - 1, 0))
+PATH = (_NEWEST[_MINOR - 1], DEFAULT, str(_EARLIER_PATCH), NEWER)
 """An upgrade path of two minor versions and one patch."""
 
-SUBSTITUTES = {"kube-router": "2.10.0", "traefik": "3.6.12", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
-"""Versions that replace the catalogue's defaults, whose Go modules the test machine cannot get."""
+BUILDABLE = {"kube-router": "2.10.0", "traefik": "3.6.12", "victoria-logs": "1.52.2", "vlagent": "1.52.2"}
+"""Versions that a machine without internet access can build, where it cannot get the Go modules of the defaults."""
+SUBSTITUTES = {} if USES_DEFAULTS else BUILDABLE
 
 
 def lab_release(kubernetes: str = DEFAULT, **others: str) -> ReleaseSet:

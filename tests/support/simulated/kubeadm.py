@@ -19,7 +19,7 @@ HOSTS = ("cp1", "w1")
 _UNITS = "/usr/lib/systemd/system"
 _ETCD_PKI = "/etc/kubernetes/pki/etcd"
 _BINARIES = {
-    "/usr/bin": {"kubelet": OLD, "kubectl": OLD, "containerd": "2.3.7", "ctr": "2.3.7"},
+    "/usr/bin": {"kubelet": OLD, "kubectl": OLD, "containerd": "2.3.7", "ctr": "2.3.7", "runc": "1.5.4"},
     IMAGES: dict.fromkeys(("etcd", "etcdctl", "etcdutl"), "3.6.18")
     | dict.fromkeys(("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy"), OLD),
 }

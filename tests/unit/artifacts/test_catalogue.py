@@ -1,6 +1,7 @@
 from pathlib import Path
 
 import pytest
+import yaml
 
 from kbootstrap.artifacts.artifact import ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.catalogue import UnknownRelease, load_catalogue, load_digests
@@ -8,7 +9,8 @@ from kbootstrap.errors import ArtifactError, InvalidInput
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.settings import Companion
 from kbootstrap.model.versions import Version
-from tests.support.e2e.versions import SUBSTITUTES
+from tests.support.e2e.releases import RELEASES, released_file
+from tests.support.e2e.versions import BUILDABLE
 
 DOCS = Path(__file__).parents[3] / "docs"
 RELEASE = load_catalogue().release(Version.parse("1.36.4"))
@@ -29,9 +31,30 @@ def test_any_patch_of_a_known_minor_has_its_companions(version: str) -> None:
 def test_an_unknown_minor_is_refused_with_the_known_ones() -> None:
     with pytest.raises(UnknownRelease) as caught:
         load_catalogue().release(Version.parse("1.21.0"))
-    assert caught.value.known == ("1.35", "1.36", "1.37")
+    assert caught.value.known == tuple(load_catalogue().releases)
     assert "1.36" in (caught.value.hint or "")
     assert caught.value.exit_code == ArtifactError.exit_code
+
+
+def test_no_minor_that_a_release_supported_is_removed_or_gets_another_minor_of_etcd() -> None:
+    releases = load_catalogue().releases
+    for commit in RELEASES:
+        for series, former in yaml.safe_load(released_file(commit, "kbootstrap/artifacts/catalogue.yml"))[
+            "releases"
+        ].items():
+            assert series in releases, f"{commit} supported {series}: keep it, since its `end_of_life` marks it"
+            assert (
+                Version.parse(releases[series].companions["etcd"]).series
+                == Version.parse(former.get("companions", former)["etcd"]).series
+            )
+
+
+@pytest.mark.parametrize("series", load_catalogue().releases)
+def test_every_minor_has_an_end_of_life_and_is_named_in_the_docs(series: str) -> None:
+    assert series in load_catalogue().end_of_life["kubernetes"]
+    for page in ("README.md", "README.zh-CN.md"):
+        (line,) = (line for line in (DOCS.parent / page).read_text().splitlines() if "**Kubernetes**" in line)
+        assert series in line, page
 
 
 def test_every_version_is_three_numbers_without_a_v() -> None:
@@ -138,6 +161,6 @@ def test_the_firewall_list_has_every_server_that_is_used() -> None:
     assert {host for place in places if (host := place.split("://")[-1].split("/")[0]) not in listed} == set()
 
 
-@pytest.mark.parametrize(("name", "substitute"), SUBSTITUTES.items())
+@pytest.mark.parametrize(("name", "substitute"), BUILDABLE.items())
 def test_the_docs_name_each_default_that_the_tests_replace(name: str, substitute: str) -> None:
     assert f"| {substitute} | {RELEASE.versions[name]}, the default" in (DOCS / "reference/tested.md").read_text()

@@ -127,6 +127,25 @@ def test_a_kernel_installed_since_boot_requires_a_reboot(
     assert read_here(RebootDue())[RebootDue()].reasons == ((f"new kernel {kernel.name}",) if required else ())
 
 
+@pytest.mark.parametrize(
+    ("switched", "reasons"), [(None, ()), ("containerd", (boot.OLD_PODS,)), ("runc", (boot.OLD_PODS,))]
+)
+def test_pods_that_are_older_than_their_runtime_require_a_reboot(switched, reasons, tmp_path, monkeypatch):
+    for name in ("containerd", "runc"):
+        (tmp_path / name / "1.0.0").mkdir(parents=True)
+        (tmp_path / name / "current").symlink_to("1.0.0")
+        os.utime(tmp_path / name / "current", (0, 300 if name == switched else 100), follow_symlinks=False)
+    for task, started in (("old", 200), ("older", 150), ("new", 400)):
+        (tmp_path / "tasks" / task).mkdir(parents=True)
+        (tmp_path / "tasks" / task / "config.json").touch()
+        os.utime(tmp_path / "tasks" / task / "config.json", (0, started))
+    for name in ("KERNELS", "_PROCESSES", "_RUNTIMES"):
+        monkeypatch.setattr(boot, name, tmp_path)
+    monkeypatch.setattr(boot, "_TASKS", tmp_path / "tasks")
+    monkeypatch.setattr(boot, "REQUIRED", tmp_path / "required")
+    assert read_here(RebootDue())[RebootDue()].reasons == reasons
+
+
 def test_services_that_run_replaced_code_require_a_reboot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     libc = "r-xp 00026000 fe:01 1234   /usr/lib/x86_64-linux-gnu/libc.so.6"
     processes = [

@@ -86,8 +86,8 @@ def test_validate_refuses(run: Run, tmp_path: Path) -> None:
 
 def test_validate_warns(run: Run, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "inventory.yml").write_text(BASE + "groups: {empty: {}}\n")
-    [warning] = json.loads(run("validate", "--json"))["warnings"]
-    assert "no hosts" in warning
+    group, version = json.loads(run("validate", "--json"))["warnings"]
+    assert ("no hosts" in group, "1.36.4 lacks the fixes" in version) == (True, True)
     assert "is valid" in run("validate")
 
 

@@ -143,7 +143,8 @@ def test_the_linked_version_counts_as_installed() -> None:
     [
         ("3.6.15", "3.6.16", True),
         ("3.6.16", "3.6.15", True),
-        ("3.5.21", "3.6.16", True),
+        ("3.5.26", "3.6.16", True),
+        ("3.6.11", "3.7.5", True),
         ("3.6.16", "3.5.21", True),
         ("3.7.1", "3.5.21", False),
         ("3.4.30", "3.6.16", False),
@@ -164,3 +165,18 @@ def test_a_cluster_of_one_version_is_its_own_target() -> None:
     cluster = ctx(3, 2)
     there = everywhere(cluster, cluster.kubernetes)
     assert upgrade_path(there, cluster.kubernetes, KNOWN).origin == cluster.kubernetes
+
+
+@pytest.mark.parametrize(("early", "wanted", "needed"), [("3.6.10", "3.7.5", "3.6.11"), ("3.5.21", "3.6.18", "3.5.26")])
+def test_etcd_leaves_a_minor_version_only_from_a_late_patch(early, wanted, needed):
+    def members(*versions):
+        return {
+            f"cp{n}": Facts({ETCD_VERSION: {"etcd": BinaryVersions(version(one), None)}})
+            for n, one in enumerate(versions)
+        }
+
+    with pytest.raises(PreflightFailed, match=rf"at least {needed} .*\(cp1 {early}\)") as caught:
+        require_etcd_upgrade_path(version(wanted), members(needed, early))
+    assert f"etcd: {needed}" in caught.value.hint
+    require_etcd_upgrade_path(version(needed), members(needed, early))
+    require_etcd_upgrade_path(version(wanted), members(wanted, early))  # one that has begun must be able to finish

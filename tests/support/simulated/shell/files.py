@@ -244,6 +244,8 @@ class _Expression:
                 return lambda *file: not inner(*file)
             case "-xdev":
                 return lambda *_: True
+            case "-quit":
+                return lambda *_: not setattr(self, "matches", lambda *_: False)
             case "-empty":
                 return lambda name, entry: not (entry.data or shell.disk.below(shell.path(name)))
             case "-delete":
@@ -277,7 +279,7 @@ class _Expression:
             "-lname": lambda _, entry: entry.kind == "l" and fnmatchcase(entry.data, value),
             "-size": lambda _, entry: compare(len(str(entry.data)) / 1024),
             "-mmin": lambda _, entry: compare((self.shell.host.now - entry.modified) / 60),
-            "-newer": lambda _, entry: entry.modified > self.shell.entry(value).modified,
+            "-newer": lambda _, entry: entry.modified > self.shell.entry(value, False).modified,
             "-newerct": lambda _, entry: entry.modified > float(value[1:]),
         }
         if word not in tests:

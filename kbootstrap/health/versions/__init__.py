@@ -1,0 +1,1 @@
+"""What a cluster runs, what it could run, and how it gets there."""

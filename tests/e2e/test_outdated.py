@@ -1,0 +1,72 @@
+"""A cluster still works in 2028, and the advice of `outdated` leads to the newest versions."""
+
+import json
+from dataclasses import replace
+from ipaddress import IPv4Network
+
+import pyrage
+import pytest
+
+from kbootstrap.facts.system.boot import OLD_PODS
+from kbootstrap.lab.spec import standard
+from tests.support.e2e.labs import PREFIX
+from tests.support.e2e.places.internet import stand_in
+from tests.support.e2e.upgrades import versions
+from tests.support.e2e.versions import PATH, lab_release
+
+SUBNET = IPv4Network("198.18.64.0/24")
+OLDEST, DEFAULT, OLD_PATCH, NEWEST = PATH
+OLD_RUNC, RUNC = "1.5.2", lab_release().versions["runc"]
+KEY = pyrage.x25519.Identity.generate()
+
+
+@pytest.fixture(scope="module")
+def testbed(testbeds):
+    spec = standard(name=f"{PREFIX}outdated", subnet=SUBNET, control_planes=1, workers=1)
+    testbed = testbeds(spec, {"backup": {"recipients": [str(KEY.to_public())]}})
+    testbed = replace(testbed, environment={**testbed.environment, "KBOOTSTRAP_TODAY": "2028-01-01"})
+    testbed.change({"cluster": {"kubernetes": OLDEST}, "artifacts": {"versions": {"runc": OLD_RUNC}}})
+    testbed.run("up").expect()
+    return testbed
+
+
+def weak_points(testbed):
+    status = json.loads(testbed.run("status", "--json").expect().out)
+    return {(one["code"], one["where"]): one for one in status["weak_points"]}
+
+
+def test_commands_work_past_the_end_of_life_and_upgrade_leads_out(testbed, tmp_path):
+    (identity := tmp_path / "key.txt").write_text(f"{KEY}\n")
+    testbed.run("validate").expect(0, "no security fixes since", f"pinned to {OLD_RUNC}")
+    for command in ("plan", "verify --quick", "certs check", "backup run", "etcd status", "history"):
+        testbed.run(*command.split()).expect()
+    testbed.run("restore", "--identity", str(identity), "--yes", "--no-verify").expect()
+    (command,) = weak_points(testbed)["version-end-of-life", "Kubernetes"]["commands"]
+    testbed.run(*command, "--yes", "--no-verify").expect()
+    assert versions(testbed) == {DEFAULT}
+
+
+def test_the_advice_leads_from_an_old_patch_and_an_old_pin_to_the_newest(testbed):
+    testbed.run("upgrade", "--to", OLD_PATCH, "--yes", "--no-verify", "--no-probes").expect()
+    with stand_in() as internet:
+        connected = replace(testbed, environment={**testbed.environment, **internet.environment()})
+        testbed.note(connected.run("outdated").expect().out)
+        online = json.loads(connected.run("outdated", "--json").expect().out)
+        assert internet.hosts_asked() == {"dl.k8s.io", "github.com"}
+        internet.stop()
+        testbed.note(connected.run("outdated").expect(0, f"upgrade --to {NEWEST}", "newest patch of kubernetes").out)
+    rows = {row["name"]: (row["installed"], row["newest_patch"]) for row in online["components"]}
+    assert (rows["kubernetes"], rows["runc"]) == (([OLD_PATCH], NEWEST), ([OLD_RUNC], RUNC))
+    steps = {tuple(step["components"]): step for step in online["steps"] if step["commands"]}
+    testbed.run(*steps["kubernetes",]["commands"][0], "--yes", "--no-verify", "--no-probes").expect()
+    assert "remove `artifacts.versions.runc`" in steps["runc",]["next"]
+    testbed.change({"artifacts": {"versions": {"runc": None}}})
+    testbed.run(*steps["runc",]["commands"][0]).expect()
+    assert versions(testbed) == {NEWEST}
+    assert weak_points(testbed).keys().isdisjoint({("pin-outdated", "runc"), ("version-outdated", "Kubernetes")})
+
+
+def test_pods_of_the_former_runc_are_listed_until_their_nodes_reboot(testbed):
+    testbed.run("status").expect(0, OLD_PODS)
+    testbed.run("reboot", "--only-needed", "--yes").expect()
+    assert OLD_PODS not in testbed.run("status").expect().text
