@@ -58,6 +58,7 @@ def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None
     raise PlanOutdated(
         f"the hosts or the inventory have changed since the plan was created ({approved.made})",
         # Only the end of a long output is shown, and what the user has approved matters most.
-        output="\n".join(new + removed) or "the same changes, with different content",
+        output="\n".join(new + removed)
+        or "the same changes, with different content; a new kbootstrap can cause that too",
         hint="create a new plan and review it",
     )
