@@ -25,7 +25,7 @@ from kbootstrap.model.versions import Version
 _CONCURRENCY = 8
 _FIRST_BYTES = 100
 """Enough to recognize a web page."""
-_SKIPPED_PATCHES = 2
+SKIPPED_PATCHES = 2
 """Projects sometimes skip a patch number, so the search goes on past this many that are missing in a row."""
 _MAX_PATCHES = 64
 """A server that has more newer patches than this probably has a response for any address."""
@@ -102,12 +102,13 @@ def _require_manifest(name: ImageName, server: RegistryServer, settings: SourceS
 
 
 def newest_patch(
-    known: Version, look_up: Callable[[Version], Lookup], *, also_older: bool = False
+    known: Version, look_up: Callable[[Version], Lookup], *, skipped: int = SKIPPED_PATCHES, also_older: bool = False
 ) -> tuple[Version | None, Lookup | None]:
     """Return the newest patch release after `known`, if any, and the inconclusive lookup that ended the search, if any.
 
-    It tries the addresses of the following patch numbers: a Git tag does not show that anything was published. With
-    `also_older`, it goes on with `known` and the earlier ones if there is no later one.
+    It tries the addresses of the following patch numbers, until more than `skipped` in a row are missing: a Git tag
+    does not show that anything was published. With `also_older`,
+    it goes on with `known` and the earlier ones if there is no later one.
     """
     latest = None
     for patch in range(known.patch + 1, known.patch + _MAX_PATCHES):
@@ -116,7 +117,7 @@ def newest_patch(
             return latest, lookup
         if lookup.status is Status.OK:
             latest = candidate
-        elif patch - (latest or known).patch > _SKIPPED_PATCHES:
+        elif patch - (latest or known).patch > skipped:
             break
     else:
         return None, replace(lookup, status=Status.UNKNOWN, detail="the server claims to have every version")

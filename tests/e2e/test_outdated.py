@@ -57,11 +57,12 @@ def test_the_advice_leads_from_an_old_patch_and_an_old_pin_to_the_newest(testbed
         testbed.note(connected.run("outdated").expect(0, f"upgrade --to {NEWEST}", "newest patch of kubernetes").out)
     rows = {row["name"]: (row["installed"], row["newest_patch"]) for row in online["components"]}
     assert (rows["kubernetes"], rows["runc"]) == (([OLD_PATCH], NEWEST), ([OLD_RUNC], RUNC))
-    steps = {tuple(step["components"]): step for step in online["steps"] if step["commands"]}
-    testbed.run(*steps["kubernetes",]["commands"][0], "--yes", "--no-verify", "--no-probes").expect()
-    assert "remove `artifacts.versions.runc`" in steps["runc",]["next"]
-    testbed.change({"artifacts": {"versions": {"runc": None}}})
-    testbed.run(*steps["runc",]["commands"][0]).expect()
+    assert "remove `artifacts.versions.runc`" in [step["next"] for step in online["steps"]]
+    testbed.change({"artifacts": {"versions": {"runc": None}}})  # the lab keeps its pin of containerd
+    commands = [command for step in online["steps"] for command in step["commands"]]
+    assert commands == [["up"], ["upgrade", "--to", NEWEST]]
+    for command in commands:
+        testbed.run(*command, "--yes").expect()
     assert versions(testbed) == {NEWEST}
     assert weak_points(testbed).keys().isdisjoint({("pin-outdated", "runc"), ("version-outdated", "Kubernetes")})
 

@@ -3,6 +3,7 @@
 import re
 
 import pytest
+import yaml
 
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
@@ -10,6 +11,7 @@ from kbootstrap.artifacts.obtain import mirror_paths
 from kbootstrap.model.versions import Version
 from tests.support.simulated.clusters import KEY_FILE, NEW, OLD, add_application, bare, secrets
 from tests.support.simulated.kubeadm import kubeadm
+from tests.support.simulated.world.apiserver import merged
 
 CATALOGUE = load_catalogue()
 DEFAULTS = CATALOGUE.release(Version.parse(OLD)).versions
@@ -20,7 +22,7 @@ PIN = "artifacts:\n  versions:\n    runc: 1.1.0\n"
 
 def later(version):
     known = Version.parse(version)
-    return f"{known.series}.{known.patch + 2}"
+    return f"{known.series}.{known.patch + 7}"
 
 
 def publish(mirror, **versions):
@@ -34,9 +36,24 @@ def rows(outcome):
     return {row["name"]: row for row in outcome.json["components"]}
 
 
-def follow(sim, command):
-    """Run an advised command. A simulation has no network for probes or `verify`."""
-    sim.ok(" ".join([*command, QUIETLY if command[0] == "upgrade" else "--yes"]))
+def follow(sim, step):
+    """Make the edit of a step, or run its command. A simulation has no network for probes or `verify`."""
+    inventory = yaml.safe_load(sim.inventory)
+    if command := next(iter(step["commands"]), None):
+        sim.ok(" ".join([*command, QUIETLY if command[0] == "upgrade" else "--yes"]))
+        return
+    verb, text = re.match("(set|remove) `(.*?)`", step["next"]).groups()
+    if verb == "remove":
+        del inventory["artifacts"]["versions"][text.rpartition(".")[2]]
+    else:
+        inventory = merged(
+            inventory, yaml.safe_load(f"cluster: {{{text}}}" if "under `cluster`" in step["next"] else text)
+        )
+    sim.inventory = yaml.safe_dump(inventory)
+
+
+def installed(sim):
+    return {name: row["installed"] for name, row in rows(sim.ok("outdated --json")).items()}
 
 
 def weak_points(sim):
@@ -81,9 +98,7 @@ def test_the_advice_leads_to_the_newest_patches_of_the_mirror(aged, tmp_path):
     }
     assert [name for name, row in rows(report).items() if row["outdated"]] == ["kubernetes", "runc"]
     for step in report.json["steps"]:
-        if pin := re.search(r"\{runc: (\S+?)\}", step["next"]):
-            aged.inventory = aged.inventory.replace("runc: 1.1.0", f"runc: {pin[1]}")
-        follow(aged, step["commands"][0])
+        follow(aged, step)
     assert {*aged.versions().values()} == {newest[-1]}
     assert aged.ok("outdated").stdout.endswith("up to date\n")
 
@@ -92,8 +107,10 @@ def test_a_mirror_that_lacks_the_version_is_filled_first(aged, tmp_path):
     publish(tmp_path, kube_apiserver="1.35.3")
     report = aged.ok("outdated --json")
     assert (rows(report)["kubernetes"]["newest_patch"], rows(report)["runc"]["newest_patch"]) == ("1.35.3", None)
-    for step in report.json["steps"]:
-        assert "https://" in aged.ok(" ".join(step["commands"][0])).stdout
+    copied = (
+        aged.ok(" ".join(step["commands"][0])).stdout for step in report.json["steps"] if "mirror" in step["next"]
+    )
+    assert {DEFAULTS["runc"], NEW} <= {*re.findall(r"/v([\d.]+)/", "".join(copied))}
 
 
 def test_without_sources_and_hosts_it_judges_the_inventory(aged, tmp_path):
@@ -102,12 +119,12 @@ def test_without_sources_and_hosts_it_judges_the_inventory(aged, tmp_path):
     text = aged.ok("outdated").text
     for part in (
         "kubernetes ? (1.35.0)",
-        "judged by the inventory",
+        "not found in the cluster",
         "does not exist",
         "remove `artifacts.versions.runc`",
     ):
         assert part in text
-    assert "mirror; then" not in text
+    assert "to the mirror" not in text
 
 
 def test_a_current_cluster_is_not_called_up_to_date_without_an_answer(sim):
@@ -127,16 +144,47 @@ def test_an_unfinished_upgrade_comes_first_and_yesterdays_inventory_downgrades_n
     assert report.json["steps"][0]["commands"][0] == ["resume"]
     sim.ok("resume --yes")
     sim.inventory = yesterday
-    assert sim.ok("outdated --json").json["steps"][0]["commands"] == [["upgrade", "--to", NEW]]
+    follow(sim, sim.ok("outdated --json").json["steps"][0])
+    assert sim.ok("plan").stdout.startswith("Nothing to change")
+
+
+@pytest.mark.parametrize("pins", ["containerd: 2.3.99, runc: 1.5.99", "etcd: 3.7.5", "etcd: 3.5.21"])
+def test_the_advice_downgrades_nothing_and_is_not_refused_if_the_pins_were_lost(pins):
+    sim = bare(("cp1",))
+    yesterday = sim.inventory + OFFLINE
+    sim.inventory += f"artifacts: {{source: cache, versions: {{{pins}}}}}\n"
+    sim.ok("up")
+    sim.inventory, before = yesterday, installed(sim)
+    for step in sim.ok("outdated --json").json["steps"]:
+        follow(sim, step)
+        now = installed(sim)
+        assert all(Version.parse(now[name][0]) >= Version.parse(before[name][0]) for name in before), step
+    assert sim.ok("outdated --json").json["steps"] == []
+
+
+def test_a_dead_node_counts_with_the_version_that_it_has_reported(sim):
+    sim.inventory += OFFLINE
+    sim.lose("w2")
+    sim.ok(f"upgrade --to {NEW} --limit '!w2' {QUIETLY}")
+    found = rows(sim.ok("outdated --json"))
+    assert (found["kubernetes"]["installed"], found["kubernetes"]["outdated"]) == ([OLD, NEW], True)
+    assert found["runc"]["outdated"] is None
+
+
+def test_with_a_bundle_no_server_is_asked(aged, tmp_path, monkeypatch):
+    publish(tmp_path, runc=later(DEFAULTS["runc"]))
+    monkeypatch.setenv("KBOOTSTRAP_BUNDLE", "production.bundle")
+    report = aged.ok("outdated --json")
+    assert rows(report)["runc"]["newest_patch"] is None
+    assert report.json["steps"][0]["commands"][0][:2] == ["bundle", "create"]
 
 
 def test_kubeadms_cluster_gets_no_command_of_kbootstrap():
     sim = kubeadm()
     sim.inventory += OFFLINE
     report = sim.ok("outdated --json")
-    installed = {name: row["installed"] for name, row in rows(report).items()}
-    assert installed == {"kubernetes": [OLD], "etcd": ["3.6.18"], "containerd": ["2.3.7"], "runc": ["1.5.4"]}
-    assert report.json["steps"][0]["next"].startswith(f"upgrade to {NEW} with kubeadm")
+    assert installed(sim) == {"kubernetes": [OLD], "etcd": ["3.6.18"], "containerd": ["2.3.7"], "runc": ["1.5.4"]}
+    assert any(step["next"].startswith(f"upgrade to {NEW} with kubeadm") for step in report.json["steps"])
     assert not any(step["commands"] for step in report.json["steps"])
 
 
@@ -168,7 +216,7 @@ def test_a_cluster_past_its_end_of_life_is_operated_and_upgraded(aged, monkeypat
     for command in ("plan", "up", "kubeconfig", "certs renew --yes", "backup run", "reboot --yes", "outdated"):
         aged.ok(command)
     aged.ok(f"restore --identity {KEY_FILE} --yes")
-    while commands := weak_points(aged)["version-end-of-life"]["commands"]:
-        follow(aged, commands[0])
+    while (warning := weak_points(aged)["version-end-of-life"])["commands"]:
+        follow(aged, warning)
     assert ({*aged.versions().values()}, secrets(aged)) == ({str(CATALOGUE.newest())}, {"saved", "recent"})
     assert "upgrade kbootstrap" in aged.ok("outdated").text

@@ -12,6 +12,7 @@ from kbootstrap.cli.terminal.output import Output
 if TYPE_CHECKING:
     from kbootstrap.model.cluster import Cluster
 
+BUNDLE_VARIABLE = "KBOOTSTRAP_BUNDLE"
 Signer = Annotated[
     Path | None,
     typer.Option("--signer", envvar="KBOOTSTRAP_SIGNER", help="Require a bundle signed by a key in this .pub file."),
@@ -24,7 +25,7 @@ class BundleOptions:
 
     bundle: Annotated[
         Path | None,
-        typer.Option("--bundle", envvar="KBOOTSTRAP_BUNDLE", help="Use only this bundle, with no downloads (air gap)."),
+        typer.Option("--bundle", envvar=BUNDLE_VARIABLE, help="Use only this bundle, with no downloads (air gap)."),
     ] = None
     signer: Signer = None
 

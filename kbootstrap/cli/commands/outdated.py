@@ -1,14 +1,15 @@
 """The `outdated` command: print a cluster's versions, the newer ones, and the steps to them."""
 
 import json
+import os
 from collections.abc import Iterator
-from operator import itemgetter
 from typing import TYPE_CHECKING
 
 import typer
 from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments.bundle import BUNDLE_VARIABLE
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
@@ -16,7 +17,6 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Cell, Table
 
 if TYPE_CHECKING:
-    from kbootstrap.errors import Advice
     from kbootstrap.health.versions.report import ComponentVersions, VersionReport
 
 
@@ -33,12 +33,12 @@ def outdated(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: op
 
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"outdated {cluster.name}"):
-        report = read_report(cluster)
+        report = read_report(cluster, uses_bundle=bool(os.environ.get(BUNDLE_VARIABLE)))
     if json_:
         value = {
             "components": [*map(_component_value, report.components)],
             "unreachable": {host: failure.reason for host, failure in report.unreachable.items()},
-            "steps": [{"components": names, "next": step, "commands": step.commands} for names, step in _steps(report)],
+            "steps": [{"components": names, "next": step, "commands": step.commands} for names, step in report.steps],
         }
         typer.echo(json.dumps(value, default=str))
     else:
@@ -55,17 +55,8 @@ def _component_value(row: "ComponentVersions") -> dict[str, object]:
         "newest_patch": row.newest.version,
         "source_error": row.newest.reason or None,
         "end_of_life": row.end_of_life,
-        "outdated": bool(row.steps),
+        "outdated": row.is_outdated,
     }
-
-
-def _steps(report: "VersionReport") -> list[tuple[list[str], "Advice"]]:
-    """Return the steps in order, each with the components that it is for. One that several have comes once, last."""
-    pairs = [(row.name, step) for row in report.components for step in row.steps]
-    last = {step: number for number, (_, step) in enumerate(pairs)}
-    merged = sorted(grouped(pairs, itemgetter(1)).items(), key=lambda entry: last[entry[0]])
-    first: list[tuple[list[str], Advice]] = [([], report.first)] if report.first else []
-    return [*first, *(([name for name, _ in same], step) for step, same in merged)]
 
 
 def _show(report: "VersionReport", console: Output) -> None:
@@ -74,18 +65,18 @@ def _show(report: "VersionReport", console: Output) -> None:
         name = f"{row.addon}: {row.name}" if row.addon not in ("", row.name) else row.name
         installed = ", ".join(map(str, row.installed)) or "?" + (f" ({row.inventory})" if row.inventory else "")
         cells = (str(row.default or "-"), str(row.newest.version or "?"), _end_of_life(row))
-        table.row(name, (installed, "yellow" if row.steps else ""), *cells)
+        table.row(name, (installed, "yellow" if row.is_outdated else ""), *cells)
     console.print(table)
     for line in _unknowns(report):
         console.print(f"[yellow]?[/] {escape(line)}")
-    if steps := _steps(report):
+    if report.steps:
         console.print("[bold]next:[/]")
-    elif all(row.installed and row.newest.version for row in report.components) and not report.unreachable:
+    elif all(row.is_outdated is False for row in report.components):
         console.print("[green]up to date[/]")
     else:
         console.print("nothing is known to be outdated")
-    for number, (names, step) in enumerate(steps, 1):
-        console.print(f"  {number}. [bold]{named(names) or 'unfinished operation'}[/]: {escape(step)}")
+    for number, (names, step) in enumerate(report.steps, 1):
+        console.print(f"  {number}. " + (f"[bold]{named(names)}[/]: " if names else "") + escape(step))
 
 
 def _end_of_life(row: "ComponentVersions") -> Cell:
@@ -102,7 +93,7 @@ def _unknowns(report: "VersionReport") -> Iterator[str]:
     for reason, hosts in grouped(report.unreachable, lambda host: report.unreachable[host].reason).items():
         yield f"{named(hosts)}: {reason}"
     if unknown := [row.name for row in report.components if not row.installed]:
-        yield f"{named(unknown)}: not found in the cluster, so judged by the inventory"
+        yield f"{named(unknown)}: not found in the cluster; in parentheses is the inventory's version"
     for reason, rows in grouped(report.components, lambda row: row.newest.reason).items():
         if reason:
             yield f"newest patch of {named(row.name for row in rows)}: {reason}"

@@ -54,7 +54,7 @@ def status(
     from kbootstrap.health.rules.backups import claims_without_backup
     from kbootstrap.health.rules.diagnosis import diagnose
     from kbootstrap.health.rules.objects import ignored_annotations
-    from kbootstrap.health.rules.versions import oldest_version
+    from kbootstrap.health.rules.versions import running_versions
     from kbootstrap.health.rules.weak_points import weak_points
     from kbootstrap.health.versions.support import version_warnings
 
@@ -62,7 +62,7 @@ def status(
     weak += claims_without_backup(report, cluster.settings)
     weak += (
         *ignored_annotations(report, cluster.settings),
-        *version_warnings(cluster, oldest_version(report) or cluster.kubernetes),
+        *version_warnings(cluster, running_versions(report)),
     )
     drilled = _newest_drills(report)
     if json_:

@@ -36,18 +36,23 @@ class WorkloadReplicas(ApiFact[Mapping[Workload, Replicas]]):
 
 @dataclass(frozen=True, slots=True)
 class WorkloadImages(ApiFact[frozenset[str]]):
-    """The images of the Deployments, DaemonSets and StatefulSets in the `namespaces`. Read on a control-plane host."""
+    """The images of some Deployments, DaemonSets and StatefulSets. Read on a control-plane host."""
 
-    namespaces: tuple[str, ...]
+    selected: tuple[tuple[str, str], ...]
+    """Each namespace, with a label of the pods as KEY=VALUE."""
 
     @property
     def requests(self) -> Sequence[ApiRequest]:
         kinds = ("deployments", "daemonsets", "statefulsets")
-        return quick(*(Workload(namespace, kind).path for namespace in self.namespaces for kind in kinds))
+        return quick(*(Workload(namespace, kind).path for namespace in dict(self.selected) for kind in kinds))
 
     def value(self, responses: Sequence[ApiResponse]) -> frozenset[str]:
-        pods = (item["spec"]["template"]["spec"] for item in all_items(responses))
-        return frozenset(container["image"] for pod in pods for container in pod["containers"])
+        images: set[str] = set()
+        for item in all_items(responses):
+            namespace, pod = item["metadata"]["namespace"], item["spec"]["template"]
+            if any((namespace, f"{key}={value}") in self.selected for key, value in pod["metadata"]["labels"].items()):
+                images |= {container["image"] for container in pod["spec"]["containers"]}
+        return frozenset(images)
 
 
 def rollout_problem(workload: Mapping[str, Any]) -> str:

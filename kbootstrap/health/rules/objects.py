@@ -67,11 +67,15 @@ def failed_charts(status: Status, _: Settings) -> Iterator[Problem]:
 
 def ignored_annotations(status: Status, settings: Settings) -> Iterator[Problem]:
     """Warn of the Ingresses that an add-on serves without regard to their annotations for ingress-nginx."""
-    for controller in (entry for entry in enabled_addons(settings.addons) if entry.addon.ingress):
+    controllers = [entry for entry in enabled_addons(settings.addons) if entry.addon.ingress]
+    if controllers and status.api and status.objects.nginx_ingresses is None:
+        what = "the API did not list them, so their annotations were not checked"
+        yield Problem.of("Ingresses", "state-unknown", what, "kubectl get ingresses --all-namespaces", warning=True)
+    for controller in controllers:
         namespaces = getattr(controller.settings, "namespaces", ())
         served = [
             ingress
-            for ingress in status.objects.nginx_ingresses
+            for ingress in status.objects.nginx_ingresses or ()
             if ingress.ingress_class == controller.name and ingress.namespace in (namespaces or [ingress.namespace])
         ]
         if served:

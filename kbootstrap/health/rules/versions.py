@@ -14,12 +14,10 @@ from kbootstrap.records.admission import way_on
 from kbootstrap.records.request import Kind
 
 
-def oldest_version(status: Status) -> Version | None:
-    """Return the oldest Kubernetes version that a control plane or a kubelet has; None if none is known."""
+def running_versions(status: Status) -> set[Version]:
+    """Return the Kubernetes versions that the control planes and the kubelets are known to have."""
     kubelets = kubelet_versions(status.api.nodes if status.api else ()).values()
-    return min(
-        [*kubelets, *(one for runtime in status.host_runtimes.values() for one in runtime.versions)], default=None
-    )
+    return {*kubelets, *(version for runtime in status.host_runtimes.values() for version in runtime.versions)}
 
 
 def older_version(status: Status) -> Iterator[Problem]:

@@ -30,8 +30,8 @@ class ObjectsState:
     """The Helm status of each chart, such as "deployed", or UNKNOWN; empty if it has no release."""
     claims: tuple[BoundClaim, ...] | None
     """The claims that should have a backup; read only if backups are enabled."""
-    nginx_ingresses: Sequence[NginxIngress] = ()
-    """The Ingresses with annotations for ingress-nginx; read only if an add-on is an ingress controller."""
+    nginx_ingresses: Sequence[NginxIngress] | None = None
+    """The Ingresses with annotations for ingress-nginx; None if unknown, or no add-on is an ingress controller."""
 
 
 def object_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -45,7 +45,8 @@ def object_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
 def objects_state(cluster: Cluster, facts: Mapping[str, Facts]) -> ObjectsState:
     """Evaluate the facts of the hosts that could be read."""
     claims = next((claims for facts in facts.values() if (claims := facts.get(CLAIMS, None)) is not None), None)
-    ingresses = next(filter(None, (of_host.get(NGINX_INGRESSES, None) for of_host in facts.values())), ())
+    lists = (of_host.get(NGINX_INGRESSES, None) for of_host in facts.values())
+    ingresses = next((listed for listed in lists if listed is not None), None)
     return ObjectsState(_addons(cluster, facts), _charts(cluster, facts), claims, ingresses)
 
 

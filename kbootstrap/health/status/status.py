@@ -15,6 +15,7 @@ from kbootstrap.components.node import kubelet
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import Fact, Facts, first_reason
 from kbootstrap.facts.kubernetes.dns import DnsEndpoints, LabeledDns
+from kbootstrap.facts.kubernetes.ingresses import NginxIngresses
 from kbootstrap.facts.kubernetes.leases import LeaseAges
 from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, api_view
@@ -77,6 +78,7 @@ _SHARED = (
     DnsEndpoints,
     LabeledDns,
     NetworkDaemonSets,
+    NginxIngresses,
 )
 """The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 
@@ -285,7 +287,9 @@ class _Reader:
     """What `status` reads from kbootstrap's own hosts, where that differs from another tool's."""
 
     def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
-        return (*runtime_facts(cluster, host), *effect_facts(cluster, host), *((HAS_DATA,) if host.is_etcd else ()))
+        ingresses = [NGINX_INGRESSES] if host.is_control_plane and ingress_controllers(cluster.settings.addons) else []
+        data = [HAS_DATA] if host.is_etcd else []
+        return (*runtime_facts(cluster, host), *effect_facts(cluster, host), *data, *ingresses)
 
     def further_facts(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
         effects = further_effect_facts(cluster, facts)
@@ -293,12 +297,7 @@ class _Reader:
 
     def overview_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         """Return the facts that only the command `status` shows."""
-        facts: list[Fact[Any]] = [UPDATES]
-        if host == cluster.first_control_plane and cluster.settings.backup.on:
-            facts.append(CLAIMS)
-        if host == cluster.first_control_plane and ingress_controllers(cluster.settings.addons):
-            facts.append(NGINX_INGRESSES)
-        return facts
+        return (UPDATES, CLAIMS) if host == cluster.first_control_plane and cluster.settings.backup.on else (UPDATES,)
 
     def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
         return replace(status, runtime=runtime(cluster, facts, status.api), in_effect=in_effect(cluster, facts))

@@ -1,11 +1,10 @@
-"""The components beside Kubernetes whose versions an inventory selects, and the steps to another version."""
+"""The components beside Kubernetes whose versions an inventory selects, and the edits that select another."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import reduce
 
 from kbootstrap.artifacts.catalogue import load_catalogue
-from kbootstrap.errors import Advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.etcd_versions import patch_before_upgrade
 from kbootstrap.model.sections.addons import EnabledAddon, enabled_addons, known_addons
@@ -35,28 +34,34 @@ class VersionedComponent:
         """The inventory key of its pin."""
         return ("addons", self.addon, "version") if self.chart else ("artifacts", "versions", self.name)
 
+    @property
+    def is_local(self) -> bool:
+        """Whether it is a local copy of a chart, which has its own version."""
+        return self.chart is not None and not self.chart.is_remote
+
     def spell(self, version: Version) -> str:
         """Return a version as the inventory needs it: some charts have a leading `v`."""
         declared = known_addons()[self.addon].chart if self.chart else None
         return f"v{version}" if declared and str(declared.version).startswith("v") else str(version)
 
-    def steps(self, installed: Version, target: Version) -> Iterator[Advice]:
-        """Yield the steps from the installed version to another, in order. None if nothing would change."""
-        if installed == target == self.wanted:
-            return
-        up = Advice(", and run {}", "up")
-        if self.chart and not self.chart.is_remote:
-            if installed < target:
-                yield f"replace the chart in `addons.{self.addon}.chart` with version {self.spell(target)}" + up
-            return
+    def edits(self, installed: Version, target: Version) -> Iterator[str]:
+        """Yield the inventory's edits from the installed version to another, each to be applied before the next.
+
+        An empty one means that the inventory has the version already.
+        """
         stops = [*self._stops(installed, target)]
-        yield from (f"set `{self._line(stop)}`" + up for stop in stops)
-        if target == self.wanted and not stops:
-            yield Advice("run {}", "up")
-        elif target == self.default:
-            yield f"remove `{'.'.join(self.location)}` from the inventory" + up
+        if self.is_local:
+            versions = (*stops, self.spell(target)) if installed < target else ()
+            yield from (f"replace the chart in `addons.{self.addon}.chart` with version {one}" for one in versions)
+        elif target == self.wanted and not stops:
+            yield from [""] * (installed != target)
         else:
-            yield f"set `{self._line(self.spell(target))}`" + up
+            yield from (f"set `{self._line(stop)}`" for stop in stops)
+            yield (
+                f"remove `{'.'.join(self.location)}`"
+                if target == self.default
+                else f"set `{self._line(self.spell(target))}`"
+            )
 
     def _stops(self, installed: Version, target: Version) -> Iterator[str]:
         """Yield the versions that may not be skipped on the way."""

@@ -1,14 +1,16 @@
 """Read the versions that a cluster runs."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kbootstrap.artifacts.artifact import ARCHITECTURES
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.binaries import OPT
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.versions import ReportedVersion, VersionsInUse
+from kbootstrap.facts.kubernetes.nodes import ApiState, api_view
 from kbootstrap.facts.kubernetes.releases import (
     ReleaseKey,
     StatusReleases,
@@ -17,6 +19,7 @@ from kbootstrap.facts.kubernetes.releases import (
     latest_revisions,
 )
 from kbootstrap.facts.kubernetes.workloads import WorkloadImages
+from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.versions.components import VersionedComponent
 from kbootstrap.hosts.connect import connect_unidentified
 from kbootstrap.hosts.gather import ReadFailure, follow_up, gather_and_identify, with_short_timeout
@@ -24,8 +27,9 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.daemon_config import ConfiguredDaemon
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.skew import APISERVER, VERSIONED_COMPONENTS
-from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.model.sections.addons import PART_OF, enabled_addons
 from kbootstrap.model.versions import Version
+from kbootstrap.planning.versions import kubelet_versions
 from kbootstrap.records.record import Unfinished
 from kbootstrap.records.unfinished import operation_facts, unfinished_operations
 
@@ -40,22 +44,26 @@ class InstalledVersions:
     versions: Mapping[str, Sequence[Version]]
     """The versions of each component that was found, oldest first. Kubernetes is called `kubernetes`."""
     unreachable: Mapping[str, ReadFailure]
-    unfinished: Sequence[Unfinished] = ()
+    unfinished: Sequence[Unfinished]
+    arch: str
+    """The architecture of most hosts."""
 
 
 def read_installed(cluster: Cluster, components: Sequence[VersionedComponent]) -> InstalledVersions:
     """Read the versions of Kubernetes and the components. Never raises because of the cluster's state."""
     projects = [component.name for component in components if not component.chart]
     links = VersionsInUse(str(OPT), (*VERSIONED_COMPONENTS, *projects))
-    namespaces = (entry.addon.namespace for entry in enabled_addons(cluster.settings.addons) if entry.addon.images)
-    images = WorkloadImages(tuple(dict.fromkeys(("kube-system", *namespaces))))
+    addons = [entry for entry in enabled_addons(cluster.settings.addons) if entry.addon.images]
+    owners = (("kube-system", "k8s-app=kube-dns"), *((one.addon.namespace, f"{PART_OF}={one.name}") for one in addons))
+    images = WorkloadImages(owners)
     charts = {ReleaseKey(one.chart.namespace, one.name) for one in components if one.chart}
 
     def facts_of(host: Host) -> Sequence[Fact[Any]]:
+        common = (Identity(), *operation_facts(host), *([ApiState()] if host.is_control_plane else ()))
         if cluster.settings.managed_by:
-            return (*_foreign_facts(cluster, host).values(), *operation_facts(host))
+            return (*_foreign_facts(cluster, host).values(), *common)
         of_api = (images, *([_RELEASES] if charts else ())) if host.is_control_plane else ()
-        return (links, *of_api, *operation_facts(host))
+        return (links, *of_api, *common)
 
     def stored_charts(facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
         for name, of_host in facts.items():
@@ -73,8 +81,12 @@ def read_installed(cluster: Cluster, components: Sequence[VersionedComponent]) -
         found = _of_foreign_host(cluster, cluster.host(name), facts) if cluster.settings.managed_by else _of_host(facts)
         for component, version in found:
             versions[component] |= {version} if version else set()
+    reported = kubelet_versions(api.nodes if (api := api_view(gathered.seen)) else ())
+    versions["kubernetes"] |= {reported[name] for name in gathered.unread if name in reported}
+    machines = Counter(ARCHITECTURES.get(facts[Identity()].arch, "amd64") for facts in gathered.seen.values())
+    arch = max(machines, key=machines.__getitem__, default="amd64")
     known = {component: sorted(found) for component, found in versions.items() if found}
-    return InstalledVersions(known, gathered.unread, unfinished_operations(gathered.seen))
+    return InstalledVersions(known, gathered.unread, unfinished_operations(gathered.seen), arch)
 
 
 def _of_host(facts: Facts) -> _Found:

@@ -5,7 +5,14 @@ from dataclasses import dataclass, replace
 from functools import cache
 
 from kbootstrap.artifacts.artifact import ArtifactRef, Origin
-from kbootstrap.artifacts.availability import Lookup, Status, image_lookup, newest_patch, project_lookup
+from kbootstrap.artifacts.availability import (
+    SKIPPED_PATCHES,
+    Lookup,
+    Status,
+    image_lookup,
+    newest_patch,
+    project_lookup,
+)
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.obtain import jobs_for
 from kbootstrap.artifacts.source import SourceSettings
@@ -14,6 +21,9 @@ from kbootstrap.health.versions.components import VersionedComponent
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.remote_charts import chart_image, listed_versions
+
+_SKIPPED_BY_MIRRORS = 15
+"""A mirror may have only the versions that someone has copied there. A year brings about this many patches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,12 +40,17 @@ def newest_published(component: VersionedComponent, known: Version, settings: So
     """Return the newest patch in the minor release of a `known` version, which the sources may lack."""
     if settings.origin in (Origin.CACHE, Origin.BUILD):
         return NewestPatch(reason=f"`artifacts.source` is {settings.origin}, so no server was asked")
-    if component.chart and not component.chart.is_remote:
+    if component.is_local:
         return NewestPatch(reason="the chart is a local copy")
     # Nothing is downloaded, so there is no mirror to wait for while it fetches a whole file.
     settings = replace(settings, stall_timeout=settings.connect_timeout)
     look_up = _chart(component, component.chart, settings) if component.chart else _project(component.name, settings)
-    version, failure = newest_patch(known, look_up, also_older=True)
+    version, failure = newest_patch(
+        known,
+        look_up,
+        skipped=_SKIPPED_BY_MIRRORS if settings.mirror or settings.registries else SKIPPED_PATCHES,
+        also_older=True,
+    )
     if failure:
         return NewestPatch(reason=failure.detail)
     return NewestPatch(version, "" if version else f"the sources have no release of {known.series}", is_certain=True)

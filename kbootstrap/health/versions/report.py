@@ -1,4 +1,4 @@
-"""Compare a cluster's versions with this release's and with the published ones, and list the steps to the newest."""
+"""Compare a cluster's versions with this release's and with the published ones."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +10,8 @@ from kbootstrap.errors import Advice
 from kbootstrap.health.versions.components import VersionedComponent, versioned_components
 from kbootstrap.health.versions.installed import InstalledVersions, read_installed
 from kbootstrap.health.versions.published import NewestPatch, newest_published
-from kbootstrap.health.versions.support import is_ending, later_releases, upgrade_advice
+from kbootstrap.health.versions.steps import KUBERNETES, Target, UpgradeStep, foreign_steps, own_steps
+from kbootstrap.health.versions.support import is_ending, later_releases
 from kbootstrap.hosts.gather import ReadFailure
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.minors import UPGRADE_KBOOTSTRAP
@@ -30,49 +31,71 @@ class ComponentVersions:
     addon: str
     installed: Sequence[Version]
     inventory: Version | None
-    """None for what another tool installs."""
+    """None for a local chart, and for what another tool installs."""
     default: Version | None
     """This release's; for Kubernetes, the newest tested patch of the cluster's minor release."""
     newest: NewestPatch
     end_of_life: date | None
-    steps: Sequence[Advice]
+    is_outdated: bool | None
+    """None if no newer version is known, but a host or the sources could not be asked."""
 
 
 @dataclass(frozen=True, slots=True)
 class VersionReport:
-    """The components, in the order in which to upgrade them. `first` is what to do before that, if anything."""
+    """A cluster's components, and the steps to their newest versions, in order."""
 
     components: Sequence[ComponentVersions]
     unreachable: Mapping[str, ReadFailure]
-    first: Advice | None
+    steps: Sequence[UpgradeStep]
 
 
-def read_report(cluster: Cluster) -> VersionReport:
+def read_report(cluster: Cluster, *, uses_bundle: bool = False) -> VersionReport:
     """Read the hosts and ask the sources. Raises InvalidInput for their settings, but not if they do not respond."""
     settings = source_settings(cluster)
     installed = read_installed(cluster, versioned_components(cluster))
-    running = installed.versions.get("kubernetes", [cluster.kubernetes])
-    components = versioned_components(replace(cluster, kubernetes=running[-1]))
-    if cluster.settings.managed_by and installed.versions:  # its nodes may run CRI-O or crun
-        components = [one for one in components if one.name == "etcd" or one.name in installed.versions]
-    kubernetes = _kubernetes_path(running[-1])
+    settings = replace(settings, arch=installed.arch)
+    running = max(installed.versions.get(KUBERNETES, ()), default=cluster.kubernetes)
+    components = _in_use(cluster, versioned_components(replace(cluster, kubernetes=running)), installed)
+    path = [VersionedComponent(KUBERNETES, version) for version in _kubernetes_path(cluster, running)]
+
+    def target(component: VersionedComponent) -> Target:
+        versions = installed.versions.get(component.name, ())
+        known = component.default if component.name == KUBERNETES else _known(cluster, component, versions)
+        if uses_bundle:
+            return Target(component, versions, known, NewestPatch(reason="with a bundle, no server is asked"))
+        return Target(component, versions, known, newest_published(component, known, settings))
+
     with ThreadPoolExecutor(_LOOKUPS_AT_ONCE) as pool:
+        targets = [*pool.map(target, (*path, *components))]
+    kubernetes, others = targets[: len(path)], targets[len(path) :]
+    if cluster.settings.managed_by:
+        steps = [*foreign_steps(cluster, kubernetes, others)]
+    else:
+        steps = [*own_steps(cluster, kubernetes, others, installed.arch)]
+    if uses_bundle and steps:
+        options = "".join(f" --kubernetes {one.version}" for one in kubernetes if one.version > running)
+        text = "with internet access and the edits below, run {}, and use the new bundle"
+        steps.insert(0, UpgradeStep([], Advice(text, f"bundle create{options}")))
+    if installed.unfinished:
+        steps.insert(0, UpgradeStep([], "an operation is unfinished: " + way_on(installed.unfinished)))
+    rows = [_kubernetes_row(cluster, kubernetes, installed), *(_row(cluster, one, installed) for one in others)]
+    return VersionReport(rows, installed.unreachable, [*steps, *_ending(kubernetes[-1], *others)])
 
-        def ask(component: VersionedComponent, known: Version) -> NewestPatch:
-            return newest_published(component, known, settings)
 
-        patches = pool.map(ask, (VersionedComponent("kubernetes", known) for known in kubernetes), kubernetes)
-        newest = pool.map(ask, components, [_known(cluster, one, installed) for one in components])
-        rows = [
-            _kubernetes_row(cluster, installed, dict(zip(kubernetes, patches, strict=True))),
-            *(_row(cluster, one, installed, patch) for one, patch in zip(components, newest, strict=True)),
-        ]
-    return VersionReport(rows, installed.unreachable, way_on(installed.unfinished) if installed.unfinished else None)
+def _in_use(
+    cluster: Cluster, components: Sequence[VersionedComponent], installed: InstalledVersions
+) -> list[VersionedComponent]:
+    """Leave out what the cluster is seen not to run: another tool's runtime, or an add-on's helper image."""
+    if cluster.settings.managed_by and installed.versions:
+        return [one for one in components if one.name == "etcd" or one.name in installed.versions]
+    found = {one.addon for one in components if one.addon and one.name in installed.versions}
+    return [one for one in components if one.pin or one.addon not in found or one.name in installed.versions]
 
 
-def _kubernetes_path(running: Version) -> list[Version]:
+def _kubernetes_path(cluster: Cluster, running: Version) -> list[Version]:
     """Return the newest known patch of the running minor release and of each later one."""
-    return [max(running, _tested_patch(running) or running), *later_releases(running)]
+    known = (running, _tested_patch(running) or running, *later_releases(running), max(running, cluster.kubernetes))
+    return [*{version.series: version for version in sorted(known)}.values()]
 
 
 def _tested_patch(version: Version) -> Version | None:
@@ -80,68 +103,49 @@ def _tested_patch(version: Version) -> Version | None:
     return Version.parse(release.newest) if release else None
 
 
-def _known(cluster: Cluster, component: VersionedComponent, installed: InstalledVersions) -> Version:
-    """Return the newest version that is known to exist. Another tool's cluster stays in its minor release."""
-    versions = installed.versions.get(component.name, ())
-    if cluster.settings.managed_by and versions and versions[-1].series != component.default.series:
-        return versions[-1]
-    return max([component.default, component.wanted, *versions])
+def _known(cluster: Cluster, component: VersionedComponent, installed: Sequence[Version]) -> Version:
+    """Return the newest version that is known to exist.
+
+    In another tool's cluster, etcd and a containerd that is still supported stay in their minor releases.
+    """
+    if cluster.settings.managed_by and installed and installed[-1].series != component.default.series:
+        end = load_catalogue().end_of(component.name, installed[-1])
+        if component.name == "etcd" or (end and not is_ending(end)):
+            return installed[-1]
+    return max([component.default, component.wanted, *installed])
 
 
-def _kubernetes_row(
-    cluster: Cluster, installed: InstalledVersions, patches: Mapping[Version, NewestPatch]
-) -> ComponentVersions:
-    versions = installed.versions.get("kubernetes", ())
-    oldest, current = min(versions, default=cluster.kubernetes), next(iter(patches))
-    steps = _kubernetes_steps(cluster, versions or [oldest], patches)
-    end = load_catalogue().end_of("kubernetes", oldest)
+def _ending(*targets: Target) -> Iterator[UpgradeStep]:
+    """Yield a last step if the newest versions that this release knows are near their end of life too."""
+    catalogue = load_catalogue()
+    if names := [one.component.name for one in targets if is_ending(catalogue.end_of(one.component.name, one.version))]:
+        yield UpgradeStep(names, Advice(f"{UPGRADE_KBOOTSTRAP}: this release knows no later minor release"))
+
+
+def _kubernetes_row(cluster: Cluster, path: Sequence[Target], installed: InstalledVersions) -> ComponentVersions:
+    current = path[0]
+    oldest = min(current.installed, default=cluster.kubernetes)
+    end, verdict = (
+        load_catalogue().end_of(KUBERNETES, oldest),
+        oldest < path[-1].version or _verdict(current, installed),
+    )
+    default = _tested_patch(current.known)
     return ComponentVersions(
-        "kubernetes", "", versions, cluster.kubernetes, _tested_patch(current), patches[current], end, [*steps]
+        KUBERNETES, "", current.installed, cluster.kubernetes, default, current.newest, end, verdict
     )
 
 
-def _kubernetes_steps(
-    cluster: Cluster, versions: Sequence[Version], patches: Mapping[Version, NewestPatch]
-) -> Iterator[Advice]:
-    at = versions[-1]
-    if versions[0].series != at.series:  # no other version is allowed until all hosts have this one
-        yield upgrade_advice(cluster, at)
-    for known, patch in patches.items():
-        target = max(known, patch.version or known)
-        yield from (upgrade_advice(cluster, f"{at.major}.{minor}.x") for minor in range(at.minor + 1, target.minor))
-        if {*versions, cluster.kubernetes} != {target}:
-            yield _with_mirror(cluster, f"--kubernetes {target}", target, patch, upgrade_advice(cluster, target))
-        at = target
-    if is_ending(load_catalogue().end_of("kubernetes", at)):
-        yield Advice(f"{UPGRADE_KBOOTSTRAP}: this release knows no version after {at.series}")
+def _row(cluster: Cluster, target: Target, installed: InstalledVersions) -> ComponentVersions:
+    component = target.component
+    wanted = None if cluster.settings.managed_by or component.is_local else component.wanted
+    oldest = min(target.installed, default=wanted)
+    end = load_catalogue().end_of(component.name, oldest) if oldest else None
+    verdict = bool(oldest and oldest < target.version) or _verdict(target, installed)
+    return ComponentVersions(
+        component.name, component.addon, target.installed, wanted, component.default, target.newest, end, verdict
+    )
 
 
-def _row(
-    cluster: Cluster, component: VersionedComponent, installed: InstalledVersions, patch: NewestPatch
-) -> ComponentVersions:
-    versions, known = installed.versions.get(component.name, ()), _known(cluster, component, installed)
-    target, oldest = max(known, patch.version or known), min(versions, default=component.wanted)
-    end, wanted = load_catalogue().end_of(component.name, oldest), None
-    if tool := cluster.settings.managed_by:
-        target = max(target, component.default) if is_ending(end) else target
-        how = f"{tool}, which does so with Kubernetes" if component.name == "etcd" else "the hosts' packages"
-        steps = [Advice(f"upgrade to {target} with {how}")] if oldest < target else []
-    else:
-        steps, wanted = [*component.steps(oldest, target)], component.wanted
-        if steps and oldest < target and (name := _downloaded_name(component)):
-            steps[-1] = _with_mirror(cluster, f"{name}={target}", target, patch, steps[-1])
-    return ComponentVersions(component.name, component.addon, versions, wanted, component.default, patch, end, steps)
-
-
-def _downloaded_name(component: VersionedComponent) -> str | None:
-    """Return the name of a binary of a component that comes from the file mirror."""
-    project = None if component.chart else load_catalogue().projects[component.name]
-    return next(iter(project.go.commands)) if project and project.download and project.go else None
-
-
-def _with_mirror(cluster: Cluster, arguments: str, target: Version, patch: NewestPatch, step: Advice) -> Advice:
-    """Return the step, after one that fills the file mirror if that has responded and lacks the version."""
-    is_lacking = patch.is_certain and patch.version != target
-    if is_lacking and cluster.settings.artifacts.mirror and not cluster.settings.managed_by:
-        return Advice("copy the files that {} lists to the mirror; then ", f"artifacts addresses {arguments}") + step
-    return step
+def _verdict(target: Target, installed: InstalledVersions) -> bool | None:
+    """Return whether a component is outdated, given that no newer version was found."""
+    return False if target.installed and target.newest.version and not installed.unreachable else None

@@ -1,10 +1,9 @@
 """Warn, from the catalog alone, of versions that are outdated or near their end of life."""
 
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
-from functools import reduce
 
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.errors import Advice, InvalidInput, Problem
@@ -17,6 +16,7 @@ NOTICE = timedelta(days=90)
 """How long before its end of life a minor release is warned of."""
 TODAY_VARIABLE = "KBOOTSTRAP_TODAY"
 """For tests: the date that ends of life are compared with."""
+_SEE_OUTDATED = Advice("{} shows the steps", "outdated")
 _KUBERNETES = ("cluster", "kubernetes")
 
 
@@ -53,37 +53,37 @@ def next_minor(version: Version) -> Version | str | None:
     return None if not later else later[0] if later[0].series == series else f"{series}.x"
 
 
-def version_warnings(cluster: Cluster, running: Version | None = None) -> list[Problem]:
-    """Return the warnings about the inventory's versions. `running` is the cluster's Kubernetes, if that is known."""
+def version_warnings(cluster: Cluster, running: Collection[Version] = ()) -> list[Problem]:
+    """Return the warnings about the inventory's versions. `running` has the cluster's Kubernetes versions, if known."""
     problems = (*_kubernetes(cluster, running), *_pins(cluster), *_ipvs(cluster))
     return [replace(problem, warning=True) for problem in problems]
 
 
-def _kubernetes(cluster: Cluster, running: Version | None) -> Iterator[Problem]:
-    catalogue, version = load_catalogue(), running or cluster.kubernetes
+def _kubernetes(cluster: Cluster, running: Collection[Version]) -> Iterator[Problem]:
+    catalogue, version = load_catalogue(), min(running, default=cluster.kubernetes)
 
     def problem(what: str, target: Version | str | None, *, code: str) -> Problem:
-        advice = upgrade_advice(cluster, target) if target else Advice(UPGRADE_KBOOTSTRAP)
-        if target and running is None and not cluster.settings.managed_by:
-            advice += "; for a new cluster, set that version here"
+        if not running:  # the inventory may be older than the cluster, and `upgrade --to` would downgrade that
+            advice = _SEE_OUTDATED + (f"; for a new cluster, use {target}" if isinstance(target, Version) else "")
+        elif (newest := max(running)).series != version.series or (isinstance(target, Version) and target < newest):
+            advice = upgrade_advice(cluster, newest)
+        else:
+            advice = upgrade_advice(cluster, target) if target else Advice(UPGRADE_KBOOTSTRAP)
         return Problem(what, hint=advice, code=code, where="Kubernetes", location=_KUBERNETES)
 
     if (end := catalogue.end_of("kubernetes", version)) and is_ending(end):
-        what = "has had no security fixes since" if end < today() else "gets security fixes only until"
-        yield problem(
-            f"{version.series} {what} its end of life on {end}", next_minor(version), code="version-end-of-life"
-        )
-    if (release := catalogue.releases.get(version.series)) and version < (newest := Version.parse(release.newest)):
-        yield problem(f"{version} lacks the fixes of the patch release {newest}", newest, code="version-outdated")
+        fixes = "has had no security fixes since" if end < today() else "gets security fixes only until"
+        what = f"{version.series} {fixes} its end of life on {end}"
+        yield problem(what, next_minor(version), code="version-end-of-life")
+    if (release := catalogue.releases.get(version.series)) and version < (tested := Version.parse(release.newest)):
+        yield problem(f"{version} lacks the fixes of the patch release {tested}", tested, code="version-outdated")
 
 
 def _pins(cluster: Cluster) -> Iterator[Problem]:
     for component in versioned_components(cluster):
         if component.pin and component.pin < component.default:
-            advice = reduce(
-                lambda first, then: first + "; then " + then, component.steps(component.pin, component.default)
-            )
             what = f"is pinned to {component.pin}, which is older than the default, {component.default}"
+            advice = "remove the pin: " + _SEE_OUTDATED
             yield Problem(what, hint=advice, code="pin-outdated", where=component.name, location=component.location)
 
 

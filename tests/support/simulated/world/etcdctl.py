@@ -59,6 +59,8 @@ def etcdctl(shell, *arguments):
             if len(shell.read()) > int(server.process.flags.get("max-request-bytes", 1572864)):
                 raise OSError("Error: etcdserver: request is too large")
             return "FAILURE\n"
+        case ["downgrade", "cancel"]:
+            raise OSError("Error: etcdserver: no inflight downgrade job")
         case ["alarm" | "compaction" | "defrag", *_]:
             return "{}\n" if found.get("w") == "json" else ""
     raise Unsupported(f"etcdctl {words}")

@@ -18,6 +18,11 @@ def ingress(name, of_class, *keys, namespace="shop", **annotations):
     return {"metadata": metadata, "spec": {"ingressClassName": of_class} if of_class else {}}
 
 
+def test_a_failed_list_is_not_an_empty_one(tmp_path):
+    (problem,) = ignored_annotations(status(), InventoryLoader(tmp_path).load(BASE + ADDONS).settings)
+    assert problem.code == "state-unknown"
+
+
 def test_only_those_that_an_add_on_serves_are_named(tmp_path):
     listed = [
         ingress("rewritten", "traefik", "rewrite-target"),

@@ -1,6 +1,7 @@
 """The steps between versions, the warnings about an inventory, and the newest patches of images and charts."""
 
 from pathlib import PurePosixPath
+from types import SimpleNamespace
 
 import pytest
 
@@ -26,17 +27,17 @@ def component(tmp_path, text, name):
 
 
 def pin(version):
-    return f"set `artifacts: {{versions: {{etcd: {version}}}}}`, and run `kbootstrap up`"
+    return f"set `artifacts: {{versions: {{etcd: {version}}}}}`"
 
 
-UNPIN = "remove `artifacts.versions.etcd` from the inventory, and run `kbootstrap up`"
+UNPIN = "remove `artifacts.versions.etcd`"
 
 
 @pytest.mark.parametrize(
     ("running", "pinned", "target", "steps"),
     [
         ("3.6.18", None, "3.6.18", []),
-        ("3.6.16", None, "3.6.18", ["run `kbootstrap up`"]),
+        ("3.6.16", None, "3.6.18", [""]),
         ("3.6.18", "3.6.5", "3.6.18", [UNPIN]),
         ("3.6.18", None, "3.6.20", [pin("3.6.20")]),
         ("3.5.30", "3.5.30", "3.6.18", [UNPIN]),
@@ -46,15 +47,44 @@ UNPIN = "remove `artifacts.versions.etcd` from the inventory, and run `kbootstra
         ("3.5.30", "3.7.5", "3.7.5", [pin("3.6.18"), pin("3.7.5")]),
     ],
 )
-def test_the_steps_of_etcd_skip_nothing_that_it_needs(running, pinned, target, steps):
+def test_the_edits_of_etcd_skip_nothing_that_it_needs(running, pinned, target, steps):
     etcd = VersionedComponent("etcd", V("3.6.18"), pinned and V(pinned))
-    assert [*etcd.steps(V(running), V(target))] == steps
+    assert [*etcd.edits(V(running), V(target))] == steps
 
 
 def test_cilium_goes_one_minor_at_a_time(tmp_path):
     cilium = component(tmp_path, "network: {cni: cilium}\naddons: {cilium: {version: 1.17.3}}\n", "cilium")
-    lines = [step.split("`")[1] for step in cilium.steps(V("1.17.3"), V("1.20.99"))]
+    lines = [step.split("`")[1] for step in cilium.edits(V("1.17.3"), V("1.20.99"))]
     assert lines == [f"addons: {{cilium: {{version: {version}}}}}" for version in ("1.18.x", "1.19.x", "1.20.99")]
+
+
+def test_a_local_chart_goes_one_minor_at_a_time_too(tmp_path):
+    (tmp_path / "cilium").mkdir()
+    (tmp_path / "cilium/Chart.yaml").write_text("{apiVersion: v2, name: cilium, version: 1.18.2}")
+    cilium = component(tmp_path, "network: {cni: cilium}\naddons: {cilium: {chart: cilium}}\n", "cilium")
+    assert [edit.split()[-1] for edit in cilium.edits(V("1.18.2"), V("1.20.5"))] == ["1.19.x", "1.20.5"]
+
+
+@pytest.mark.parametrize(
+    ("running", "target"),
+    [(["1.35.0", "1.36.8"], "1.36.8"), (["1.35.0", "1.37.1"], "1.37.1"), (["1.36.4", "1.36.99"], "1.36.99")],
+)
+def test_no_warning_advises_a_downgrade_of_the_newest_hosts(tmp_path, monkeypatch, running, target):
+    cluster = InventoryLoader(tmp_path).load(BASE)
+    monkeypatch.setenv("KBOOTSTRAP_TODAY", "2027-03-01")
+    assert {problem.commands for problem in version_warnings(cluster, [*map(V, running)])} == {
+        (("upgrade", "--to", target),)
+    }
+    assert {problem.commands for problem in version_warnings(cluster)} == {(("outdated",),)}
+
+
+def test_only_the_images_of_an_add_ons_own_pods_count():
+    def workload(image, **labels):
+        pod = {"metadata": {"labels": labels}, "spec": {"containers": [{"image": image}]}}
+        return {"metadata": {"namespace": "kube-system"}, "spec": {"template": pod}}
+
+    listed = SimpleNamespace(items=[workload("ours", of="traefik"), workload("theirs", app="traefik")])
+    assert WorkloadImages((("kube-system", "of=traefik"),)).value([listed]) == {"ours"}
 
 
 @pytest.mark.parametrize(
@@ -70,7 +100,7 @@ def test_cilium_goes_one_minor_at_a_time(tmp_path):
 def test_warnings(tmp_path, text, warned):
     problems = version_warnings(InventoryLoader(tmp_path).load(CURRENT + text))
     assert [(problem.code, problem.location) for problem in problems] == warned
-    assert all(problem.warning and problem.commands == (("up",),) for problem in problems)
+    assert all(problem.warning and problem.commands for problem in problems)
 
 
 def test_no_minor_is_skipped_before_the_catalogs_first():
