@@ -37,6 +37,11 @@ MAX_HANDSHAKES = 4
 second, more than two CPUs can handle, so that none completes in time (measured: 27 s without a successful response
 after a fault of 2 s)."""
 
+STUCK_SECONDS = 1.0
+EXTRA_HANDSHAKE_SECONDS = 0.25
+"""Once all slots have been taken for STUCK_SECONDS, one more may begin at this interval. Those with a frozen server
+last until their timeout, and would hide that another server has taken over its address."""
+
 SPARE_SECONDS = 2.0
 """The idle time after which a spare connection is closed, because each one that dies silently costs a request."""
 
@@ -136,6 +141,8 @@ class ConnectionPool:
         self._idle: list[tuple[float, HttpConnection]] = []
         """Idle connections with the time since which they are idle, most recently used last."""
         self._handshakes = asyncio.Semaphore(MAX_HANDSHAKES)
+        self._next_extra = 0.0
+        """When a handshake may begin although all slots are taken."""
 
     async def send(self, request: bytes, deadline: float) -> RequestOutcome:
         """Send a request on an idle connection, or on a new one if there is none or the server closes it."""
@@ -164,6 +171,11 @@ class ConnectionPool:
     async def _new(self, deadline: float, *, reuse: bool = True) -> HttpConnection:
         """Open a connection; with `reuse`, prefer one that became idle during the wait. Raises RequestFailed."""
         sock = await _connect_tcp(self._way, deadline)
+        if not self._handshakes.locked():
+            self._next_extra = time.monotonic() + STUCK_SECONDS
+        elif time.monotonic() >= self._next_extra:
+            self._next_extra = time.monotonic() + EXTRA_HANDSHAKE_SECONDS
+            return await _handshake(self._way, sock, deadline)
         try:
             async with asyncio.timeout_at(deadline):
                 await self._handshakes.acquire()

@@ -285,6 +285,30 @@ def test_concurrent_handshakes_are_limited(tmp_path: Path, monkeypatch: pytest.M
     assert len(lines) < 20, "who waited took a connection that was idle"
 
 
+def test_stuck_handshakes_do_not_hide_that_another_server_has_taken_over(tmp_path, monkeypatch):
+    is_frozen = True
+
+    async def opening(*args):
+        if is_frozen:
+            await asyncio.sleep(60)
+        return await open_connection(*args)
+
+    async def ask(way):
+        nonlocal is_frozen
+        line, request = ConnectionPool(way), way.request("/x", keep=True)
+        stuck = [asyncio.create_task(line.send(request, time.monotonic() + 60)) for _ in range(10)]
+        await asyncio.sleep(exchange.STUCK_SECONDS + 0.5)
+        is_frozen = False
+        outcome = await line.send(request, time.monotonic() + TIMEOUT)
+        for task in stuck:
+            task.cancel()
+        return outcome
+
+    monkeypatch.setattr(exchange, "open_connection", opening)
+    with serving(tmp_path) as server:
+        assert asyncio.run(ask(way(server))) == RequestOutcome(body=b"{}")
+
+
 def test_waiting_for_a_handshake_slot_times_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def never(*_: Any) -> HttpConnection:
         await asyncio.sleep(60)
