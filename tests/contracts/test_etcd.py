@@ -16,7 +16,7 @@ from kbootstrap.model.policy.membership import (
     needs_all_reachable,
     next_change,
 )
-from tests.support.contracts.cached import programs
+from tests.support.contracts.cached import programs, version_under_test
 from tests.support.contracts.etcd import Etcd, command, running
 from tests.support.ssh.server import free_port
 from tests.support.waiting import until
@@ -41,9 +41,8 @@ def test_one_of_five_members_may_be_unreachable_when_another_joins(tmp_path: Pat
     conditions = [MemberState.HEALTHY] * 4 + [MemberState.UNREACHABLE]
     known = [Member(f"m{number}", condition) for number, condition in enumerate(conditions)]
     wanted = [f"m{number}" for number in range(6)]
-    assert next_change(known, wanted, all_reachable=needs_all_reachable(next(iter(programs("etcd"))))) == MemberChange(
-        MemberAction.ADD, "m5"
-    )
+    all_reachable = needs_all_reachable(version_under_test("etcd"))
+    assert next_change(known, wanted, all_reachable=all_reachable) == MemberChange(MemberAction.ADD, "m5")
     with running(tmp_path, 5) as one:
         one.stop()
         until(lambda: one.ask("member", "add", "m5", "--learner", "--peer-urls=http://127.0.0.1:1").returncode == 0, 60)

@@ -8,6 +8,7 @@ import pytest
 from kbootstrap.artifacts.artifact import Artifact, ArtifactKind, local_platform
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.model.versions import Version
+from tests.support.e2e.versions import NEWER, lab_release
 from tests.support.image_archive import read_config
 
 
@@ -29,6 +30,12 @@ def is_native(artifact: Artifact) -> bool:
     return (header[:4], header[18:]) == (native[:4], native[18:])
 
 
+def version_under_test(name: str) -> Version:
+    """The version that `make binaries` caches, so that other suites' versions change no result; else the newest."""
+    cached, usual = programs(name), Version.parse(lab_release(NEWER).ref(name).version)
+    return usual if usual in cached else max(cached)
+
+
 def program(name: str) -> Path:
-    """The newest cached version."""
-    return next(iter(programs(name).values()))
+    """The cached file of the version under test."""
+    return programs(name)[version_under_test(name)]
