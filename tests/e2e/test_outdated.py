@@ -22,7 +22,7 @@ KEY = pyrage.x25519.Identity.generate()
 
 @pytest.fixture(scope="module")
 def testbed(testbeds):
-    spec = standard(name=f"{PREFIX}outdated", subnet=SUBNET, control_planes=1, workers=1)
+    spec = standard(name=f"{PREFIX}old", subnet=SUBNET, control_planes=1, workers=1)
     testbed = testbeds(spec, {"backup": {"recipients": [str(KEY.to_public())]}})
     testbed = replace(testbed, environment={**testbed.environment, "KBOOTSTRAP_TODAY": "2028-01-01"})
     testbed.change({"cluster": {"kubernetes": OLDEST}, "artifacts": {"versions": {"runc": OLD_RUNC}}})
