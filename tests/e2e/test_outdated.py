@@ -18,11 +18,13 @@ SUBNET = IPv4Network("198.18.64.0/24")
 OLDEST, DEFAULT, OLD_PATCH, NEWEST = PATH
 OLD_RUNC, RUNC = "1.5.2", lab_release().versions["runc"]
 KEY = pyrage.x25519.Identity.generate()
+QUICKLY = ("--yes", "--no-verify", "--no-probes")
+"""With one control-plane host, probes would see the API go down, and `upgrade` would exit with 7."""
 
 
 @pytest.fixture(scope="module")
 def testbed(testbeds):
-    spec = standard(name=f"{PREFIX}old", subnet=SUBNET, control_planes=1, workers=1)
+    spec = standard(name=f"{PREFIX}aged", subnet=SUBNET, control_planes=1, workers=1)
     testbed = testbeds(spec, {"backup": {"recipients": [str(KEY.to_public())]}})
     testbed = replace(testbed, environment={**testbed.environment, "KBOOTSTRAP_TODAY": "2028-01-01"})
     testbed.change({"cluster": {"kubernetes": OLDEST}, "artifacts": {"versions": {"runc": OLD_RUNC}}})
@@ -42,12 +44,12 @@ def test_commands_work_past_the_end_of_life_and_upgrade_leads_out(testbed, tmp_p
         testbed.run(*command.split()).expect()
     testbed.run("restore", "--identity", str(identity), "--yes", "--no-verify").expect()
     (command,) = weak_points(testbed)["version-end-of-life", "Kubernetes"]["commands"]
-    testbed.run(*command, "--yes", "--no-verify").expect()
+    testbed.run(*command, *QUICKLY).expect()
     assert versions(testbed) == {DEFAULT}
 
 
 def test_the_advice_leads_from_an_old_patch_and_an_old_pin_to_the_newest(testbed):
-    testbed.run("upgrade", "--to", OLD_PATCH, "--yes", "--no-verify", "--no-probes").expect()
+    testbed.run("upgrade", "--to", OLD_PATCH, *QUICKLY).expect()
     with stand_in() as internet:
         connected = replace(testbed, environment={**testbed.environment, **internet.environment()})
         testbed.note(connected.run("outdated").expect().out)
@@ -62,7 +64,7 @@ def test_the_advice_leads_from_an_old_patch_and_an_old_pin_to_the_newest(testbed
     commands = [command for step in online["steps"] for command in step["commands"]]
     assert commands == [["up"], ["upgrade", "--to", NEWEST]]
     for command in commands:
-        testbed.run(*command, "--yes").expect()
+        testbed.run(*command, *(QUICKLY if "upgrade" in command else ())).expect()
     assert versions(testbed) == {NEWEST}
     assert weak_points(testbed).keys().isdisjoint({("pin-outdated", "runc"), ("version-outdated", "Kubernetes")})
 
