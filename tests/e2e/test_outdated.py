@@ -54,7 +54,8 @@ def test_the_advice_leads_from_an_old_patch_and_an_old_pin_to_the_newest(testbed
         connected = replace(testbed, environment={**testbed.environment, **internet.environment()})
         testbed.note(connected.run("outdated").expect().out)
         online = json.loads(connected.run("outdated", "--json").expect().out)
-        assert internet.hosts_asked() == {"dl.k8s.io", "github.com"}
+        cdns = {"cdn.dl.k8s.io", "release-assets.githubusercontent.com"}
+        assert internet.hosts_asked() == {"dl.k8s.io", "github.com", *cdns}
         internet.stop()
         testbed.note(connected.run("outdated").expect(0, f"upgrade --to {NEWEST}", "newest patch of kubernetes").out)
     rows = {row["name"]: (row["installed"], row["newest_patch"]) for row in online["components"]}

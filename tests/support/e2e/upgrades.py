@@ -44,7 +44,7 @@ def versions(testbed: Testbed) -> set[str]:
 def apiservers(testbed: Testbed, *hosts: str) -> set[str]:
     """Return the versions that these hosts' apiservers report."""
     output = (
-        testbed.kubectl(f"--server=https://{testbed.spec.hosts[host].address}:6443 get --raw=/version", host="cp2")
+        testbed.kubectl(f"--server=https://{testbed.spec.hosts[host].address}:6443 get --raw=/version", host=host)
         for host in hosts
     )
     return {json.loads(text)["gitVersion"].removeprefix("v") for text in output}
