@@ -146,7 +146,8 @@ def _measure_track_outage(track: Track, limit: Limit, evidence: Evidence, pooled
     longest = max((outage.seconds for outage in failed), default=0.0)
     lowest = evidence.observation.samples.lowest_limit(evidence.fault_at)
     stall = longest_stall(track, evidence.fault_at, ended, lowest, pooled) if limit.seconds else 0.0
-    detail = _describe_failures(track, failed) if failed else f"{track.name}: none failed"
+    slow = "slow responses, but " if stall > limit.seconds else ""
+    detail = _describe_failures(track, failed) if failed else f"{track.name}: {slow}none failed"
     return Measurement(limit, max(longest, stall), detail)
 
 

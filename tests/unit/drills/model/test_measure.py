@@ -103,6 +103,12 @@ def test_a_stall_of_one_backend_ends_with_any_response(name, other_stalls, faile
     assert measured(backend_outage("writes", 2, *WRITES), seen).within == within
 
 
+def test_a_stall_without_failures_is_called_slow() -> None:
+    seen = observation(track("api-new", [at for at in GRID if not 4.2 <= at < 7.0]))
+    assert measured(outage("reads", 2, *READS), seen).detail == "api-new: slow responses, but none failed"
+    assert measured(outage("reads", 5, *READS), seen).detail == "api-new: none failed"
+
+
 def test_the_time_until_the_next_request_is_due_is_no_outage() -> None:
     seldom = track("api-new", [number / 5 for number in range(50)], seconds=0.03)
     assert longest_stall(seldom, FAULT, 9.9) == pytest.approx(0.03)
