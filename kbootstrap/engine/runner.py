@@ -199,13 +199,14 @@ class Runner:
             raise
         if not result.ok:
             change = task.changes[min(len(applied), len(task.changes) - 1)]
-            LOG.info("%s: could not %s", task.host, change.title)
+            message = change.failure or f"could not {change.title}"
+            LOG.info("%s: %s", task.host, message)
             output = _without_markers(result.text, script.marker) + "\n" + result.errors
             raise CommandFailed(
-                f"could not {change.title}",
+                message,
                 host=task.host,
                 output=with_evidence(output, connection, change.evidence),
-                hint="fix the cause, then run the same command again to resume",
+                hint=f"{change.hint}, then run the same command again to resume",
             )
         return notes
 

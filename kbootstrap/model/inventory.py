@@ -160,7 +160,7 @@ class HostEntry(HostDefaults):
 class ClusterEntry(Section):
     """The cluster's name, Kubernetes version and API endpoint."""
 
-    name: DnsLabel = Field(description="a DNS label")
+    name: DnsLabel = Field(description="a name of lower-case letters, digits and hyphens, such as prod")
     kubernetes: ReleasedVersion = Field(description="three numbers such as 1.36.4")
     endpoint: Endpoint = Endpoint()
     managed_by: OtherTool | None = Field(

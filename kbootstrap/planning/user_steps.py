@@ -31,7 +31,8 @@ def to_step(generic: UserStep, name: str, directory: Path, cluster: Cluster, hos
     if generic.sysctl is not None:
         return Sysctls(SYSCTL_DIR / f"91-{name}.conf", generic.sysctl)
     assert generic.command is not None  # noqa: S101 - the schema allows nothing else
-    return Command(generic.command.title, generic.command.run, generic.command.unless)
+    title = generic.command.title
+    return Command(title, generic.command.run, generic.command.unless, failure=f'the step "{title}" failed')
 
 
 def _file(wanted: FileStep | TemplateStep, content: bytes) -> File:

@@ -23,6 +23,8 @@ class Command:
     shown: bool = True
     """Whether a plan shows the script."""
     effects: frozenset[Effect] = frozenset()
+    failure: str = ""
+    """See `Change.failure`."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (Succeeds(self.unless),)
@@ -30,8 +32,8 @@ class Command:
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if facts[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
-        shown = mask(self.script) if self.shown else ""
-        return Change(self.title, self.script, fingerprint("command", self.script), diff=shown, effects=self.effects)
+        shown, digest = mask(self.script) if self.shown else "", fingerprint("command", self.script)
+        return Change(self.title, self.script, digest, diff=shown, effects=self.effects, failure=self.failure)
 
 
 def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:

@@ -1,7 +1,7 @@
 """Steps that install OS packages, from the host's repositories or from the artifact server, and their updates."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from kbootstrap.artifacts.artifact import Artifact
@@ -20,6 +20,11 @@ survives a reset."""
 
 UPDATE_SECONDS = 5
 """Extra time for the installation of each update."""
+
+_REPOSITORY_HINT = (
+    "check the names and the host's package sources (a host without any gets the inventory's `host.packages` from this"
+    " machine)"
+)
 
 _UNSAFE = "-o DPkg::Options::=--force-unsafe-io"
 """Sync once at the end instead of after every file."""
@@ -57,12 +62,13 @@ class Packages:
             installation = self.distro.install_script(missing)
         else:
             installation = self._from_artifact_server(missing, self.debs)
-        return Change(
+        change = Change(
             title=f"install {' '.join(missing)}",
             script=export_script(self.environment) + record + self._without_services(missing, installation),
             fingerprint=fingerprint("packages", *missing),
             artifact_digests=tuple(deb.sha256 for deb in self.debs or ()),
         )
+        return replace(change, hint=_REPOSITORY_HINT) if self.debs is None else change
 
     def _without_services(self, missing: Sequence[str], installation: str) -> str:
         """Wrap the `installation` script to mask the `missing` packages' units. The masks do not survive a reboot."""

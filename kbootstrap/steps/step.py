@@ -78,6 +78,10 @@ class Change:
     """None if it is not safe to take back, as for keys, versions, packages and commands."""
     evidence: Fact[str] | None = None
     """Read after a failure, and added to its output."""
+    failure: str = ""
+    """The error's message if the script fails. The default, "could not" and the title, needs an imperative title."""
+    hint: str = "fix the cause"
+    """What to do if the script fails, before the command is repeated."""
 
 
 class Step(Protocol):

@@ -11,7 +11,7 @@ from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.transport.channel import HandshakeTimeout
 from kbootstrap.transport.timeouts import Timeouts
 
-_NETWORK_HINT = "check that the host is up, the address and port are correct, and the firewall allows SSH"
+_NETWORK_HINT = "check that the host is powered on, the address and port are correct, and the firewall allows SSH"
 _MACOS_HINT = "if the host is up, allow your terminal under System Settings > Privacy & Security > Local Network"
 
 

@@ -224,7 +224,12 @@ def test_any_moment_equals_etcd_at_that_moment(recording):
 
 
 def test_gaps_are_reported_and_closed_and_damage_is_named(recording):
+    recording.put("/saved")
+    recording.settle()
     recording.stop()
+    with pytest.raises(BackupUnusable) as early, recording.open(datetime.now(UTC).isoformat()):
+        pass
+    assert "wait for the next save" in early.value.hint, early.value.output
     lost = recording.put("/in/the/gap")
     recording.etcdctl("compact", str(recording.put("/tick")))
     recording.start()

@@ -72,5 +72,5 @@ def test_a_failed_step_reports_its_host_and_output(shared: Testbed) -> None:
     playbook = shared.directory / "failing.yml"
     step = "command: {title: frobnicate, run: 'echo no such luck >&2; exit 3', unless: 'false'}"
     playbook.write_text(f"name: failing\nphases:\n  - phase: only\n    hosts: w1\n    steps:\n      - {step}\n")
-    failed = shared.run("playbook", "run", str(playbook)).expect(1, "w1: could not frobnicate", "no such luck")
+    failed = shared.run("playbook", "run", str(playbook)).expect(1, 'w1: the step "frobnicate" failed', "no such luck")
     assert "Traceback" not in failed.text

@@ -115,6 +115,18 @@ def test_a_control_plane_host_is_fenced_unless_the_quorum_needs_it():
         assert (fenced(sim), sim["cp1"].is_on) == (["cp1"], False)
 
 
+def test_the_only_control_plane_host_is_not_fenced():
+    sim = running(("cp1", "w1"))
+    sim.inventory += POWER
+    outcome = sim.run("node fence cp1 --yes")
+    assert (outcome.code, "the only control-plane host" in outcome.text, sim["cp1"].is_on) == (5, True, True)
+
+
+def test_a_prompt_without_a_terminal_names_the_flag():
+    outcome = cluster(lost=["w1"]).run("node fence w1")
+    assert (outcome.code, "pass --yes" in outcome.text) == (130, True)
+
+
 def test_a_dry_run_names_the_pods_that_do_not_move():
     sim = cluster()
     add_pod(sim, "tied", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])

@@ -9,7 +9,7 @@ from time import monotonic
 from kbootstrap.agent.client import Client
 from kbootstrap.agent.endpoint.config import Config
 from kbootstrap.agent.endpoint.connections import close_connections
-from kbootstrap.agent.endpoint.health import RECOVERING, Health, choose
+from kbootstrap.agent.endpoint.health import LAST_RESORT, RECOVERING, Health, choose
 from kbootstrap.agent.endpoint.proxy import Proxy
 from kbootstrap.agent.endpoint.rules import CHECK_TIMEOUT, FINAL_CHECK_TIMEOUT, History, Round, State, decide
 from kbootstrap.agent.endpoint.service import NO_RULES, RENEW_SECONDS, service_rules
@@ -100,7 +100,8 @@ class Watcher:
                 continue  # `kube-endpoint in` has a newer verdict
             self._store.set_health(address, health)
             if health.reason != RECOVERING:
-                log(f"{address} is {'' if health.is_ready else 'unready: '}{health.reason}")
+                is_unready = not health.is_ready or health.reason.endswith(LAST_RESORT)
+                log(f"{address} is {'unready: ' if is_unready else ''}{health.reason}")
         for address, marker in self._store.markers().items():
             if marker.seconds_left <= 0:
                 self._store.unmark(address)

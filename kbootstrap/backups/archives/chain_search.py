@@ -5,6 +5,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.names import owns
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.backups.archives.archive import check_archive
@@ -28,6 +29,7 @@ from kbootstrap.transport.parallel import on_all
 
 _MAX_LAG = timedelta(seconds=MAX_LAG_SECONDS)
 """How much older than the newest recorded change the chain for `latest` may be."""
+_WAIT = f"changes are saved every {ROUND_SECONDS} s: wait for the next save, and run the command again. Until then, "
 _MAX_FAULTS = 10
 """The number of damaged or missing pieces that are listed."""
 
@@ -159,10 +161,12 @@ class ChainSearch:
         faults = [*self._faults, *(describe_gaps(self._segments, good) if good else ())][:_MAX_FAULTS]
         searched = ", ".join(source.name for source in self._sources) or "no host was reachable"
         disabled = () if any(self._sizes.values()) else ("no changes were recorded: that needs `backup.continuous`",)
+        is_recent = isinstance(moment, datetime) and abs(datetime.now(UTC) - moment) < _MAX_LAG
+        wait = _WAIT if is_recent and not (faults or disabled) else ""
         return (BackupIncomplete if faults else BackupMissing)(
             f"the backups cannot restore {describe_moment(moment)}",
             output="\n".join((f"looked in: {searched}", *faults, *disabled)),
-            hint=f"the last good moment is {describe_time(good)}: {option}"
+            hint=f"{wait}the last good moment is {describe_time(good)}: {option}"
             if good
             else Advice("{} shows what can be restored", "backup list"),
         )

@@ -36,6 +36,7 @@ _COPIES = {
     "*ssh.identity_file": "not on the cluster; authorize a new key on the hosts",
     "*ssh.known_hosts": "not on the cluster; recreate it with ssh-keyscan, and check the fingerprints",
     "backup.targets.*.volume_account.*": f"{volume_backup.RCLONE} on nodes",
+    "backup.targets.*.prune_account.*": "not on the cluster, nor in a key export; create a new secret at the storage",
     "backup.targets.*.secrets.*": f"{backup.RCLONE} on etcd hosts; {TARGETS}/{{2}}/{{4}} in a key export",
     "backup.targets.*.known_hosts": f"{backup.KNOWN_HOSTS}/{{2}} on etcd hosts",
     "containerd.registries.*.ca_file": f"{CERTS}/{{2}}/ca.crt on nodes",

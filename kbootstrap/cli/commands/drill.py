@@ -130,6 +130,8 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
 
     The `verify` tests run before and after them. The hangs, `quorum-loss-recover` and `total-loss-restore` are never
     included, nor `quorum-loss-restore` on a kubeadm cluster: use `drill run`.
+
+    With --identity or KBOOTSTRAP_AGE_IDENTITY, it includes `quorum-loss-restore`, which loses writes.
     """
     from kbootstrap.drills.catalogue import DRILLS, find_drills
     from kbootstrap.layouts.catalogue import layout_of

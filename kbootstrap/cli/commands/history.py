@@ -9,6 +9,7 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
+from kbootstrap.cli.commands.screen import prompting
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import KbootstrapError
@@ -100,7 +101,8 @@ def unlock(
             text = f"{owner.who} runs `{owner.command}` since {format_lock_age(owner)} (run {owner.run}) on {hosts}"
             console.print(escape(text))
         if owners and not yes:
-            typer.confirm("Release its lock? This does not stop the run", abort=True, err=json_)
+            with prompting():
+                typer.confirm("Release its lock? This does not stop the run", abort=True, err=json_)
         responses = release_locks(connections)
     released = [name for name, response in responses.items() if response.startswith("released")]
     if json_:

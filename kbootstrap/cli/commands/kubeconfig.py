@@ -101,7 +101,11 @@ def kubeconfig(
     ] = False,
     group: Annotated[
         list[str] | None,
-        typer.Option(metavar="NAME", help="Group of the user (repeatable). system:masters implies --break-glass."),
+        typer.Option(
+            metavar="NAME",
+            help="Group of the user (repeatable). system:masters bypasses RBAC and is irrevocable, like --break-glass,"
+            " but accepts any --ttl.",
+        ),
     ] = None,
     tenant: Annotated[
         str | None,
@@ -191,8 +195,11 @@ def kubeconfig(
 
     text, record = change_access("kubeconfig", cluster, IssueKubeconfig(wanted, deliver))
     if not revocable:
-        what = "bypasses RBAC (--break-glass) and cannot" if is_superuser else "cannot"
+        what = "bypasses RBAC and cannot" if is_superuser else "cannot"
         notes.append(Note(f"this kubeconfig {what} be revoked; it works until {record.expires}", level="warning"))
+    if is_superuser and lifetime > _lifetime(BREAK_GLASS_MAX_TTL):
+        risk = "if it leaks, only `kbootstrap rotate ca` ends it; --admin grants all permissions, and is revocable"
+        notes.append(Note(risk, level="warning"))
     is_shortened = datetime.fromisoformat(record.expires) < wanted_end
     if is_shortened:
         notes.append(Note(f"this kubeconfig expires with the cluster CA, on {record.expires[:10]}", level="warning"))

@@ -27,6 +27,17 @@ def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
         console.print(f"  ! {loss}", markup=False)
 
 
+@contextmanager
+def prompting() -> Iterator[None]:
+    """Name `--yes` if a confirmation prompt is aborted, and there is no terminal to answer it."""
+    try:
+        yield
+    except typer.Abort:
+        if not (sys.stdin and sys.stdin.isatty()):
+            typer.echo("\nNot confirmed. Without a terminal, pass --yes.", err=True)
+        raise
+
+
 def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callable[[Sequence[str]], bool]:
     """Return a callback that confirms data loss: always if `allowed`, else by a terminal prompt if `interactive`."""
 
@@ -118,7 +129,8 @@ class Screen:
                 self.confirm_name(proposal.run.identity.name)
             elif prompt == Prompt.YES_NO or (prompt == Prompt.ON_TERMINAL and self._is_terminal()):
                 self._show_summary()
-                typer.confirm("Continue?", abort=True, err=self.json_)
+                with prompting():
+                    typer.confirm("Continue?", abort=True, err=self.json_)
             began = time.monotonic()
             sinks.append(ignore if self.dry_run else display.enter_context(self.progress(title)))
 
@@ -177,8 +189,9 @@ class Screen:
         """Prompt for the cluster's name. Raises Abort if it does not match."""
         self._show_summary()
         question = f"Type the cluster's name ({name}) to continue"
-        if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
-            raise typer.Abort
+        with prompting():
+            if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
+                raise typer.Abort
 
 
 def plan_operation(

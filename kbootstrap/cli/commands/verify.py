@@ -1,6 +1,7 @@
 """The `verify` command: test that the hosts and the cluster match the inventory."""
 
 import json
+import os
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -90,9 +91,19 @@ def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
     ):
         reason = "before the upgrade has finished"
     else:
-        return 0 if run_verification(cluster, json_=json_) else CheckFailed.exit_code
+        return 0 if run_verification(_without_missing_tests(cluster), json_=json_) else CheckFailed.exit_code
     Output(stderr=True).print(f"Not verified {reason}: see `kbootstrap status`.", markup=False)
     return 0
+
+
+def _without_missing_tests(cluster: "Cluster") -> "Cluster":
+    """Drop the entries of `verify.tests` that do not exist: they may be lost with the machine, and fail no recovery."""
+    settings = cluster.settings
+    present = tuple(path for path in settings.verify.tests if os.path.lexists(path))
+    for path in (path for path in settings.verify.tests if path not in present):
+        Output(stderr=True).print(f"Not run: {path} of `verify.tests` is missing.", markup=False)
+    verify = settings.verify.model_copy(update={"tests": present})
+    return replace(cluster, settings=settings.model_copy(update={"verify": verify}))
 
 
 def run_verification(cluster: "Cluster", *, json_: bool) -> bool:

@@ -272,7 +272,8 @@ def _wrong_type(kind: str, written: object, shown: str, location: Location) -> t
     if kind == "tuple_type" and isinstance(written, str):
         hint = _list_hint(written, location[-1])
     elif written is None:
-        hint = "remove the key, or give it a value"
+        is_required = location[-1] in schema.schema_at(location[:-1]).get("required", ())
+        hint = "give it a value" if is_required else "remove the key, or give it a value"
     elif kind.startswith(("int_", "float_")) and (unit := unit_of(str(location[-1]))):
         hint = unit.hint
     return f"expected {_WANTED[kind]}, not {shown}", hint

@@ -183,6 +183,9 @@ def _prune_append_only(run: Run) -> list[tuple[str, str]]:
     for name, wanted in settings.targets.items():
         if wanted.append_only and not wanted.prune_account:
             run.emit(Note(f"the target {name} is append-only and has no `prune_account`, so it is not pruned"))
+        elif wanted.append_only:
+            days = settings.keep.protected_days
+            run.emit(Note(f"the append-only target {name} keeps all of the last {days} days (`keep.protected_days`)"))
     with target_sources(run.cluster, run.emit, pruning=True) as targets:
         for target in targets:
             expired = prune_target(target, run.identity.id, settings.keep, datetime.now(UTC), dry_run=run.dry_run)

@@ -73,6 +73,12 @@ class Fence:
         # The runner must not write its records to a host without power: each attempt would wait for a timeout.
         own, run = run.connections.get(self.name), run.without([self.name])
         ctx = GuardContext(run.cluster, run.cluster.host(self.name), run.connections, run.owner.run, run.emit)
+        if run.cluster.control_planes == (ctx.host,):
+            raise PreflightFailed(
+                f"{self.name} is the only control-plane host: without it, there is no API to move its pods",
+                hint="repair it, or see `kbootstrap manual disaster-recovery`",
+                code="node-needed",
+            )
         with _refusing():
             api, detail = read_node(ctx)
             if detail.node is None:

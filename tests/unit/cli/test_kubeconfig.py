@@ -146,6 +146,7 @@ def test_options_select_the_kind_of_kubeconfig(
     assert (wanted.groups, wanted.lifetime) == (groups, timedelta(hours=hours))
     assert (wanted.admin, wanted.revocable) == (kind == "admin", kind != "irrevocable")
     assert ("cannot be revoked" in " ".join(printed.err.split())) == (kind == "irrevocable")
+    assert ("if it leaks" in printed.err) == ("masters --ttl" in arguments)
     assert yaml.safe_load(printed.out)["kind"] == "Config"
 
 

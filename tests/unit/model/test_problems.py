@@ -23,7 +23,7 @@ WRONG = [
     # inventory text, position, part of the message, part of the hint
     pytest.param(HOSTS, (1, 1), "apiVersion: required key is missing", "", id="no-format"),
     pytest.param(BASE.replace("v1", "v2", 1), (1, 13), "is not kbootstrap/v1", "kbootstrap/v1", id="format"),
-    pytest.param(BASE.replace("name: demo, ", ""), (2, 1), "cluster.name: required key is missing", "", id="no-name"),
+    pytest.param(BASE.replace("name: demo, ", ""), (2, 1), "name: required key is missing", "as prod", id="no-name"),
     pytest.param(BASE.replace("demo", "Demo.1"), (2, 17), "not a DNS label", "'demo'", id="cluster-name"),
     pytest.param(BASE.replace("1.36.4", "1.36"), (2, 35), "not a version", "", id="version"),
     pytest.param(BASE.replace("1.36.4", "1.34.0"), (2, 35), "not supported", "1.35, 1.36", id="unknown-version"),
@@ -207,6 +207,11 @@ def test_single_error(loader: InventoryLoader, text: str, place: tuple[int, int]
     assert (problem.line, problem.column) == place
     assert hint in (problem.hint or "")
     assert problem.file == str(loader.file)
+
+
+def test_only_an_optional_key_is_advised_to_be_removed(loader: InventoryLoader) -> None:
+    assert loader.problem(BASE.replace("demo", "")).hint == "give it a value"
+    assert loader.problem(BASE + "etcd: {election_ms: }\n").hint == "remove the key, or give it a value"
 
 
 def test_baseline_inventory_is_valid(loader: InventoryLoader) -> None:

@@ -3,10 +3,12 @@
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from kbootstrap.backups.inventory.references import list_references
+from kbootstrap.cli.commands import verify as command
 from kbootstrap.masking.text import register_secrets
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_inventory
@@ -160,3 +162,10 @@ def test_the_example_passes(tmp_path: Path) -> None:
     host = recorded_host("w1", *(Answer(pattern, output) for pattern, output in outputs.items()))
     report = run(write(tmp_path, {}, str(EXAMPLE)), host)
     assert (report.ok, report.passed) == (True, 5)
+
+
+def test_a_missing_path_fails_no_repair(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys) -> None:
+    cluster = load(write(tmp_path, {}, "missing"))
+    monkeypatch.setattr(command, "run_verification", lambda verified, **_: not verified.settings.verify.tests)
+    assert command.verify_repair(cluster, SimpleNamespace(cluster=cluster, unfinished=()), json_=False) == 0
+    assert "Not run:" in capsys.readouterr().err

@@ -24,6 +24,7 @@ def test_runbook_lists_hosts_targets_and_keys(tmp_path: Path) -> None:
     assert "1 of 3 etcd members lost" in text
     assert "2 or more of 3 etcd members permanently lost" in text
     assert "kbootstrap recover -i /srv/demo.yml --without HOST" in text
+    assert "kbootstrap restore -i /srv/demo.yml --namespace NAME" in text
     assert str(secret) in text
     assert "very secret" not in text
 
