@@ -123,8 +123,8 @@ SUITES = {
     ),
     "platforms": Suite(
         "Other distributions, providers, disks and firewalls; LVS, arm64 and Vagrant under emulation",
-        250,
-        "hosts providers dnf rhel groups disks firewalls host_variants mixed_lab arm64"
+        265,
+        "hosts providers dnf rhel groups disks firewalls host_variants mixed_lab drills_lvs arm64"
         " vagrant/validate vagrant/topologies vagrant/cluster",
     ),
 }
@@ -182,6 +182,7 @@ NEEDS = {
     "drills_tier schedules": Needs(artifacts=("age",)),
     "arm64": Needs(versions=(NEWER,), packages=("gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross", "qemu-system-arm")),
     "mixed_lab": Needs(versions=(NEWER,), packages=QEMU),
+    "drills_lvs": Needs(packages=QEMU),
     "vagrant/validate vagrant/topologies vagrant/cluster": Needs(packages=VAGRANT),
 }
 """By the parts that have them."""

@@ -287,7 +287,7 @@ def test_a_real_server_without_power(testbed: Testbed) -> None:
 
 
 def test_the_drill_of_a_real_server(testbed: Testbed) -> None:
-    """The VIP drills do not run here: emulated load balancers are too slow for their budgets."""
+    """The VIP's drills need a smaller cluster: see test_drills_lvs.py."""
     wait_for_lb1(testbed)
     wait_until_healthy(testbed)
     require_passed(testbed, "real-server-kill", options=PROBES)
