@@ -186,8 +186,8 @@ def _conflict_problem(path: PurePosixPath, holders: Versions) -> Problem:
     return Problem(
         f"hosts have different versions of this file ({versions})",
         file=str(path),
-        hint="keep the version that the running cluster uses and remove the file from the other hosts; for a host "
-        "from another cluster, see `kbootstrap manual operations move-a-host-to-another-cluster`",
+        hint="keep the version that the running cluster uses, and set the others aside:"
+        " `kbootstrap manual certificates hosts-have-different-keys`",
     )
 
 

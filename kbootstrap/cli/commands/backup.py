@@ -172,13 +172,18 @@ def _proof(kept: "StoredBackup") -> Cell:
 
 
 def _recovery_point(overview: "Overview") -> str:
+    from kbootstrap.components.etcd.members import BUMP_REVISION
+
     point = overview.recovery_point
     if point is None:
         return f"[bold red]There is no valid backup{'' if overview.intact else ': nothing can be recovered'}.[/]"
     at, revision, changes = point.created, point.revision, ""
     if overview.windows and overview.windows[0].until > at:
         at, revision, changes = overview.windows[0].until, overview.windows[0].last_revision, " and the changes since"
-    behind = f", {overview.revision - revision} revisions ago" if overview.revision else ""
+    behind = ""
+    if overview.revision:
+        count = overview.revision - revision
+        behind = f", {count} revisions ago" if count < BUMP_REVISION else ", from before a restore"
     proven = "" if point.proven else " To test it: kbootstrap backup rehearse"
     old = format_duration((overview.seen_at - at).total_seconds())
     return f"Recovery point now: [bold]{escape(point.id)}[/]{changes}, {old} ago{behind}.{proven}"

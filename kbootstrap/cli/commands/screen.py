@@ -190,8 +190,10 @@ class Screen:
         self._show_summary()
         question = f"Type the cluster's name ({name}) to continue"
         with prompting():
-            if typer.prompt(question, default="", show_default=False, err=self.json_) != name:
-                raise typer.Abort
+            typed = typer.prompt(question, default="", show_default=False, err=self.json_)
+        if typed != name:
+            typer.echo("That is not the cluster's name. Nothing was changed.", err=True)
+            raise typer.Abort
 
 
 def plan_operation(

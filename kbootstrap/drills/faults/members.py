@@ -197,7 +197,7 @@ def _needs_backups(cluster: Cluster) -> str | None:
 
 QUORUM_LOSS = Drill(
     name="quorum-loss-restore",
-    title="Most etcd members lose their data, and a backup is restored",
+    title="Most etcd members lose their data; a backup is restored, and all later writes are lost",
     budget=lambda _cluster: (recovers_within("restore and recovery", RECOVERY_SECONDS),),
     prepare=_lose_quorum,
     needs=_needs_backups,

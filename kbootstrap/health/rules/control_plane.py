@@ -31,5 +31,6 @@ def diagnose_kms(status: Status, _: Settings) -> Iterator[Problem]:
                 host,
                 "kms-plugin-unusable",
                 f"its apiserver needs the KMS plugin at {socket}: {why}",
-                "start or repair the plugin; the apiserver then recovers without a restart",
+                "start or repair the plugin; the apiserver then recovers without a restart. If its key is lost:"
+                " `kbootstrap manual hardening the-kms-key-is-lost`",
             )

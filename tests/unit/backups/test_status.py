@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 from rich.console import Console
 
 from kbootstrap.agent.storage.names import LOCAL
+from kbootstrap.cli.commands.backup import show
 from kbootstrap.cli.commands.status import show_status
 from kbootstrap.errors import Problem
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun
@@ -119,3 +120,10 @@ def test_a_gap_is_shown_and_is_a_problem_if_no_snapshot_closes_it() -> None:
     assert problems(continuous(gap, "waiting 8900")) == []
     (problem,) = problems(continuous(gap, "waiting 8000"))
     assert "lacked a snapshot for 0:16:40" in problem.message
+
+
+def test_the_revisions_that_a_restore_skips_are_not_counted_as_writes() -> None:
+    for ahead, expected in ((7, ", 7 revisions ago."), (1_000_000_007, ", from before a restore.")):
+        console = Console(file=io.StringIO(), width=300)
+        show(replace(overview(GOOD), revision=GOOD.revision + ahead), console)
+        assert expected in console.file.getvalue()
