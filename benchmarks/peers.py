@@ -49,7 +49,7 @@ def install() -> None:
         return
     run([sys.executable, "-m", "venv", "--clear", str(VENV)], cwd=HERE)
     pip = [str(VENV / "bin" / "pip"), "install", "--quiet", "--disable-pip-version-check"]
-    run([*pip, "--require-hashes", "--requirement", str(LOCK)], cwd=HERE)
+    run([*pip, "--no-deps", "--require-hashes", "--requirement", str(LOCK)], cwd=HERE)
     note.write_text(digest)
 
 
