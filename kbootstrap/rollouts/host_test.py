@@ -43,8 +43,10 @@ class HostTest:
     terms: Terms
     host: Host
     subjects: Subject
+    changed_controllers: Sequence[str] = ()
+    """The units of the controllers that have the change."""
     leaders: Sequence[str] = ()
-    """The units of the controllers that must lead once."""
+    """Those of them that must lead once."""
     sysctls: Sequence[str] = ()
     busy: Collection[str] = ()
     """The nodes that are being changed."""
@@ -108,7 +110,7 @@ class HostTest:
         others = [host for host in others if host.name in self.tester.connections]
         units: Sequence[str] = ()
         if others and Subject.CONTROLLERS in self.subjects:
-            units = self.leaders
+            units = self.changed_controllers
         elif failed := {*items} & {*apiserver.ITEMS}:
             patience = Patience(self.terms.scale)
             results = (apiserver.check_apiserver(self.tester, other, patience, self.host) for other in others)
@@ -145,7 +147,7 @@ class HostTest:
         if hand_over and outside:
             text = f"unknown whether this host's controllers can lead: the run does not include {named(outside)}"
             self.terms.warn(Subject.CONTROLLERS, text, self.host.name)
-        others = {name: connections[name] for name in names if hand_over and not outside}
+        others = {name: connections[name] for name in names if hand_over and self.leaders and not outside}
         with leading(self.connection, others, self.leaders):
             return controllers.check_controllers(
                 self.tester, replace(patience, scale=self.terms.scale * ELECTION_FACTOR)

@@ -25,7 +25,7 @@ from kbootstrap.rollouts.terms import Terms
 from kbootstrap.rollouts.trial import PAUSE_SECONDS, Trial
 from kbootstrap.smoke.coredns import check_coredns
 from kbootstrap.smoke.results import Patience, working_items
-from kbootstrap.steps.effects import ReconfiguresDns
+from kbootstrap.steps.effects import ReconfiguresDns, Restarts
 from kbootstrap.transport.parallel import on_all, raise_failures
 from kbootstrap.waiting import poll
 
@@ -117,10 +117,11 @@ class Rollout:
             subjects &= ~Subject.NODE
         if not task.on_trial and any(one.phase == phase for one in self.passed):
             subjects &= ~Subject.CONTROLLERS
-        leaders = [unit for unit in CONTROLLERS if unit in units or task.on_trial] or CONTROLLERS
-        test = HostTest(
-            terms, host, subjects, leaders, changed_sysctls(task), self._busy, DRAINED_SLACK if is_drained else 1
-        )
+        changed = [unit for unit in CONTROLLERS if unit in units or task.on_trial] or CONTROLLERS
+        # If no peer restarts, as in the repair of one host's drift, the leader has this configuration already.
+        leaders = [unit for unit in changed if task.on_trial or {*self.plan.hosts_with(Restarts(unit))} - {task.host}]
+        slack = DRAINED_SLACK if is_drained else 1
+        test = HostTest(terms, host, subjects, changed, leaders, changed_sysctls(task), self._busy, slack)
         # While the pod CIDR changes, flanneld exits until its node has a subnet.
         restarted = RestartedUnits(test.connection, () if cluster.settings.network.former_pods else units)
         watches_node = Subject.NODE in all_subjects

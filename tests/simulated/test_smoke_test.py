@@ -186,6 +186,13 @@ def test_controllers_outside_the_limit_are_not_stopped(sim):
     assert sim["cp1"].running("kube-controller-manager").started == started
 
 
+def test_the_repair_of_one_controller_stops_no_other(sim):
+    started = sim["cp1"].running("kube-scheduler").started
+    sim["cp3"].sh("sed -i s/bind-address/bound-address/ /etc/systemd/system/kube-scheduler.service")
+    assert "restart kube-scheduler.service" in sim.ok("up --verbose").text
+    assert sim["cp1"].running("kube-scheduler").started == started
+
+
 def test_max_failures_lets_the_next_host_try(sim):
     edit(sim, f"{NO_SANDBOX}\nupgrades: {{max_failures: 1}}")
     assert failure(sim)["details"]["put_back"] == ["cp1", "cp2"]
