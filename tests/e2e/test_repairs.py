@@ -250,7 +250,7 @@ def test_backups_that_are_missing_or_overdue(testbed: Testbed) -> None:
     deleted.do(testbed)
     testbed.write({"backup": {"continuous": False}})
     testbed.run("up").expect(0, "created backup")
-    Case(deleted, ("there is none yet",), "kbootstrap backup run").run(testbed)
+    Case(deleted, ("the hosts know of none",), "kbootstrap backup run").run(testbed)
     testbed.change({"backup": {"schedule": "*:*:0/20"}})
     testbed.run("up").expect()
     Case(Damage(everywhere, "systemctl stop etcd-backup.timer"), ("overdue",), UP).run(testbed)

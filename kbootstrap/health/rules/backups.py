@@ -46,7 +46,7 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
     scheduled = settings.backup.schedule is not None
     if scheduled and point is None and not status.hosts.unreachable and not status.backups.runs:
         yield Problem.of(
-            "backups", "backup-missing", "there is none yet", Advice("{}, or wait for the schedule", "backup run")
+            "backups", "backup-missing", "the hosts know of none", Advice("{}, or wait for the schedule", "backup run")
         )
 
 

@@ -37,7 +37,7 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
         yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
         return
     if point is None and not status.hosts.unreachable:
-        yield Problem.of("backups", "backup-missing", "there is none yet", Advice("{}", "backup run"))
+        yield Problem.of("backups", "backup-missing", "the hosts know of none", Advice("{}", "backup run"))
     elif point and not any(backup.rehearsed and backup.rehearsed.ok for backup in status.backups.backups):
         yield Problem.of(
             "backups", "backup-unrehearsed", "none was rehearsed", Advice("{}", "backup rehearse --identity backup.key")

@@ -67,7 +67,7 @@ def test_a_damaged_copy() -> None:
 
 
 def test_scheduled_but_never_taken() -> None:
-    assert [problem.message for problem in problems(overview(), "hourly")] == ["there is none yet"]
+    assert [problem.message for problem in problems(overview(), "hourly")] == ["the hosts know of none"]
     assert problems(overview()) == []
 
 
