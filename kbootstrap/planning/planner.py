@@ -16,7 +16,7 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase
 from kbootstrap.engine.selectors import is_selected
-from kbootstrap.errors import InvalidInput, UnusableFiles
+from kbootstrap.errors import InvalidInput, KbootstrapError, UnusableFiles
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import Fact, Facts, read_facts, read_missing
 from kbootstrap.facts.installed.pki import gather_pki, key_files
@@ -95,9 +95,17 @@ def build_plan(scope: Scope) -> PlanContext:
         if not reads_applications or playbook.name in VERSION_PLAYBOOKS or is_new():
             raise
         plan_ctx = _build_plan(replace(scope, playbook=host_phases(playbook, cluster)))
-        cause = "; ".join(problem.message for problem in error.problems) or error.message
-        scope.emit(Note(f"add-ons, charts and manifests stay as they are in the cluster: {cause}", level="warning"))
+        scope.emit(applications_skipped(error))
         return replace(plan_ctx, skipped=error)
+
+
+def applications_skipped(error: KbootstrapError) -> Note:
+    """Return the warning that a plan leaves out the add-ons, charts and manifests because of this error."""
+    problems = error.problems if isinstance(error, InvalidInput) else ()
+    cause = "; ".join(problem.message for problem in problems) or error.message
+    return Note(
+        f"add-ons, charts and manifests stay as they are until the next `kbootstrap up`: {cause}", level="warning"
+    )
 
 
 def amend_plan(scope: Scope, plan: Plan) -> Plan:

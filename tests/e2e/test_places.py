@@ -205,6 +205,6 @@ def test_an_addon_and_charts_through_mirrors_alone(single: Testbed, wheels: Path
         assert not internet.server.requests
         testbed.run("backup", "run").expect()
         configured(testbed, internet).run("restore", IDENTITY, "--yes").expect(
-            0, "restored in", "stay as etcd has them"
+            0, "restored in", "manifests stay as they are"
         )
         require_workloads(testbed)

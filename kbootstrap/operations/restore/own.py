@@ -57,7 +57,7 @@ from kbootstrap.planning.component import ExtraSteps, Scope
 from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.local_files import require_daemon_files
 from kbootstrap.planning.mixed_versions import keep_versions
-from kbootstrap.planning.planner import PlanContext, build_plan
+from kbootstrap.planning.planner import PlanContext, applications_skipped, build_plan
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.transitions.immutable import require_immutable_unchanged
 from kbootstrap.planning.versions import VERSIONS
@@ -227,10 +227,7 @@ def apply_playbook(run: Run, name: str) -> Plan:
     except (ArtifactError, CommandFailed, InvalidInput) as error:
         reduced = host_phases(playbook, cluster).model_copy(update={"name": f"{name}-hosts"})
         plan_ctx = build_plan(Scope(cluster, connections, facts, reduced, run.emit))
-        problems = error.problems if isinstance(error, InvalidInput) else ()
-        cause = "; ".join(problem.message for problem in problems) or error.message
-        text = f"add-ons, charts and manifests stay as etcd has them until the next `kbootstrap up`: {cause}"
-        run.emit(Note(text, level="warning"))
+        run.emit(applications_skipped(error))
     return apply_late_plan(run, cluster, plan_ctx)
 
 
