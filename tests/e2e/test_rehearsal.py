@@ -107,7 +107,7 @@ def test_keys_that_the_members_of_the_cluster_did_not_have(factory: BackupFactor
 
 
 def test_an_encryption_configuration_with_another_key(factory: BackupFactory) -> None:
-    broken = replace(factory, keys=replace(factory.pki, encryption=ensure_key()))
+    broken = replace(factory, pki=replace(factory.pki, encryption=ensure_key()))
     broken.make()
     unproven(broken, Unproven, "cannot read the Secrets with these keys")
 
@@ -121,14 +121,14 @@ def test_edited_keys_and_ca_bundles_are_proven(factory: BackupFactory) -> None:
         name: replace(ca, certificate=getattr(other, name).certificate + ca.certificate)
         for name, ca in (("kubernetes", pki.kubernetes), ("etcd", pki.etcd))
     }
-    edited = replace(factory, keys=replace(pki, encryption=Encryption({"secrets": keys}), **bundles))
+    edited = replace(factory, pki=replace(pki, encryption=Encryption({"secrets": keys}), **bundles))
     edited.make()
     assert rehearsed(edited).objects["secrets"] == SECRETS
 
 
 def test_inconsistent_keys(factory: BackupFactory) -> None:
     other = create_pki(CLUSTER, MADE, 3650)
-    broken = replace(factory, keys=replace(factory.pki, etcd=replace(factory.pki.etcd, key=other.etcd.key)))
+    broken = replace(factory, pki=replace(factory.pki, etcd=replace(factory.pki.etcd, key=other.etcd.key)))
     broken.make()
     unproven(broken, BackupDamaged, "are inconsistent")
 
