@@ -258,6 +258,16 @@ def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster)
     assert (sim["cp2"].sh(identity), secrets(sim)) == (before, {"saved"})
 
 
+def test_the_restored_leases_are_deleted_before_a_controller_can_lead(sim, tmp_path):
+    leases = "etcdctl get --prefix --keys-only /registry/leases/kube-system/kube-"
+    assert len(sim["cp1"].sh(leases).split()) == 2
+    sim.ok("backup run")
+    copy_backups(sim, tmp_path)
+    sim.swap(*HOSTS)
+    sim.run(f"{RESTORE} --from {tmp_path}", kill="unfence")
+    assert sim["cp1"].sh(leases).split() == []
+
+
 def test_a_resumed_restore_of_objects_keeps_its_backup(sim):
     sim["cp1"].sh("kubectl --namespace=shop delete secret/saved secret/recent")
     sim.run(f"{RESTORE} --namespace shop", kill="objects")

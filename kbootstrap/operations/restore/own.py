@@ -25,6 +25,7 @@ from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.units import STAMPS
 from kbootstrap.hosts.connected import Hosts
+from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.skew import APISERVER
@@ -72,7 +73,8 @@ from kbootstrap.transport.parallel import on_all
 START_SECONDS = kube_apiserver.START_SECONDS + 30.0
 ELECTION_SECONDS = 20
 """Timeout for the controllers to elect leaders; they try to acquire the lease every 2 s."""
-"""The components that use leader election. Their leases have the same names."""
+API_SECONDS = 5
+"""Timeout for the first response of an API server that has started."""
 HAS_APISERVER = Succeeds(f"[ -e {STAMPS / kube_apiserver.UNIT} ]")
 
 
@@ -86,7 +88,7 @@ class OwnInstallation:
             "aside": move_data_aside,
             "etcd": _restore_member,
             "back": lambda ctx, *more: [move_data_back(ctx, *more), _skip_corruption_check(), _start_etcd()],
-            "unfence": unfence,
+            "unfence": lambda ctx, *more: [*_delete_leader_leases(ctx), *unfence(ctx, *more)],
         }
 
     def gather(
@@ -168,7 +170,7 @@ class OwnInstallation:
 
         def elect(run: Run) -> None:
             serving = hosts if installs_first else installed
-            delete_leader_leases(cluster, serving, run.emit, leading=installs_first)
+            _start_apiservers(cluster, serving, run.emit, leading=installs_first)
             with suppress(CommandFailed):  # at once, so that the lost hosts' pods are replaced while the rest starts
                 delete_nodes(cluster, serving, without, run.emit)
 
@@ -195,6 +197,16 @@ def _restore_member(ctx: HostContext, record: RestoreRecord, members: Members) -
         *(step for step in steps if isinstance(step, Unit)),
         _start_etcd(),
     ]
+
+
+def _delete_leader_leases(ctx: HostContext) -> list[Step]:
+    """Delete the controllers' restored leases, for which they would wait 12 s.
+
+    This must precede their start: a leader whose lease is deleted goes on working beside its successor.
+    """
+    keys = (f"/registry/leases/kube-system/{name}" for name in ELECTED)
+    deletions = (f"{etcdctl_command(OWN.etcdctl, 'del', key, seconds=10)} >/dev/null" for key in keys)
+    return [always("delete stale leader leases", *deletions)] if ctx.host.is_etcd else []
 
 
 def _start_etcd() -> Step:
@@ -231,27 +243,22 @@ def apply_playbook(run: Run, name: str) -> Plan:
     return apply_late_plan(run, cluster, plan_ctx)
 
 
-def delete_leader_leases(
-    cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, leading: bool = False
-) -> None:
-    """Start the API servers and delete the controllers' stale leases, so that a new leader is elected immediately.
+def _start_apiservers(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, leading: bool) -> None:
+    """Start the API servers. A host whose API server is missing or does not start is left to `up`.
 
-    Otherwise each controller would wait 12 s for the old leader's lease. A host whose API server is missing or does
-    not start is left to `up`. With `leading`, the controllers are already running: wait until they hold the leases.
+    With `leading`, the controllers are already running: wait until they hold the leases.
     Without it, the API has just started: this is the first chance to revoke kubeconfigs that the restore revived.
     """
     hosts = {host.name: connections[host.name] for host in cluster.control_planes if host.name in connections}
     first = next(iter(hosts.values()))
     leases = " ".join(f"lease/{name}" for name in ELECTED)
-    delete = kubectl(f"--namespace=kube-system delete --ignore-not-found {leases}")
+    seconds, option = (ELECTION_SECONDS, "") if leading else (API_SECONDS, " --ignore-not-found")
+    get = kubectl(f"--namespace=kube-system get {leases}{option}")
     with reported_phase(emit, "leaders", first.name):
         on_all(hosts, lambda _name, host: host.run(f"systemctl start {kube_apiserver.UNIT}", timeout=START_SECONDS))
-        first.run(f"for try in 1 2 3 4 5; do {delete} && exit; sleep 1; done")
+        first.run(f"for try in $(seq {seconds}); do {get} >/dev/null 2>&1 && exit; sleep 1; done")
         if not leading:
             sync_records(cluster, connections, emit, restored=True)
-        else:
-            has_leases = f"{kubectl(f'--namespace=kube-system get {leases}')} >/dev/null 2>&1"
-            first.run(f"for try in $(seq {ELECTION_SECONDS}); do {has_leases} && exit; sleep 1; done")
 
 
 def _has_data(connection: Connection) -> bool:
