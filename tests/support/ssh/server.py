@@ -65,6 +65,7 @@ class Server:
         lines += [f"HostKey {key}" for key in keys if key.exists()]  # a certificate is not a key
         (self.directory / "config").write_text("\n".join(lines) + "\n")
         sshd = shutil.which("sshd") or "/usr/sbin/sshd"
+        wait_for_port(self.port, listens=False)  # a new child of a stopped sshd still has its listening socket
         self.process = subprocess.Popen(
             [*self.wrapper, sshd, "-D", "-f", self.directory / "config", "-E", self.directory / "log"]
         )
@@ -125,16 +126,15 @@ def free_port() -> int:
     return port
 
 
-def wait_for_port(port: int, seconds: float = 30) -> None:
+def wait_for_port(port: int, seconds: float = 30, *, listens: bool = True) -> None:
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
-        try:
-            socket.create_connection(("127.0.0.1", port), 1).close()
-        except OSError:
-            time.sleep(0.02)
-        else:
-            return
-    raise TimeoutError(f"nothing listens on port {port}")
+        with socket.socket() as probe:
+            probe.settimeout(1)
+            if (probe.connect_ex(("127.0.0.1", port)) == 0) == listens:
+                return
+        time.sleep(0.02)
+    raise TimeoutError(f"{'nothing' if listens else 'something still'} listens on port {port}")
 
 
 @pytest.fixture
