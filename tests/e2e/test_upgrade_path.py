@@ -34,8 +34,8 @@ def test_minor_by_minor_and_back(testbeds: TestbedFactory) -> None:
     assert linked(testbed).isdisjoint({tuple(OTHERS.values())})
     unnoticed(testbed, PATH[2], "--back")
     testbed.run("verify").expect()
-    testbed.write({"cluster": {"kubernetes": PATH[2]}, "artifacts": {"versions": {"etcd": "3.4.37"}}})
-    testbed.run("up").expect(PREFLIGHT_FAILED, "etcd cannot go to 3.4.37")
+    testbed.write({"cluster": {"kubernetes": PATH[2]}, "artifacts": {"versions": {"etcd": "3.8.0"}}})
+    testbed.run("up").expect(PREFLIGHT_FAILED, "etcd cannot go to 3.8.0 in one step")
 
 
 def unnoticed(testbed: Testbed, version: str, *way: str) -> None:
