@@ -92,7 +92,7 @@ CASES = {
         UP,
     ),
     "DNS Service without endpoints": Case(
-        Damage("cp1", f"{DNS} set selector service kube-dns k8s-app=other"), ("no endpoint of its Service",), UP
+        Damage("cp1", f"{DNS} set selector service kube-dns k8s-app=other"), ("its Service has no endpoints",), UP
     ),
     "CoreDNS scaled down": Case(Damage("cp1", f"{DNS} scale deployment coredns --replicas=0"), ("scaled to 0",), UP),
     "CoreDNS without an image": Case(
