@@ -48,10 +48,12 @@ def test_all_keys_are_replaced_and_an_older_backup_is_restored(testbed: Testbed)
 
     before = done.text.partition("before the rotation is in backup ")[2].split()[0]
     restored = testbed.run("restore", before, "--identity", IDENTITY, "--yes", timeout=SECONDS)
-    restored.expect(0, "stay in use", "rotate encryption")
+    restored.expect(0, "stay in use", "rotate service-account", "rotate encryption")
     assert set(stolen.responses().values()) <= {401, "no connection"}
-    testbed.run("rotate", "encryption", "--yes", timeout=SECONDS).expect()
+    for key in ("service-account", "encryption"):
+        testbed.run("rotate", key, "--yes", timeout=SECONDS).expect()
     require_worthless(testbed, stolen)
+    steal(testbed)  # requires that every kind of credential works again, also the restored token Secret
 
 
 def kill_rotation(testbed: Testbed, stage: int, restarts: int, seconds: float) -> None:
