@@ -20,7 +20,7 @@ STOP_LIKE_CTRL_C = ("KillMode=mixed", "KillSignal=SIGINT", "TimeoutStopSec=15min
 """Lines of a service unit, with which stopping it lets the command finish or undo what it has begun."""
 
 _LOGIN = re.compile(r"(?:(?P<user>[^@\s]+)@)?(?P<host>[^@:\s]+)(?::(?P<port>\d{1,5}))?")
-_INSTALLED_HINT = "install kbootstrap, the inventory and the SSH keys that it references on that host"
+_INSTALLED_HINT = "install kbootstrap, the inventory and all files that it references on that host"
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,7 +52,7 @@ DRIFT = "/etc/kubernetes/apiserver/audit-policy.yaml"
 @pytest.fixture
 def testbed(keys_journey: Testbed) -> Iterator[Testbed]:
     """The cluster with certificates that last minutes, which no inventory can specify."""
-    install_kbootstrap(keys_journey, HOST)
+    install_kbootstrap(keys_journey, HOST, keys_journey.directory / "chart")
     keys_journey.write(WITHOUT_TIMERS)
     cluster = load_inventory(keys_journey.inventory)
     short = cluster.settings.certificates.model_copy(update={"days": MINUTES / 24 / 60})
