@@ -17,6 +17,7 @@ from kbootstrap.pki.spec import CertificateSpec
 MAX_RENEWAL_FRACTION = 2 / 3
 """A certificate is never renewed with more than this fraction of its lifetime left, regardless of `renew_before`.
 Otherwise every run would reissue a certificate whose lifetime is shorter than `renew_before`."""
+OF_ANOTHER_CA = "it was issued by another CA"
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,7 +106,7 @@ def reissue_reasons(
     return (
         *(_lifetime_defects(actual, signer, now, renew_before) or _age_defects(actual, since)),
         *_spec_defects(actual.spec, spec),
-        *([] if is_signed_by(parsed, [signer]) else ["it was issued by another CA"]),
+        *([] if is_signed_by(parsed, [signer]) else [OF_ANOTHER_CA]),
         *_key_defects(parsed, key),
         *(["its chain has changed"] if spec.server and not certificate.endswith(ca.chain) else []),
     )

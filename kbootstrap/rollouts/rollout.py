@@ -25,7 +25,7 @@ from kbootstrap.rollouts.terms import Terms
 from kbootstrap.rollouts.trial import PAUSE_SECONDS, Trial
 from kbootstrap.smoke.coredns import check_coredns
 from kbootstrap.smoke.results import Patience, working_items
-from kbootstrap.steps.effects import ReconfiguresDns, Restarts
+from kbootstrap.steps.effects import ReconfiguresDns, Restarts, SwitchesCa
 from kbootstrap.transport.parallel import on_all, raise_failures
 from kbootstrap.waiting import poll
 
@@ -85,6 +85,8 @@ class Rollout:
             self.plan.changes and SMOKE_TEST not in self.skipped and any(SMOKE_TEST in one.guards for one in phases)
         )
         baseline = baselines.recall(terms.memory, OF_CLUSTER) if is_tested else None
+        if is_tested and terms.switches_ca:
+            terms.warn(SwitchesCa(), "it runs only at the end, because certificates of another CA are replaced")
         if is_tested and has_api:
             terms.tester.delete_leftovers()
         if is_tested and baseline is None:
@@ -107,17 +109,18 @@ class Rollout:
     def _new_trial(self, task: Task, wait_for_checks: Callable[[], None], *, is_drained: bool) -> Trial:
         terms, phase = self.terms, self.plan.phase(task.phase)
         cluster = terms.tester.cluster
-        host, units, subjects = cluster.host(task.host), started_units(task), Subject.NONE
+        host, units = cluster.host(task.host), started_units(task)
         with self._lock:
             number = self._begun[self._kind(task)]
             self._begun[self._kind(task)] += 1
         number = 0 if task.on_trial else number
-        subjects = all_subjects = subjects_of(phase, task, host)
+        subjects = all_subjects = Subject.NONE if terms.switches_ca else subjects_of(phase, task, host)
         if terms.moves_network or (number >= WITH_PODS and not is_drained):
             subjects &= ~Subject.NODE
         if not task.on_trial and any(one.phase == phase for one in self.passed):
             subjects &= ~Subject.CONTROLLERS
         changed = [unit for unit in CONTROLLERS if unit in units or task.on_trial] or CONTROLLERS
+        changed = changed if Subject.CONTROLLERS in subjects else []  # `hosts_with` reads the whole plan
         # If no peer restarts, as in the repair of one host's drift, the leader has this configuration already.
         leaders = [unit for unit in changed if task.on_trial or {*self.plan.hosts_with(Restarts(unit))} - {task.host}]
         slack = DRAINED_SLACK if is_drained else 1

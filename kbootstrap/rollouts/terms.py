@@ -57,6 +57,8 @@ class Terms:
     keys: Sequence[str] = ()
     """The inventory's keys that the run changes."""
     is_rotating: bool = False
+    switches_ca: bool = False
+    """Whether certificates get a CA that the daemons trust only after their restart. The final test decides."""
     only_warns: bool = False
     """Whether the run goes on after any failure of the smoke test, as a rollback must."""
     _warned: set[object] = field(default_factory=set)

@@ -10,6 +10,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import (
+    OF_ANOTHER_CA,
     describe_purpose,
     is_out_of_date,
     parse_certificate,
@@ -18,6 +19,7 @@ from kbootstrap.pki.certificate import (
 )
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.steps.effects import Effect, SwitchesCa
 from kbootstrap.steps.step import Change, Paths, fingerprint, quote, write_file
 
 CERTIFICATE_MODE = 0o644
@@ -75,6 +77,7 @@ class Certificate(CertificateStep):
             diff=describe_issuance(reasons, new_certificate),
             paths=frozenset({self.cert_path, self.key_path}),
             ends_outage=self.spec.server and is_out_of_date(certificate.content, self.now),
+            effects=effects_of_issuance(reasons),
         )
 
     def _fix_permissions(self, certificate: PathStat, key: PathStat) -> Change | None:
@@ -98,6 +101,11 @@ class Certificate(CertificateStep):
     def _fingerprint(self, action: str) -> str:
         wanted = (self.cert_path, self.key_path, self.spec, self.days, self.owner, self.group)
         return fingerprint("certificate", action, *wanted, False)  # False: plans saved by released versions include it
+
+
+def effects_of_issuance(reasons: Sequence[str]) -> frozenset[Effect]:
+    """Return the effects of issuing a certificate for these reasons."""
+    return frozenset({SwitchesCa()} if OF_ANOTHER_CA in reasons else ())
 
 
 def describe_issuance(reasons: Sequence[str], certificate: bytes) -> str:

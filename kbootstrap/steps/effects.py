@@ -42,6 +42,11 @@ class ReconfiguresDns:
 
 
 @dataclass(frozen=True, slots=True)
+class SwitchesCa:
+    """Replaces a certificate of another CA. A daemon that has not restarted yet may reject the new one."""
+
+
+@dataclass(frozen=True, slots=True)
 class Stops:
     """Takes a daemon on the host out of service for a while, as a plain restart does. Its settings stay."""
 
@@ -68,4 +73,4 @@ class Evicts:
     batches: tuple[frozenset[str], ...]
 
 
-Effect = Restarts | Starts | SetsSysctls | ReconfiguresDns | Stops | Wipes | RemovesMember | Evicts
+Effect = Restarts | Starts | SetsSysctls | ReconfiguresDns | SwitchesCa | Stops | Wipes | RemovesMember | Evicts

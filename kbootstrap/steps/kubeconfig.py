@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import kubeconfig_text, parse_credentials
-from kbootstrap.steps.certificate import CertificateStep, describe_issuance
+from kbootstrap.steps.certificate import CertificateStep, describe_issuance, effects_of_issuance
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 
@@ -53,6 +53,7 @@ class Kubeconfig(CertificateStep):
             fingerprint=self._fingerprint("issue"),
             diff="\n".join((describe_issuance(reasons, certificate), f"server: {self.server_url}")),
             paths=frozenset({self.path}),
+            effects=effects_of_issuance(reasons),
         )
 
     def _render(self, certificate: bytes, key: bytes) -> bytes:

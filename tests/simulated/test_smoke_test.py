@@ -1,10 +1,13 @@
 """Rollouts that test their work: what stops a run, what is put back, and what the next run does."""
 
 import shlex
+from datetime import UTC, datetime
 
 import pytest
 
 from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
+from kbootstrap.pki import paths
+from kbootstrap.pki.issue import create_ca
 from kbootstrap.rollouts.undo import DIRECTORY
 from tests.support.simulated.clusters import HOSTS, NEW, bare, running
 from tests.support.simulated.kubeadm import kubeadm
@@ -177,6 +180,19 @@ def test_a_failed_apiserver_that_cannot_be_put_back_is_stopped(sim):
     [outcome] = failure(sim)["details"]["outcome"]
     assert "cannot be undone; stopped kube-apiserver.service" in outcome
     assert [*sim.versions("kube-apiserver")] == ["cp2", "cp3"]
+
+
+def test_a_ca_that_was_replaced_by_hand_gets_only_the_last_test(sim):
+    new = create_ca("kubernetes-ca", "new", datetime.now(UTC), 3650)
+    for name in ("cp1", "cp2", "cp3"):
+        sim[name].sh(f"printf %s '{new.certificate.decode()}' >>{paths.CA_CERTIFICATE}")
+        sim[name].sh(f"printf %s '{new.key.decode()}' >{paths.CA_KEY}")
+    mistaken = sim.copy()
+    assert "only at the end" in sim.ok("up").text
+    edit(sim, NO_SANDBOX)
+    assert failure(sim)["details"]["put_back"] == ["cp1"]
+    edit(mistaken, NO_SANDBOX)
+    assert failure(mistaken)["message"] == "at the end of the run, new pods do not start"
 
 
 def test_controllers_outside_the_limit_are_not_stopped(sim):

@@ -21,6 +21,7 @@ from kbootstrap.rollouts.report import explain, is_rejected
 from kbootstrap.rollouts.rollout import Rollout
 from kbootstrap.rollouts.terms import Terms
 from kbootstrap.smoke.api import Tester
+from kbootstrap.steps.effects import SwitchesCa
 from kbootstrap.transport.connection import Connection
 
 _CONFIGURING = frozenset({Kind.UP, Kind.PLAYBOOK})
@@ -59,13 +60,15 @@ def trying(
             applied.add((event.phase, event.host))
         run.emit(event)
 
+    is_rotating = any(operation.kind is Kind.ROTATE for operation in run.unfinished)
     terms = Terms(
         Tester(cluster, connections, kind.command),
         run.emit,
         run.memory,
         targets={*plan_ctx.contexts},
         keys=_keys(run, cluster),
-        is_rotating=any(operation.kind is Kind.ROTATE for operation in run.unfinished),
+        is_rotating=is_rotating,
+        switches_ca=SwitchesCa() in plan.effects and not is_rotating,  # a rotation distributes the trust first
         only_warns=plan.playbook.name == "downgrade" and kind is Kind.UPGRADE,
     )
     rollout = Rollout(terms, plan, run.skipped_guards | (set() if kind in _CONFIGURING else {UNDO}))
