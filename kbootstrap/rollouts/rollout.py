@@ -25,7 +25,7 @@ from kbootstrap.rollouts.terms import Terms
 from kbootstrap.rollouts.trial import PAUSE_SECONDS, Trial
 from kbootstrap.smoke.coredns import check_coredns
 from kbootstrap.smoke.results import Patience, working_items
-from kbootstrap.steps.effects import ReconfiguresDns, Restarts, SwitchesCa
+from kbootstrap.steps.effects import ReconfiguresDns, Restarts
 from kbootstrap.transport.parallel import on_all, raise_failures
 from kbootstrap.waiting import poll
 
@@ -85,8 +85,6 @@ class Rollout:
             self.plan.changes and SMOKE_TEST not in self.skipped and any(SMOKE_TEST in one.guards for one in phases)
         )
         baseline = baselines.recall(terms.memory, OF_CLUSTER) if is_tested else None
-        if is_tested and terms.switches_ca:
-            terms.warn(SwitchesCa(), "it runs only at the end, because certificates of another CA are replaced")
         if is_tested and has_api:
             terms.tester.delete_leftovers()
         if is_tested and baseline is None:

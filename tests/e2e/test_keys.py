@@ -8,11 +8,13 @@ import json
 import secrets
 from dataclasses import replace
 from datetime import UTC, datetime
+from itertools import takewhile
 from shlex import quote
 
 import pytest
 
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.etcd.backup import SCRIPT
 from kbootstrap.pki import paths
 from kbootstrap.pki.certificate import issued_by
@@ -79,12 +81,17 @@ def test_a_key_in_one_file_and_a_new_ca_in_a_bundle(testbed: Testbed) -> None:
     planned = testbed.plan()
     for host in testbed.control_planes:
         assert planned[host].count("restart kube-apiserver.service") == 2
-    testbed.run("up", timeout=1500).expect(0, "is ready")
+    with testbed.start("up", "--json") as process:
+        events = "".join(takewhile(lambda line: '"phase": "addons"' not in line, process.stdout))
+        testbed.kubectl(f"-n kube-system rollout restart {DNS_WORKLOADS}")  # a pod reads the CA only at its start
+        testbed.kubectl("-n local-path-storage rollout restart deployments")
+        rest = process.communicate(timeout=1500)
+    assert process.returncode == 0, rest
+    assert "restart the pods that use the API" in events
     assert create_secret(testbed, "third", "cp3") == "aescbc:key3"
     require_readable(testbed, "first", "second", "third")
     assert issued_by(testbed.ssh("cp1", f"cat {paths.PKI}/apiserver.crt").encode(), new)
     assert set(testbed.on_all("curl -sk https://127.0.0.1:10257/healthz", testbed.control_planes).values()) == {"ok"}
-    testbed.kubectl("-n local-path-storage rollout restart deployments")  # a pod reads the CA only at its start
     testbed.run("certs", "check").expect()
     testbed.run("kubeconfig", "--output", str(testbed.directory / "admin.conf")).expect()
     testbed.require_converged()

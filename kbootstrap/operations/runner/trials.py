@@ -7,7 +7,7 @@ from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.components.etcd.unknown_hosts import NODES
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.events import ChangeMade, Event, Sink
+from kbootstrap.events import ChangeMade, Event, Note, Sink
 from kbootstrap.guards.catalogue import SMOKE_TEST, UNDO
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.recorder import NOTHING_LEFT
@@ -27,6 +27,10 @@ from kbootstrap.transport.connection import Connection
 _CONFIGURING = frozenset({Kind.UP, Kind.PLAYBOOK})
 _TESTING = frozenset({*_CONFIGURING, Kind.UPGRADE, Kind.REBOOT, Kind.PATCH})
 """The others run the phases of `up` without its trials: a repair must not wait for them."""
+_SWITCHES_CA = (
+    "certificates of another CA are replaced, so the smoke test runs only at the end. If the cluster's CA has changed,"
+    " restart the pods that use the API, also those of CoreDNS and the add-ons, once the phase `nodes` has ended"
+)
 
 
 def with_trials(run: Run, cluster: Cluster, plan: Plan) -> Plan:
@@ -71,6 +75,8 @@ def trying(
         switches_ca=SwitchesCa() in plan.effects and not is_rotating,  # a rotation distributes the trust first
         only_warns=plan.playbook.name == "downgrade" and kind is Kind.UPGRADE,
     )
+    if terms.switches_ca:
+        run.emit(Note(_SWITCHES_CA, level="warning"))
     rollout = Rollout(terms, plan, run.skipped_guards | (set() if kind in _CONFIGURING else {UNDO}))
     seen = plan_ctx.seen.values()
     is_new = not any(task.serving for task in plan.tasks) and not any(facts.get(HAS_DATA, False) for facts in seen)
