@@ -76,6 +76,9 @@ def kill_rotation(testbed: Testbed, stage: int, restarts: int, seconds: float) -
 
 @pytest.mark.variant("rotation")
 def test_a_rotation_is_killed_in_each_stage(testbed: Testbed) -> None:
+    for namespace in ("default", "local-path-storage", "rotating"):  # or they may predate the last rotation
+        kubectl = f"kubectl --namespace={namespace}"
+        testbed.ssh("cp1", f"{kubectl} delete pods --all && {kubectl} rollout status deployment", timeout=180)
     chance, stolen = random.Random(SEED), steal(testbed)
     testbed.note(f"seed {SEED}")
 
