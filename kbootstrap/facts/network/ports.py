@@ -31,8 +31,9 @@ class Listener:
     address: str
     port: int
     process: str
-    """Empty when the kernel itself listens, as for VXLAN."""
+    """Empty when the kernel itself listens, as for VXLAN, or the process was just starting or exiting."""
     pid: int
+    """0 if `process` is empty."""
     unit: str
     """The process's systemd unit; PODS for a process in a pod; empty if there is none."""
 
@@ -52,8 +53,8 @@ class Listeners(CommandFact[tuple[Listener, ...]]):
 
 def _parse_listener(fields: list[str], units: dict[int, str]) -> Listener:
     address, _, port = fields[4].rpartition(":")
-    process = _PROCESS.search(" ".join(fields[6:]))
-    name, pid = (process[1], int(process[2])) if process else ("", 0)
+    holders = ((name, int(pid)) for name, pid in _PROCESS.findall(" ".join(fields[6:])))
+    name, pid = next((holder for holder in holders if holder[1] in units), ("", 0))  # the others have exited since
     return Listener(
         protocol=fields[0],
         address=address.partition("%")[0].strip("[]"),
@@ -65,7 +66,7 @@ def _parse_listener(fields: list[str], units: dict[int, str]) -> Listener:
 
 
 def _unit(cgroup: str) -> str:
-    parts = cgroup.split("/")
+    parts = cgroup.removesuffix(" (deleted)").split("/")  # a zombie can outlive its cgroup
     if any(part.startswith(PODS) for part in parts):
         return PODS
     return next((part for part in reversed(parts) if part.endswith((".service", ".scope", ".socket"))), "")

@@ -129,15 +129,23 @@ def _taken_ports(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem
             and not (listener.unit in ours or _is_kernel(listener))
         }
         for process, pid, unit in sorted(holders):
-            holder = f"{process or 'an unknown process'} (pid {pid}{f', {unit}' if unit else ''})"
-            is_service = unit.endswith(".service") and not unit.startswith("ssh")  # a login session is not a service
-            stop = f"systemctl disable --now {unit}" if is_service else f"stop it (kill {pid})"
+            holder, stop = _describe_holder(port.number, process, pid, unit)
             yield Problem.of(
                 host.name,
                 "services-port-taken",
                 f"{port.protocol} port {port.number}, needed for {port.purpose}, is in use by {holder}",
                 f"on the host: {stop}, or move it to another port",
+                warning=not pid and facts[IS_MANAGED],  # likely our own daemon in a crash loop, which needs a repair
             )
+
+
+def _describe_holder(port: int, process: str, pid: int, unit: str) -> tuple[str, str]:
+    """Return what holds a port, and how to stop it."""
+    if not pid:
+        return "an unknown process", f"find it (ss -ltnp sport = :{port}) and stop it"
+    is_service = unit.endswith(".service") and not unit.startswith("ssh")  # a login session is not a service
+    stop = f"systemctl disable --now {unit}" if is_service else f"stop it (kill {pid})"
+    return f"{process} (pid {pid}{f', {unit}' if unit else ''})", stop
 
 
 def _is_kernel(listener: Listener) -> bool:

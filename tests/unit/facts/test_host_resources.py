@@ -25,6 +25,7 @@ tcp LISTEN 0      511   198.18.7.100:6443  0.0.0.0:* users:(("nginx",pid=2056,fd
 tcp LISTEN 0      128            [::]:22       [::]:* users:(("sshd",pid=58,fd=4))
 tcp LISTEN 0      4096              *:10250       *:* users:(("kubelet",pid=2262,fd=22))
 tcp LISTEN 0      511         0.0.0.0:8080  0.0.0.0:* users:(("my app",pid=4711,fd=3))
+/proc/611/cgroup:0::/
 /proc/1781/cgroup:9:name=systemd:/system.slice/kube-controller-manager.service
 /proc/1781/cgroup:0::/system.slice/kube-controller-manager.service
 /proc/2056/cgroup:0::/machine.slice/lab.service/payload/system.slice/kube-endpoint-nginx.service
@@ -46,6 +47,18 @@ def test_kernel_and_pod_listeners_are_distinguished() -> None:
     by_port = {listener.port: listener for listener in Listeners().value(SS)}
     assert (by_port[8472].process, by_port[8472].pid) == ("", 0)
     assert (by_port[8080].process, by_port[8080].unit) == ("my app", PODS)
+
+
+def test_a_process_that_exits_while_it_is_read_is_not_taken_for_one_without_a_unit() -> None:
+    output = b"""\
+tcp LISTEN 0 4096 *:2379 *:* users:(("etcd",pid=70,fd=5))
+tcp LISTEN 0 4096 *:6443 *:* users:(("nginx",pid=82,fd=4),("nginx",pid=81,fd=4))
+tcp LISTEN 0 4096 *:10250 *:* users:(("kubelet",pid=90,fd=22))
+/proc/81/cgroup:0::/system.slice/nginx.service
+/proc/90/cgroup:0::/system.slice/kubelet.service (deleted)
+"""
+    holders = [(listener.pid, listener.unit) for listener in Listeners().value(output)]
+    assert holders == [(0, ""), (81, "nginx.service"), (90, "kubelet.service")]
 
 
 def test_no_ss_no_listeners() -> None:

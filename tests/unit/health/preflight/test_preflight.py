@@ -339,6 +339,14 @@ def test_pods_on_a_managed_host_do_not_conflict() -> None:
     assert len(errors_of("cp1", pod)) == 1  # containers outlive their containerd
 
 
+def test_a_daemon_in_a_crash_loop_does_not_block_its_repair() -> None:
+    ownerless: dict[Fact[Any], object] = {Listeners(): (Listener("tcp", "0.0.0.0", 2379, "", 0, ""),)}
+    assert errors_of("cp1", ownerless | {IS_MANAGED: True}) == []
+    assert len(warnings_of("cp1", ownerless | {IS_MANAGED: True})) == 1
+    [problem] = errors_of("cp1", ownerless)
+    assert problem.hint == "on the host: find it (ss -ltnp sport = :2379) and stop it, or move it to another port"
+
+
 def test_a_web_server_that_an_upgrade_has_enabled_is_turned_off() -> None:
     ctx = TOPOLOGIES["applications"]
     listening: dict[Fact[Any], object] = {Listeners(): (foreign(80, "nginx", "nginx.service"),), IS_MANAGED: True}
