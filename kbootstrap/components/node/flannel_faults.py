@@ -77,11 +77,10 @@ wait
 def node_faults(view: NodeView) -> Iterator[RepairableProblem]:
     """Yield the differences between flannel's subnet and routes on a node, and the Node objects."""
     state, node = view.facts[_FLANNEL], view.node
-    if state.subnet is None:
-        return
-    if node is None:
+    # After a boot, only the CNI configuration has the former pod CIDR, and the first pods would get addresses in it.
+    if node is None and (state.subnet or view.facts[_HAS_CNI_CONFIG]):
         yield _rejoin_network(NODE_MISSING)
-    elif node.pod_cidr is None:
+    elif node is None or node.pod_cidr is None or state.subnet is None:
         return
     elif state.subnet != node.pod_cidr:
         yield _rejoin_network(f"flannel uses the pod CIDR {state.subnet}, and the node has {node.pod_cidr}")

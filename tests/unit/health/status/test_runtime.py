@@ -96,6 +96,13 @@ def test_deleted_node_is_registered_again_but_not_if_the_api_is_unreachable():
     assert planned(seen({}), None) == []
 
 
+@pytest.mark.parametrize("was_node", [True, False])
+def test_a_deleted_node_that_has_booted_since_loses_its_former_pod_cidr(was_node):
+    others = [node for name, node in NODES.items() if name != "w1"]
+    booted = {fact("w1", Flannel): FlannelState(None, frozenset()), fact("w1", Succeeds, "conflist"): was_node}
+    assert ("stop the pods of the node's former pod CIDR" in planned(seen({"w1": booted}), others)) == was_node
+
+
 def test_missing_flannel_lease_is_reported_only_for_that_node():
     nodes = (*(NODES[name] for name in MEMBERS), replace(NODES["w1"], has_flannel_lease=False))
     changed = api(nodes=nodes)
