@@ -2,8 +2,9 @@
 
 import pytest
 
-from tests.support.simulated.clusters import HOSTS, inventory, running
+from tests.support.simulated.clusters import HOSTS, bare, inventory, running
 from tests.support.simulated.outcomes import SMALL, advice, assert_settled, unfinished
+from tests.support.simulated.simulation import INVENTORY
 
 pytestmark = pytest.mark.long
 
@@ -42,6 +43,17 @@ def test_after_the_last_stage_only_a_new_command_rotates_again(sim):
         later = killed[-1].copy()
         later.ok(command)
         assert (later["w1"].sh(CA) == sim["w1"].sh(CA), unfinished(later)) == (is_same, [])
+
+
+def test_a_dedicated_etcd_host_gets_the_record_of_the_finished_rotation():
+    sim, killed = bare(SMALL), []
+    sim.files[INVENTORY] = inventory(SMALL).replace("[worker]", "[etcd, worker]")
+    sim.ok("up")
+    sim.ok("rotate ca -y", after_phase=lambda _point: killed.append(sim.as_if_killed()))
+    sim.ok("plan")
+    for later in killed[-4:]:
+        later.ok("resume -y")
+        later.ok("plan")
 
 
 def test_a_rotation_goes_on_after_a_lost_host_and_a_drained_one():

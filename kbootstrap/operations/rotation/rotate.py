@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from kbootstrap.components.control_plane.pki import SECRET_MODE
 from kbootstrap.components.etcd.snapshot import DIRECTORY, snapshot_script
 from kbootstrap.engine.plan import Plan
+from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.errors import Advice, CheckFailed, Command, KbootstrapError, PreflightFailed
 from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.installed.baseline import drop_from_baseline
@@ -46,6 +47,7 @@ POLL_SECONDS = 3
 RELOAD_SECONDS = 65
 """The official clients read a token file again after at most a minute."""
 
+_SEALING = Playbook(name="seal", phases=(Phase(phase="seal", hosts="etcd", components=("backup",)),))
 _REVISION = "rotation-revision"
 """The key in the run's memory for the revision of the rotation record that the run began with."""
 
@@ -81,11 +83,13 @@ class Rotate:
             planned = plan_rotation(run, hosts, pki, self.name)
             rotation = Rotation(self, hosts, planned, planned.record, planned.clients)
         stage, is_new = rotation.record.stage, not (is_closing or pki.rotation.in_progress)
+        seals = run.cluster.settings.backup.on and any(not host.is_control_plane for host in run.cluster.etcd_members)
         steps = (
             ("backup", "back up the cluster", rotation.back_up_before, self.backup and is_new),
             ("trust", "trust the old and the new keys", rotation.trust, stage == Stage.TRUST),
             ("switch", "switch to the new keys", rotation.switch, stage in (Stage.TRUST, Stage.SWITCH)),
             ("drop", "drop the old keys", rotation.drop, not (self.pause or is_closing)),
+            ("seal", "update the keys that dedicated etcd hosts back up", _seal_keys, seals and not self.pause),
             ("final-backup", "back up the new keys", rotation.back_up_after, self.backup and not self.pause),
         )
         return Proposal(
@@ -227,6 +231,11 @@ class Rotation:
                     output="\n".join(remaining),
                     hint=Advice("recreate them and run {}; {} goes on anyway", "resume", _forced(run)),
                 )
+
+
+def _seal_keys(run: Run) -> Plan:
+    """Give dedicated etcd hosts the record of the finished rotation, so that their backups do not resume it."""
+    return converge_now(run, PlaybookRequest(_SEALING))
 
 
 def _forced(run: Run) -> Command:
