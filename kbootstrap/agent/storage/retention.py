@@ -8,7 +8,7 @@ way of reading them, and whatever one of those needs stays.
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from kbootstrap.agent.files import timestamp
@@ -19,6 +19,7 @@ from kbootstrap.agent.storage.recency import FUTURE_SECONDS, consistent_subsets,
 PERIODS = {"hourly": "%Y%m%d%H", "daily": "%Y%m%d", "weekly": "%G%V", "monthly": "%Y%m"}
 _SAME_MOMENT_SECONDS = 600
 """The snapshots that different hosts take for one run of the schedule are at most this far apart."""
+_FORMER_BASIS_SECONDS = 86400
 
 
 class Expired(NamedTuple):
@@ -52,6 +53,7 @@ def expire(history: History, keep: Mapping[str, int], limit: float, now: float) 
         max(valid, key=lambda snapshot: snapshot.revision, default=None),
         next((snapshot for snapshot in valid if snapshot.is_rehearsed), None),
         *map(bases.get, links),
+        *_before_basis_changes(valid, now),
     }
     if links:  # also the snapshots before the first of them: a listing may have omitted a segment
         kept.update(_inside_window(history, [snapshot for snapshot in reversed(valid) if snapshot.ready >= cutoff]))
@@ -101,6 +103,16 @@ def _by_period(snapshots: Sequence[Snapshot], kind: str, count: int) -> Iterator
         if len(periods["valid"]) < count and period not in periods["valid"] and period not in periods[snapshot.state]:
             periods[snapshot.state].add(period)
             yield snapshot
+
+
+def _before_basis_changes(newest_first: Sequence[Snapshot], now: float) -> Iterable[Snapshot]:
+    """Select each host's last snapshot with earlier keys or another version, for a day.
+
+    It is the way back from a rotation or an upgrade, whose own snapshots would displace it within minutes.
+    """
+    recent = [snapshot for snapshot in newest_first if abs(now - snapshot.made) < _FORMER_BASIS_SECONDS]
+    former = (snapshot for snapshot in reversed(recent) if snapshot.origin.basis != recent[0].origin.basis)
+    return {(snapshot.host, snapshot.origin.basis): snapshot for snapshot in former}.values()
 
 
 def _needed_links(history: History, bases: Mapping[Link, Snapshot], cutoff: int) -> set[Link]:

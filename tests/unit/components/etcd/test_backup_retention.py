@@ -29,16 +29,17 @@ class Copy:
     etcd: str = "1e5"
     problem: str = ""
     confirmed: bool = False
+    basis: str = ""
 
     def stored(self) -> BackupCopy:
         check = BackupCheck(True, "") if self.rehearsed else None
         more = {"rehearsed": check, "cluster_id": self.etcd, "cluster_uid": "02e2cad7", "problem": self.problem}
-        more["confirmed"] = self.confirmed
+        more |= {"confirmed": self.confirmed, "basis": self.basis}
         return BackupCopy(self.name, self.host, self.made, self.revision, 1, 1, 1, self.good, **more)
 
 
-def kept(copies: Sequence[Copy], keep: Mapping[str, int]) -> set[str]:
-    expired = expire(History([copy.stored().snapshot() for copy in copies], ()), keep, 0, NOW)
+def kept(copies: Sequence[Copy], keep: Mapping[str, int], now: float = NOW) -> set[str]:
+    expired = expire(History([copy.stored().snapshot() for copy in copies], ()), keep, 0, now)
     return {copy.name for copy in copies}.difference(expired.backups)
 
 
@@ -144,6 +145,16 @@ def test_damaged_backups_displace_none_and_expire(keep: dict[str, int]) -> None:
     assert kept([old, damaged], keep) == {"old", "damaged"}
     new = Copy("new", START + timedelta(hours=9), 2)
     assert "damaged" not in kept([old, damaged, new], keep)
+
+
+@pytest.mark.parametrize(("hours", "also"), [(1, {"cp1-old-1", "cp2-old-2", "cp2-both-4"}), (25, set())])
+def test_the_last_backup_before_a_rotation_stays_for_a_day(hours, also):
+    taken = ("cp1-old", "cp1-old", "cp2-old", "cp2-both", "cp2-both", "cp3-new", "cp2-new", "cp2-new")
+    copies = [
+        Copy(f"{name}-{minute}", START + timedelta(minutes=minute), minute, host=name[:3], basis=name[4:])
+        for minute, name in enumerate(taken)
+    ]
+    assert kept(copies, {"last": 1}, (START + timedelta(hours=hours)).timestamp()) == {"cp2-new-7", *also}
 
 
 def test_a_wrong_clock_does_not_lose_the_newest_backup() -> None:
