@@ -100,6 +100,7 @@ def registries() -> Iterator[tuple[Registry, Registry]]:
     roles = frozenset({Role.CONTROL_PLANE, Role.ETCD})
     members = tuple(Host(f"cp{number}", IPv4Address(f"{NET}.{number}"), roles) for number in (1, 2))
     settings = {"registry": {"users": {"ci": {"file": "/password"}}}}
+    settings["kubelet"] = {"config": {"evictionHard": {"nodefs.available": "1G"}}}  # this machine's disk may be full
     with ExitStack() as stack:
         # Not pytest's own directory, which nginx's workers cannot access.
         at = Path(stack.enter_context(TemporaryDirectory()))
@@ -127,7 +128,6 @@ def _run(at: Path, of, member: Host, programs: tuple[Path, Path], stack: ExitSta
         str(component.RUNTIME): f"{at}/run",
         str(component.DIRECTORY): f"{at}/config",
         str(replication.DATA): f"{at}/data",
-        f">{100 - replication.MAX_DISK_PERCENT}</minDiskFree>": ">0</minDiskFree>",  # this machine's disk may be fuller
         "user www-data;": f"user {user};",
         f"user={replication.USER}": f"user={user}",
     }
@@ -210,11 +210,12 @@ def test_during_cleanup_images_can_be_pulled_but_not_pushed(registries) -> None:
     registry.push("after", "1", b"there")
 
 
-def test_pushes_leave_disk_space_for_etcd(registries) -> None:
+@pytest.mark.parametrize("limit", ["reserve=101 reserve_unit=%", "reserve=1000000"])
+def test_pushes_leave_disk_space_for_etcd(registries, limit) -> None:
     registry, _ = registries
     program = registry.directory / "config" / replication.PROGRAM.name
     crowded = registry.directory / "config/crowded"
-    crowded.write_text(program.read_text().replace('"$0.env"', f"{program}.env; most=-1"))
+    crowded.write_text(program.read_text().replace('"$0.env"', f"{program}.env; {limit}"))
     with subprocess.Popen(["bash", crowded, "watch-room"]) as watching:
         until((registry.directory / "full").exists)
         code, _, text = registry.ask("POST", "/v2/large/blobs/uploads/")

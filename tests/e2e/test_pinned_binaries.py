@@ -11,12 +11,10 @@ from kbootstrap.lab.spec import standard
 from kbootstrap.model.validation.target_checks import BACKENDS
 from tests.support.contracts.cached import program
 from tests.support.e2e.labs import PREFIX, TestbedFactory
-from tests.support.e2e.registry import COPIED_SECONDS, PASSWORD, crane, push, registry
+from tests.support.e2e.registry import PASSWORD, crane, push, registry, wait_until_replicated
 from tests.support.e2e.releases import RELEASE_HOSTS, with_release
 from tests.support.e2e.testbed import Testbed
-from tests.support.e2e.waiting import wait_until
 
-TAG = "/var/lib/kube-registry/images/docker/registry/v2/repositories/{}/_manifests/tags/1/current/link"
 RUNNING = "for u in kube-registry kube-registry-copies; do readlink /proc/$(systemctl show -P MainPID $u)/exe; done"
 COPIES = "kube-registry-copies.service"
 
@@ -35,14 +33,9 @@ def testbed(testbeds: TestbedFactory) -> Testbed:
     released.run("up").expect(0, "is ready")
     push(testbed, "before:1")
     released.run("backup", "run").expect()
-    require_replicated(testbed, "before")
+    wait_until_replicated(testbed, "before")
     assert testbed.ssh("cp1", RUNNING).split() == ["/usr/bin/docker-registry", "/usr/bin/syncthing"]
     return testbed
-
-
-def require_replicated(testbed: Testbed, image: str) -> None:
-    stored = f"cat {TAG.format(image)} 2>/dev/null || true"
-    wait_until(lambda: all(testbed.on_all(stored).values()), seconds=COPIED_SECONDS, what=f"{image} is on every host")
 
 
 def test_up_moves_it_over_even_after_a_killed_run(testbed: Testbed) -> None:
@@ -57,7 +50,7 @@ def test_images_are_kept_and_replicated(testbed: Testbed) -> None:
     assert "UNAUTHORIZED" in crane(testbed, "ls", f"{registry(testbed)}/before", password="guess")
     assert "up to date" in testbed.ssh("cp2", f"crictl pull {registry(testbed)}/before:1")
     push(testbed, "after:1")
-    require_replicated(testbed, "after")
+    wait_until_replicated(testbed, "after")
     testbed.run("registry", "clean").expect()
     assert "PASS" in crane(testbed, "validate", "--remote", f"{registry(testbed)}/before:1")
 

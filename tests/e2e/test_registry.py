@@ -7,9 +7,10 @@ from ipaddress import IPv4Network
 
 import pytest
 
+from kbootstrap.components.registry import replication
 from kbootstrap.lab.spec import standard
 from tests.support.e2e.labs import PREFIX, TestbedFactory
-from tests.support.e2e.registry import COPIED_SECONDS, PASSWORD, crane, pull, push, registry
+from tests.support.e2e.registry import PASSWORD, crane, pull, push, registry, wait_until_replicated
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
@@ -40,11 +41,7 @@ def test_a_pushed_image_runs_by_its_own_name_and_by_that_of_another_registry(tes
 
 def test_images_survive_the_loss_of_any_host(testbed: Testbed) -> None:
     push(testbed, "shop/kept:1")
-    stored = "ls -d /var/lib/kube-registry/images/docker/registry/v2/repositories/shop/kept/_manifests/tags/1"
-    for name in testbed.control_planes:
-        wait_until(
-            lambda name=name: testbed.ssh(name, stored, check=False), seconds=COPIED_SECONDS, what="it is copied"
-        )
+    wait_until_replicated(testbed, "shop/kept")
     for name in testbed.control_planes:
         testbed.lab.power_off(name)
         try:
@@ -68,6 +65,26 @@ def test_disk_space_is_reclaimed(testbed: Testbed) -> None:
     assert freed > 4_000_000
     push(testbed, "shop/after:1")
     pull(testbed, f"{registry(testbed)}/shop/kept:1")
+
+
+def test_a_full_disk_stops_replication_and_pushes(testbed: Testbed) -> None:
+    """The hosts share a disk, so their limits are raised instead."""
+    config, limits = replication.DIRECTORY / "config.xml", f"{replication.PROGRAM}.env"
+    restart = f"systemctl restart {replication.UNIT}"
+    testbed.on_all(f"sed -i 's|</minDiskFree>|000000&|' {config}; {restart}", ("cp2", "cp3"))
+    push(testbed, "shop/late:1")
+    hint = testbed.run("registry", "clean", timeout=90).expect(7, "insufficient space").text
+    assert restart in hint
+    testbed.on_all(f"sed -i 's|000000</minDiskFree>|</minDiskFree>|' {config}; {restart}", ("cp2", "cp3"))
+    testbed.run("registry", "clean", timeout=90).expect()
+
+    crowd = f"echo reserve=1000000 >>{limits}; systemctl restart {replication.FREE_SPACE_UNIT}"
+    testbed.on_all(crowd, testbed.control_planes)
+    copy = ("copy", f"{registry(testbed)}/shop/late:1", f"{registry(testbed)}/shop/later:1")
+    testbed.on_all(f"until [ -e {replication.DISK_FULL_MARKER} ]; do sleep 1; done", testbed.control_planes)
+    assert "the disk is nearly full" in crane(testbed, *copy)
+    testbed.run("up").expect()
+    assert "refused" not in crane(testbed, *copy)
 
 
 def test_the_cluster_starts_without_it(testbed: Testbed) -> None:

@@ -14,7 +14,7 @@ from tests.support.company_pki import Company
 from tests.support.e2e.certificates import LONG_AGO, USERS, _expiring
 from tests.support.e2e.journey import KEY
 from tests.support.e2e.labs import PREFIX, TestbedFactory
-from tests.support.e2e.registry import PASSWORD, pull, push, registry
+from tests.support.e2e.registry import PASSWORD, pull, push, registry, wait_until_replicated
 from tests.support.e2e.rotating import PKI, SECONDS
 from tests.support.e2e.testbed import CHANGES, Testbed
 from tests.support.e2e.waiting import wait_until
@@ -74,9 +74,7 @@ def rotate(testbed: Testbed, *arguments: str):
 def require_serving(testbed: Testbed, image: str) -> None:
     """Fail unless the registry replicates and serves a new image, and metrics-server has fresh metrics."""
     push(testbed, f"{image}:1")
-    stored = f"ls -d /var/lib/kube-registry/images/docker/registry/v2/repositories/{image}/_manifests/tags/1"
-    for name in testbed.control_planes:
-        wait_until(lambda name=name: testbed.ssh(name, stored, check=False), seconds=90, what="the image is copied")
+    wait_until_replicated(testbed, image, seconds=90)
     pull(testbed, f"{registry(testbed)}/{image}:1")
     began = f"{datetime.now(UTC):%FT%TZ}"
     times = "kubectl get nodes.metrics.k8s.io w1 --output=jsonpath={.timestamp}"

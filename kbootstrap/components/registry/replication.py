@@ -10,7 +10,8 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import LIBEXEC, SYNCTHING
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service
+from kbootstrap.components.registry.reserve import disk_reserve
+from kbootstrap.components.service import STRICT_SANDBOX, Service
 from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.model.reference import ports
 from kbootstrap.pki.derived import Device, derive_device, derive_secret
@@ -33,8 +34,6 @@ CATCH_UP_SECONDS = 60
 """How long a returning host may sync before it serves clients. Syncing continues afterward."""
 CONFIG_VERSION = 35
 """The configuration format of Syncthing 1.18, the oldest in bundles of earlier releases. Newer versions convert it."""
-MAX_DISK_PERCENT = 85
-"""Disk usage in percent up to which images are accepted. The kubelet evicts pods at 90, and etcd needs free space."""
 DISK_CHECK_SECONDS = 5
 """Interval of the disk usage check. At 1 GB/s, 5 GB can arrive in this time."""
 
@@ -51,9 +50,10 @@ class Peer:
 @dataclass(frozen=True, slots=True)
 class _Program:
     peers: tuple[IPv4Address, ...]
+    reserve: int
+    reserve_unit: str
     port: int = ports.REGISTRY_SYNC
     catch_up_seconds: int = CATCH_UP_SECONDS
-    most: int = MAX_DISK_PERCENT
     look: int = DISK_CHECK_SECONDS
     full: PurePosixPath = DISK_FULL_MARKER
     user: str = USER
@@ -70,6 +70,7 @@ def replication(ctx: HostContext) -> list[Step]:
     """
     devices: dict[str, Device] = {host.name: derive_device(ctx.pki, host.name) for host in ctx.cluster.control_planes}
     own = devices[ctx.host.name]
+    reserve = disk_reserve(ctx.settings.kubelet.config)
     config = render_file(
         "registry/syncthing.xml.j2",
         version=CONFIG_VERSION,
@@ -79,7 +80,8 @@ def replication(ctx: HostContext) -> list[Step]:
         ),
         listen=f"tcp://{ctx.host.address}:{ports.REGISTRY_SYNC}",
         api_key=derive_secret(ctx.pki, "Syncthing's API").hex(),
-        most=MAX_DISK_PERCENT,
+        reserve=reserve.for_replication,
+        reserve_unit=reserve.unit,
         images=REGISTRY_STORAGE,
         socket=RUNTIME / "api",
     )
@@ -88,7 +90,7 @@ def replication(ctx: HostContext) -> list[Step]:
         File(DIRECTORY / "config.xml", config, 0o600, secret=True),
         File(DIRECTORY / "cert.pem", own.certificate),
         File(DIRECTORY / "key.pem", own.key, 0o600, secret=True),
-        *install_script(PROGRAM, **asdict(_Program(others))),
+        *install_script(PROGRAM, **asdict(_Program(others, reserve.for_pushes, reserve.unit))),
     )
     service = Service(
         description="Copies of the image registry's images on other hosts",
@@ -120,6 +122,6 @@ def _disk_watcher(ctx: HostContext) -> list[Step]:
         documentation="https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/",
         command=(str(PROGRAM), "watch-room"),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
-        options={**NETWORK_SANDBOX, "CapabilityBoundingSet": "", "RuntimeDirectory": DISK_FULL_MARKER.parent.name},
+        options={**STRICT_SANDBOX, "User": USER, "RuntimeDirectory": DISK_FULL_MARKER.parent.name},
     )
     return service.steps(FREE_SPACE_UNIT, *script_paths(PROGRAM))

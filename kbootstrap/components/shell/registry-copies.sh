@@ -27,6 +27,10 @@ in-step() { # HOSTS: whether so many others are connected, and nobody lacks anyt
     ask 'db/status?folder=images' | grep -q '"needTotalItems": 0'
 }
 
+errors() { # why Syncthing could not replicate files to this host
+  ask 'folder/errors?folder=images' | sed -n 's/^ *"error": "\(.*\)",\{0,1\}$/\1/p'
+}
+
 connected() { # HOST...: fails, and names them, if Syncthing has no connection to some of these hosts
   local connections name id missing=
   connections=$(ask system/connections) || { echo "Syncthing does not respond on this host" && return 1; }
@@ -55,17 +59,20 @@ catch-up() { # before clients come: a host that was away does not have what was 
 }
 
 watch-room() { # for ever: etcd and the kubelet need the disk, too
-  local used
+  local space available size block unit
   while :; do
-    used=$(df --output=pcent "$images" | tr -dc 0-9)
-    if ((used > most)); then touch "$full"; else rm -f "$full"; fi
+    # As the kubelet and Syncthing count: the percentage of df leaves out the reserved blocks.
+    space=$(stat --file-system --format='%a %b %S' "$images")
+    read -r available size block <<<"$space"
+    if [ "$reserve_unit" = % ]; then unit=$((size * block / 100)); else unit=1000000000; fi
+    if ((available * block < reserve * unit)); then touch "$full"; else rm -f "$full"; fi
     sleep "$look"
   done
 }
 
 case ${1:-} in
   prepare | catch-up | watch-room) "$1" ;;
-  in-step) in-step "${#PEERS[@]}" ;;
+  in-step) in-step "${#PEERS[@]}" || { errors | tail -n 1 && exit 1; } ;;
   connected) "$@" ;;
   *) echo "prepare, catch-up, watch-room, connected HOST... or in-step" >&2 && exit 64 ;;
 esac

@@ -24,7 +24,7 @@ from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
-from kbootstrap.waiting import poll
+from kbootstrap.waiting import poll_until_empty
 
 COLLECT_SECONDS = 3600.0
 """Enough for a terabyte of images on a slow disk."""
@@ -33,6 +33,8 @@ SYNC_SECONDS = 600.0
 SCAN_DELAY_SECONDS = 3.0
 """Syncthing scans changes after a delay of one second."""
 
+_NO_SPACE = "insufficient space"
+"""Part of Syncthing's error. It retries at growing intervals, of up to an hour, but at once after a restart."""
 _REGISTRY = f'"$(command -v {REGISTRY.path()} || echo docker-registry)"'
 """Until its next `up`, a cluster of an earlier release runs the distribution's package."""
 _BLOCK_PUSHES = (
@@ -106,15 +108,21 @@ class Clean:
 
 
 def _require_in_sync(connections: Mapping[str, Connection]) -> None:
-    """Wait until the registry has replicated its images to all its hosts. Raises CheckFailed on timeout."""
+    """Wait until all hosts of the registry have the same images. Raises CheckFailed on timeout or for a full disk."""
+    message = "cannot clean the registry: its hosts do not all have the same images"
 
-    def in_sync() -> bool:
-        return all(on_all(connections, lambda _name, host: host.run(f"{replication.PROGRAM} in-step").ok).values())
+    def lagging() -> list[str]:
+        results = on_all(connections, lambda _name, host: host.run(f"{replication.PROGRAM} in-step"))
+        lines = [f"{name}: {result.text or 'not in sync'}" for name, result in results.items() if not result.ok]
+        if full := [line for line in lines if _NO_SPACE in line]:
+            hint = f"on these hosts, free disk space, then: systemctl restart {replication.UNIT}"
+            raise CheckFailed(message, output="\n".join(full), hint=hint)
+        return lines
 
     time.sleep(SCAN_DELAY_SECONDS)
-    if not poll(in_sync, SYNC_SECONDS, 1):
+    if remaining := poll_until_empty(lagging, SYNC_SECONDS, 1):
         hint = f"on each control-plane host: journalctl -u {replication.UNIT}"
-        raise CheckFailed("cannot clean the registry: its hosts do not all have the same images", hint=hint)
+        raise CheckFailed(message, output="\n".join(remaining), hint=hint)
 
 
 def _size(connection: Connection) -> int:

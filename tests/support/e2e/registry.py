@@ -6,8 +6,10 @@ import os
 import subprocess
 from pathlib import Path
 
+from kbootstrap.components.host.system import REGISTRY_STORAGE
 from tests.support.contracts.cached import program
 from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.waiting import wait_until
 
 PASSWORD = "s3cret word"
 COPIED_SECONDS = 30
@@ -36,7 +38,15 @@ def push(testbed: Testbed, name: str) -> None:
     assert "refused" not in crane(testbed, "push", program("pause"), f"{registry(testbed)}/{name}")
 
 
+def wait_until_replicated(testbed: Testbed, repository: str, seconds: float = COPIED_SECONDS) -> None:
+    """Wait for the file of the tag `1` on each control-plane host. Its directory arrives even on a full disk."""
+    stored = f"ls {REGISTRY_STORAGE}/docker/registry/v2/repositories/{repository}/_manifests/tags/1/current/link"
+    for name in testbed.control_planes:
+        wait_until(lambda name=name: testbed.ssh(name, stored, check=False), seconds=seconds, what=f"{name} has it")
+
+
 def pull(testbed: Testbed, image: str) -> None:
     """Pull an image on a worker that does not have it."""
-    output = testbed.ssh("w1", f"crictl rmi {image} >&2; crictl pull {image} 2>&1 || true", timeout=120)
+    # `crictl rmi` would delete all names of the image, also that of the sandbox image.
+    output = testbed.ssh("w1", f"ctr -n k8s.io images rm {image} >&2; crictl pull {image} 2>&1 || true", timeout=120)
     assert "up to date" in output, output
