@@ -51,6 +51,7 @@ class Peer:
 class _Program:
     peers: tuple[IPv4Address, ...]
     reserve: int
+    """The available disk space below which pushes are refused."""
     reserve_unit: str
     port: int = ports.REGISTRY_SYNC
     catch_up_seconds: int = CATCH_UP_SECONDS
