@@ -18,6 +18,8 @@ UNHEALTHY = 7
 ROUNDS = 5
 """The number of repair rounds after which the cluster must be healthy."""
 MEMBER = "/var/lib/etcd/member"
+FIRST_STEP = re.compile(r"(?:a guess: [^;]*; )?(?:on the host: )?`([^`]+)`")
+"""Matches advice whose first step is a command."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +153,7 @@ def lasting_problems(testbed: Testbed, reported: list[dict[str, str]] | None = N
 
 
 def _command(found: list[dict[str, str]]) -> tuple[str, str] | None:
-    commands = ((one["where"], re.match(r"(?:on the host: )?`([^`]+)`", one["next"])) for one in found)
+    commands = ((one["where"], FIRST_STEP.match(one["next"])) for one in found)
     return next(((where, match[1]) for where, match in commands if match), None)
 
 
