@@ -26,6 +26,7 @@ from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet,
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.installed.health import Health
+from kbootstrap.facts.system.hangs import HungUnits
 from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import (
@@ -239,6 +240,9 @@ DAEMONS = (
     ),
 )
 """Every daemon of any release, in start order. Keep an obsolete one here, running on no host, so that it is removed."""
+
+HANGS = HungUnits(tuple(daemon.unit for daemon in DAEMONS), watchdog.UNIT, watchdog.DIRECTORY)
+"""Any daemon can be found frozen, also one that the watchdog does not restart."""
 
 
 def daemons(cluster: Cluster, host: Host) -> Iterator[Daemon]:

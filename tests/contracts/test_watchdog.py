@@ -8,8 +8,9 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from kbootstrap.components.daemons import HANGS
 from kbootstrap.components.endpoint import fitness, keepalived, nginx
-from kbootstrap.components.monitoring.watchdog import HANGS, config_of
+from kbootstrap.components.monitoring.watchdog import config_of
 from kbootstrap.components.service import NGINX
 from tests.support.agent_servers import install
 from tests.support.contracts.cached import program

@@ -63,7 +63,7 @@ CASES = {
     "stopped kubelet": Case(Damage("w2", "systemctl stop kubelet"), ("(dead): kubelet", "node is not Ready"), UP),
     "hung daemon": Case(
         Damage("w1", "systemctl kill --signal=STOP --kill-who=main kube-proxy"),
-        ("kube-proxy.service is not healthy",),
+        ("w1: kube-proxy hangs: it is frozen",),
         RESTART_KUBE_PROXY,
     ),
     "deleted node": Case(Damage("cp1", "kubectl delete node w1"), ("w1: is not a node",), UP),

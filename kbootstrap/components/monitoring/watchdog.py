@@ -21,7 +21,6 @@ from kbootstrap.components.endpoint import edge, fitness, health, keepalived, ng
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.node import containerd, kubelet
 from kbootstrap.components.registry import registry
-from kbootstrap.facts.system.hangs import HungUnits
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy, has_proxy, has_registry, holds_vip
 from kbootstrap.model.reference import ports
 from kbootstrap.pki import paths
@@ -48,7 +47,6 @@ WATCHED: Mapping[str, str] = MappingProxyType(
 _OTHER_NGINX = (edge.UNIT, authorization.UNIT, registry.NGINX_UNIT)
 AGENT_UNITS = (health.UNIT, health.NODE_UNIT, fitness.UNIT, UNIT)
 """systemd watches these itself."""
-HANGS = HungUnits((*WATCHED.values(), *_OTHER_NGINX, *AGENT_UNITS), UNIT, DIRECTORY)
 
 
 def watchdog(ctx: HostContext) -> list[Step]:

@@ -7,8 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.daemons import daemons
-from kbootstrap.components.monitoring.watchdog import HANGS
+from kbootstrap.components.daemons import HANGS, daemons
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.health import Health
 from kbootstrap.facts.kubernetes.dns import DnsEndpoints

@@ -11,12 +11,11 @@ from kbootstrap.components import failover
 from kbootstrap.components.cluster.core_addons import core_objects
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
-from kbootstrap.components.daemons import daemons
+from kbootstrap.components.daemons import HANGS, daemons
 from kbootstrap.components.endpoint.keepalived import VRRP_STATES
 from kbootstrap.components.etcd import defrag
 from kbootstrap.components.etcd.members import HASH, STATUS
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS, expected_units
-from kbootstrap.components.monitoring.watchdog import HANGS
 from kbootstrap.components.node import kube_proxy
 from kbootstrap.components.node.data_path import data_path_facts, data_path_faults
 from kbootstrap.errors import Problem

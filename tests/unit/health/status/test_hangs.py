@@ -4,8 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from kbootstrap.components.daemons import HANGS, daemons
 from kbootstrap.components.endpoint import keepalived, nginx
-from kbootstrap.components.monitoring.watchdog import HANGS, UNIT
+from kbootstrap.components.monitoring.watchdog import UNIT
 from kbootstrap.facts.network.vrrp import VrrpStatus
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.health.rules.diagnosis import diagnose
@@ -24,6 +25,14 @@ JOURNAL = b"""\
 
 def frozen(unit):
     return {HANGS: HANGS.value(f"frozen {unit}\n".encode())}
+
+
+def test_every_daemon_is_checked_for_being_frozen():
+    units = {daemon.unit for host in CLUSTER.hosts for daemon in daemons(CLUSTER, host)}
+    assert units <= set(HANGS.units)
+    [(where, what, advice)] = reported(w1=frozen("kube-proxy.service"))
+    assert (where, what) == ("w1", "kube-proxy hangs: it is frozen")
+    assert "`systemctl restart kube-proxy.service`" in advice
 
 
 def test_a_hung_nginx_is_not_said_to_recover():
