@@ -8,7 +8,7 @@ from kbootstrap.components import disks
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.control_plane.kube_apiserver import UNIT as APISERVER
 from kbootstrap.components.monitoring import watchdog
-from kbootstrap.components.node import containerd, kubelet
+from kbootstrap.components.node import containerd, kube_proxy, kubelet, network_policies
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.system.hangs import WINDOW_HOURS
 from kbootstrap.facts.system.restarts import WINDOW_MINUTES
@@ -119,6 +119,16 @@ def _apiserver_cause(status: Status, host: str) -> str:
     return _NEEDS_ETCD if _etcd_is_down_for(status, host) else ""
 
 
+def _known_cause(status: Status, host: str, unit: str) -> str:
+    """Return the advice for an unhealthy daemon that waits for something else, so that a restart cannot help."""
+    if unit in (kube_proxy.UNIT, network_policies.UNIT) and not status.is_hung(host, unit):
+        if host in status.nodes.missing:
+            return "it needs its Node object: repair that first"
+        if host in status.endpoint.failed:
+            return "it needs the API: repair that first"
+    return _apiserver_cause(status, host) if unit == kube_apiserver.UNIT else ""
+
+
 def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
     """Report running units whose health endpoint fails."""
     responses = [(part.host, part.unit, part.health) for part in status.units.daemons if part.active == "active"]
@@ -133,8 +143,7 @@ def unhealthy_units(status: Status, _: Settings) -> Iterator[Problem]:
             what = f"whether {unit.removesuffix('.service')} works: it runs, but has not responded"
             yield unknown(host, what, unit_advice(status, host, unit, status.restart_advice(host, unit)))
             continue
-        advice = _apiserver_cause(status, host) if unit == kube_apiserver.UNIT else ""
-        advice = advice or unit_advice(status, host, unit, status.restart_advice(host, unit))
+        advice = _known_cause(status, host, unit) or unit_advice(status, host, unit, status.restart_advice(host, unit))
         what = f"{unit} is not healthy: {describe_response(health)}"
         if error := status.host_runtimes[host].errors.get(unit) if host in status.host_runtimes else "":
             what += f"; it logs: {error}"

@@ -194,6 +194,21 @@ def test_the_kubelet_gets_no_advice_of_its_own_while_containerd_is_down():
     assert "it needs containerd: repair that first" in [advice for _, _, advice in reported(w1=both)]
 
 
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        ({}, "on the host: `systemctl restart kube-proxy.service`"),
+        ({"nodes": {"missing": ("w1",)}}, "it needs its Node object"),
+        ({"endpoint": {"failed": {"w1": "timeout"}}}, "it needs the API"),
+    ],
+)
+def test_kube_proxy_is_not_restarted_while_it_waits_for_its_node(cause, advice):
+    refused = {fact("w1", Health, "10256"): HealthResult(0, 0.0, "Couldn't connect to server")}
+    status = base.amended(build_full_status(CLUSTER, seen({"w1": refused}), {}, NOW), **cause)
+    [unhealthy] = (one for one in diagnose(status, CLUSTER.settings) if one.code == "unit-unhealthy")
+    assert unhealthy.hint.startswith(advice)
+
+
 def test_a_crash_loop_is_seen_while_the_unit_is_briefly_active():
     [(_, what, _)] = reported(cp2=crashing("cp2", "kube-controller-manager.service", "Error: two CAs", RUNNING))
     assert what == "kube-controller-manager keeps crashing (5 times in 5 min): Error: two CAs"
