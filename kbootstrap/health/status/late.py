@@ -1,6 +1,7 @@
 """Which answers are only late. On a busy host a timeout proves nothing, so they are asked for again, with patience.
 
-A daemon that is known to be stopped or hung is not asked again, so that `status` stays quick in an outage.
+So that `status` stays quick in an outage, a daemon that is known to be stopped or hung is not asked again. Nor is the
+API while too few etcd members run.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -17,9 +18,11 @@ from kbootstrap.facts.kubernetes.reach import NO_RESPONSE, KubeletAccess, Secret
 from kbootstrap.facts.network.dns import ClusterDns, ResolvesOutside
 from kbootstrap.facts.system.hangs import Hangs
 from kbootstrap.health.status.dns import SERVERS
+from kbootstrap.health.status.endpoint import endpoint_facts
 from kbootstrap.health.status.outcomes import DRY_RUNS
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.policy.membership import quorum
 
 
 def late_facts(cluster: Cluster, facts: Mapping[str, Facts], shared: Sequence[Fact[Any]]) -> dict[str, list[Fact[Any]]]:
@@ -28,10 +31,14 @@ def late_facts(cluster: Cluster, facts: Mapping[str, Facts], shared: Sequence[Fa
     # Queries to the pods of a dead host are lost anyway.
     lost = {name: [*_lost_queries(of_host)] for name, of_host in facts.items() if len(facts) == len(cluster.hosts)}
     late: dict[str, list[Fact[Any]]] = {}
+    is_api_down = _lacks_quorum(cluster, facts)
     for name, of_host in facts.items():
         host = cluster.host(name)
         late[name] = [*_daemon_facts(cluster, host, of_host), *lost.get(name, ())]
-        if host.is_control_plane and _may_serve(cluster, host, of_host):
+        if is_api_down:
+            of_api = {_apiserver_check(cluster, host), *endpoint_facts(cluster, host)}
+            late[name] = [fact for fact in late[name] if fact not in of_api]
+        elif host.is_control_plane and _may_serve(cluster, host, of_host):
             late[name] += (*unanswered, *_api_facts(of_host, facts.keys()))
             if any(lost.values()):  # a pod may have been replaced since it was listed
                 late[name] += (fact for fact in SERVERS if fact in of_host)
@@ -62,6 +69,15 @@ def is_running(cluster: Cluster, facts: Facts, unit: str) -> bool:
     return is_active and unit not in facts.get(HANGS, Hangs()).current
 
 
+def _lacks_quorum(cluster: Cluster, facts: Mapping[str, Facts]) -> bool:
+    """Whether so many etcd members are stopped or hung that the others cannot elect a leader, and none has one."""
+    members = [facts[host.name] for host in cluster.etcd_members if host.name in facts]
+    down = sum(not is_running(cluster, of_host, etcd.UNIT) for of_host in members)
+    has_leader = any((member := of_host[layout_of(cluster).etcd_status]) and member.leader for of_host in members)
+    size = len(cluster.etcd_members)
+    return down > 0 and size - down < quorum(size) and not has_leader
+
+
 def _daemon_facts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fact[Any]]:
     """Yield the health checks that timed out, and those of an etcd member that has no leader, as in an election."""
     down = {daemon.health for daemon in daemons(cluster, host) if not is_running(cluster, facts, daemon.unit)}
@@ -75,9 +91,13 @@ def _daemon_facts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Fact[A
             yield layout.etcd_members
 
 
+def _apiserver_check(cluster: Cluster, host: Host) -> Health | None:
+    return next((daemon.health for daemon in daemons(cluster, host) if daemon.unit == kube_apiserver.UNIT), None)
+
+
 def _may_serve(cluster: Cluster, host: Host, facts: Facts) -> bool:
     """Whether the host's apiserver runs, and has not said that it is not ready."""
-    check = next(daemon.health for daemon in daemons(cluster, host) if daemon.unit == kube_apiserver.UNIT)
+    check = _apiserver_check(cluster, host)
     is_ready = check is not None and (facts[check].ok or facts[check].is_late)
     return is_ready and is_running(cluster, facts, kube_apiserver.UNIT)
 

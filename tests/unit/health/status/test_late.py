@@ -40,6 +40,20 @@ def test_only_late_answers_are_asked_for_again():
     assert asked_again(cp2={MEMBER: None, UnitState("etcd.service"): STOPPED}) == {}
 
 
+@pytest.mark.parametrize(
+    ("stopped", "has_leader", "again"), [("cp2", False, True), ("cp2 cp3", True, True), ("cp2 cp3", False, False)]
+)
+def test_the_api_is_not_asked_again_while_too_few_members_run(stopped, has_leader, again):
+    kubelet, endpoint = fact("w1", Health, "10248"), fact("w1", Health, "readyz")
+    changed = {name: {MEMBER: None, UnitState("etcd.service"): STOPPED} for name in stopped.split()}
+    for name in {*MEMBERS} - {*changed}:
+        member = seen({})[name][MEMBER]
+        changed[name] = {MEMBER: member if has_leader else replace(member, leader=0), LeaseAges(): None}
+    asked = asked_again(**changed, w1={kubelet: TIMED_OUT, endpoint: TIMED_OUT})
+    assert (kubelet in asked["w1"], endpoint in asked["w1"]) == (True, again)
+    assert (LeaseAges() in asked.get("cp1", ())) == again
+
+
 def test_other_apiservers_stand_in_for_the_first():
     assert asked_again(cp1={LeaseAges(): None}) == {name: [LeaseAges()] for name in MEMBERS}
 
