@@ -4,6 +4,7 @@ import re
 import shlex
 import subprocess
 import tarfile
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,7 @@ from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.deb.repositories import file_name, package_index, sources_list_line
 from kbootstrap.artifacts.store.cache import default_cache
 from kbootstrap.facts.system.boot import BOOT_ID
-from tests.support.e2e import damage
+from tests.support.e2e import damage, workloads
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.waiting import wait_until, wait_until_healthy
 
@@ -25,10 +26,13 @@ def testbed(repairs_journey: Testbed) -> Testbed:
     return repairs_journey
 
 
+def section(heading):
+    return MANUAL.partition(f"## {heading}\n")[2].partition("\n## ")[0]
+
+
 def blocks(heading):
     """The shell blocks of a section."""
-    section = MANUAL.partition(f"## {heading}\n")[2].partition("\n## ")[0]
-    return re.findall(r"```sh\n(.*?)```", section, re.DOTALL)
+    return [textwrap.dedent(block).strip() for block in re.findall(r"```sh\n(.*?)```", section(heading), re.DOTALL)]
 
 
 def run_here(testbed, block):
@@ -36,10 +40,30 @@ def run_here(testbed, block):
         testbed.run(*shlex.split(line, comments=True)[1:], *(["--yes"] if " drain " in line else [])).expect()
 
 
+def for_the_pod(command):
+    return command.replace("NAMESPACE", "default").replace("NAME", "bare")
+
+
+def save_a_pod_without_a_controller(testbed, block):
+    image = testbed.ssh("w1", "ctr -n k8s.io images ls -q | grep /pause:").strip()
+    pod = workloads.item("v1", "Pod", "bare", spec=workloads.pod_spec(image))
+    testbed.ssh("cp1", "kubectl create --filename=-", stdin=workloads.as_list([pod]))
+    testbed.kubectl("wait --for=condition=Ready pod/bare")
+    listing, saving = block.splitlines()
+    get, _, select = listing.partition(" | ")  # lab hosts have no jq
+    listed = subprocess.check_output(shlex.split(select), input=testbed.ssh("cp1", get), text=True)
+    assert "default bare" in listed.splitlines()
+    assert "web-" not in listed
+    testbed.ssh("cp1", for_the_pod(saving))
+
+
 def test_the_cluster_is_shut_down_and_started_again(testbed: Testbed) -> None:
-    before, after = blocks("Shut the cluster down and start it again")
+    heading = "Shut the cluster down and start it again"
+    save, check = blocks(heading)
+    [recreate] = re.findall(r"`(kubectl replace .*?)`", section(heading))
     workers = [name for name in testbed.nodes if name not in testbed.control_planes]
-    run_here(testbed, before)
+    save_a_pod_without_a_controller(testbed, save)
+    run_here(testbed, check)
     try:
         for hosts in (workers, testbed.control_planes):
             for host in hosts:
@@ -51,7 +75,9 @@ def test_the_cluster_is_shut_down_and_started_again(testbed: Testbed) -> None:
                 testbed.lab.power_on(host)
             testbed.lab.wait_ssh(hosts)
     wait_until_healthy(testbed, seconds=180)
-    run_here(testbed, after)
+    testbed.ssh("cp1", for_the_pod(recreate))
+    testbed.kubectl("wait --for=condition=Ready pod/bare")
+    testbed.kubectl("delete pod bare")
     damage.require_data(testbed)
 
 
