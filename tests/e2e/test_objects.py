@@ -277,7 +277,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     before = int(sql(TRANSFERS))
     testbed.run("backup", "run").expect()
     after, volume = int(sql(TRANSFERS)), kubectl("get pvc/data-cache-0 -o jsonpath={.spec.volumeName}")
-    testbed.ssh("cp1", f"{bank}/{HELM} uninstall bank -n {bank} --wait --cascade=foreground", timeout=120)
+    testbed.ssh("cp1", f"{bank}/{HELM} uninstall bank -n {bank} --wait=legacy --cascade=foreground", timeout=120)
     testbed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
     kubectl(f"delete namespace {bank}")
     wait_for_backup(continuous)

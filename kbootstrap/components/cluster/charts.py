@@ -272,7 +272,8 @@ class Uninstall(FollowUpStep):
         return self._change(Lookup(facts, self.key.namespace))
 
     def _change(self, lookup: Lookup) -> Change:
-        options = f"--namespace={self.key.namespace} --ignore-not-found --wait --timeout={scaled(REMOVAL_SECONDS)}s"
+        # Helm's default watcher stops as soon as the first object is gone, if it has not seen the others yet.
+        options = f"--ignore-not-found --wait=legacy --timeout={scaled(REMOVAL_SECONDS)}s"
         deleted = {key: item for key, item in (self.before or {}).items() if not _is_kept(item)}
         losses = [
             *filter(None, (deletion_loss(lookup, item) or _orphaned_claims_loss(item) for item in deleted.values()))
@@ -285,7 +286,7 @@ class Uninstall(FollowUpStep):
         }
         return Change(
             title="; ".join((f"uninstall {self.key}", *losses)),
-            script=f"{_PREAMBLE}\nhelm uninstall {self.key.name} {options}",
+            script=f"{_PREAMBLE}\nhelm uninstall {self.key.name} --namespace={self.key.namespace} {options}",
             fingerprint=fingerprint("departure", self.key),
             diff="\n".join(map(describe_deletion, deleted)),
             extra_seconds=REMOVAL_SECONDS,
