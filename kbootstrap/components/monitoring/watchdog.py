@@ -44,7 +44,6 @@ WATCHED: Mapping[str, str] = MappingProxyType(
     }
 )
 """The units that have a drill, by its name."""
-_OTHER_NGINX = (edge.UNIT, authorization.UNIT, registry.NGINX_UNIT)
 AGENT_UNITS = (health.UNIT, health.NODE_UNIT, fitness.UNIT, UNIT)
 """systemd watches these itself."""
 
@@ -71,7 +70,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
     return Config(
         directory=str(DIRECTORY),
         units=_endpoints(cluster, host),
-        with_workers=(nginx.UNIT, *_OTHER_NGINX, keepalived.UNIT),
+        with_workers=(nginx.UNIT, edge.UNIT, authorization.UNIT, registry.NGINX_UNIT, keepalived.UNIT),
         on_timer=(keepalived.UNIT,),
         apiserver_unit=kube_apiserver.UNIT,
         apiserver_peers=[_livez(cluster, peer) for peer in peers if peer != host],
