@@ -45,8 +45,7 @@ def for_the_pod(command):
 
 
 def save_a_pod_without_a_controller(testbed, block):
-    image = testbed.ssh("w1", "ctr -n k8s.io images ls -q | grep /pause:").strip()
-    pod = workloads.item("v1", "Pod", "bare", spec=workloads.pod_spec(image))
+    pod = workloads.item("v1", "Pod", "bare", spec=workloads.pod_spec(workloads.sandbox_image(testbed)))
     testbed.ssh("cp1", "kubectl create --filename=-", stdin=workloads.as_list([pod]))
     testbed.kubectl("wait --for=condition=Ready pod/bare")
     listing, saving = block.splitlines()

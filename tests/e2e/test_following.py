@@ -57,7 +57,7 @@ def testbed(repairs_journey: Testbed):
 
 @pytest.fixture
 def image(testbed):
-    return testbed.ssh("cp1", "ctr -n k8s.io images ls -q | grep /pause:").strip()
+    return workloads.sandbox_image(testbed)
 
 
 def apply(testbed, *items):

@@ -17,6 +17,10 @@ def in_namespace(name, *items):
     ]
 
 
+def sandbox_image(testbed):
+    return testbed.ssh("cp1", "ctr -n k8s.io images ls -q | grep /pause:").strip()
+
+
 def pod_spec(image, **more):
     return {"containers": [{"name": "a", "image": image}], "terminationGracePeriodSeconds": 0, **more}
 
