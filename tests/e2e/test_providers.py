@@ -111,6 +111,8 @@ def test_a_vip_in_the_subnet_of_a_second_interface(testbed: Testbed) -> None:
     testbed.run("up").expect(0, "is ready")
     assert list(holders(testbed).values()) == ["eth1"]
     testbed.change({"keepalived": None, "network": {"hosts": [str(SUBNET), f"{SECOND_VIP}/32"]}})
+    testbed.run("up").expect(0, "is ready")  # keepalived now finds the interface by its address
+    assert list(holders(testbed).values()) == ["eth1"]
     testbed.require_converged()
 
 
