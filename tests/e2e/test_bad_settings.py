@@ -132,7 +132,7 @@ def testbed(cluster: Testbed) -> Iterator[Testbed]:
     """Afterward, the corrected inventory and one `up` must leave a healthy cluster without the test's objects."""
     yield cluster
     cluster.write({})
-    assert "earlier values" not in cluster.run("up").expect().text
+    cluster.run("up").expect()
     assert cluster.kubectl(f"get all,endpointslices,configmaps -A --selector={SMOKE_TEST} --output=name") == ""
     assert {
         *cluster.on_all("ls /run/kbootstrap/undo 2>/dev/null; pgrep -fc '[p]ython3 -I -S - /proc' || :").values()
@@ -150,6 +150,12 @@ def counting_failures(testbed: Testbed, allowed: float = 0) -> Iterator[None]:
         yield
     testbed.note(f"{len(probe.failures())} of {len(probe.requests)} requests failed")
     assert len(probe.failures()) <= allowed * len(probe.requests)
+
+
+def correct_inventory(testbed: Testbed) -> None:
+    """After a stopped rollout, going back is the repair: `up` must not warn of an outdated inventory."""
+    testbed.write({})
+    assert "earlier values" not in testbed.run("up").expect().text
 
 
 def events(text: str) -> list[dict]:
@@ -172,6 +178,7 @@ def test_a_bad_setting_stops_at_the_first_host_that_it_harms(testbed: Testbed, m
         assert error["details"]["changed_hosts"] == []
         testbed.run("status").expect()
         testbed.run("verify", "--quick").expect(0, "tests passed (")
+    correct_inventory(testbed)
 
 
 def test_a_change_that_needs_all_nodes_goes_through(testbed: Testbed) -> None:
@@ -220,6 +227,7 @@ def test_a_run_that_dies_leaves_leaders_and_the_next_one_cleans_up(testbed: Test
             process.kill()
     if during != "undo":
         testbed.run("up").expect(7, "not put back: it had a change from an earlier run")
+    correct_inventory(testbed)
 
 
 def test_a_unit_of_a_playbook_must_stay_up_and_its_node_returns_first(testbed: Testbed) -> None:
