@@ -85,7 +85,7 @@ class _Dumper(yaml.SafeDumper):
         return self.represent_scalar(self.DEFAULT_SCALAR_TAG, text, style="|" if "\n" in text else None)
 
     def represent_plain(self, text: Plain) -> yaml.Node:
-        return self.represent_scalar(self.resolve(yaml.ScalarNode, text, (True, False)), str(text))  # type: ignore[no-untyped-call]
+        return self.represent_scalar(self.resolve(yaml.ScalarNode, text, (True, False)), str(text))
 
 
 _Dumper.add_representer(str, _Dumper.represent_text)

@@ -145,7 +145,8 @@ def _findings(cluster: Cluster, facts: Mapping[str, Facts]) -> Findings:
         hint = Advice("if an adoption was interrupted, {} reverts it; else {} shows why", "adopt --undo", "status")
         raise PreflightFailed("the API or etcd does not respond", hint=hint)
     specs = [leaf.spec for facts in control_planes for leaf in parse_certificates(facts[_SERVING].content)[:1]]
-    configs = parse_valid({host.name: facts[host.name][_ENCRYPTION] for host in cluster.control_planes})
+    encryption = {host.name: facts[host.name][_ENCRYPTION] for host in cluster.control_planes}
+    configs = parse_valid(encryption)
     writers = (provider for config in configs.values() for provider in config.providers(SECRETS)[:1])
     return Findings(
         kms=next((writer.kms for writer in writers if writer.kms and writer.api_version == "v2"), None),
@@ -153,7 +154,7 @@ def _findings(cluster: Cluster, facts: Mapping[str, Facts]) -> Findings:
         objects=objects,
         etcd=str(max(Version.parse(member.version) for member in members)),
         names={str(name) for spec in specs for name in (*spec.names, *spec.addresses)},
-        is_encrypted=any(facts[_ENCRYPTION] and not is_unencrypted(facts[_ENCRYPTION]) for facts in control_planes),
+        is_encrypted=any(content and not is_unencrypted(content) for content in encryption.values()),
     )
 
 
