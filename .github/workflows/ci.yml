@@ -24,7 +24,7 @@ jobs:
         os: [ubuntu-24.04]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
         include:
-          - {os: macos-15, python: "3.13"}
+          - {os: macos-15, python: "3.15"}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
