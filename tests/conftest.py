@@ -1,6 +1,7 @@
 """What applies to all tests."""
 
 import os
+import signal
 from collections.abc import Generator
 
 import pytest
@@ -10,6 +11,12 @@ from kbootstrap.masking import text
 os.environ.setdefault("KBOOTSTRAP_TODAY", "2026-06-01")  # before any supported release nears its end of life
 
 pytest.register_assert_rewrite("tests.support")
+
+
+def pytest_configure() -> None:
+    """Programs under test get their signals, also where pytest was started in the background (nohup, `&`)."""
+    signal.signal(signal.SIGHUP, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(autouse=True)

@@ -6,10 +6,10 @@ import pytest
 
 from kbootstrap.components.cluster.inventory_objects import RECORD_LABEL
 from tests.support.contracts.loopback_cluster import Loopback, loopback_cluster
-from tests.support.local import clock, pytest_collection_modifyitems, pytest_configure, systemd
+from tests.support.local import clock, pytest_collection_modifyitems, systemd
 from tests.support.ssh.server import make_server
 
-__all__ = ["clock", "make_server", "pytest_collection_modifyitems", "pytest_configure", "systemd"]
+__all__ = ["clock", "make_server", "pytest_collection_modifyitems", "systemd"]
 
 
 @pytest.fixture(scope="module")

@@ -86,6 +86,7 @@ class Operator:
                 deadline.cancel()
                 process.kill()
         assert reached, f"it ended with {process.returncode} before the phase {meeting.phase}: see {self.log}"
+        assert process.returncode, f"{meeting.signal.name} did not interrupt it: see {self.log}"
 
     def state(self) -> dict[str, str]:
         hosts = [host for host in SPEC.hosts if host != self.lost]

@@ -20,7 +20,6 @@ PAGES = ("dashboards", "alerts", "own-alerts", "logs")
 @contextmanager
 def opened(testbed: Testbed, *arguments: str) -> Iterator[dict[str, str]]:
     """Runs `open` and yields its `url`, `node` and `token`; Ctrl-C must then end it with exit code 0."""
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a background job would pass on that it ignores SIGINT
     with testbed.start("open", *arguments, "--json") as process:
         assert process.stdout
         try:

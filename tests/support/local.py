@@ -2,7 +2,6 @@
 
 import gc
 import os
-import signal
 import socket
 import sys
 from pathlib import Path
@@ -27,12 +26,6 @@ socket.getaddrinfo = any_machine.local_getaddrinfo
 sys.addaudithook(any_machine.refuse_other_hosts)
 if sys.platform != "linux":
     sys.addaudithook(any_machine.skip_linux_only)
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    """Programs under test get their signals, also where pytest was started in the background (nohup, `&`)."""
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)
-    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,5 +1,5 @@
 """What all unit tests share."""
 
-from tests.support.local import clock, pytest_collection_modifyitems, pytest_configure, systemd
+from tests.support.local import clock, pytest_collection_modifyitems, systemd
 
-__all__ = ["clock", "pytest_collection_modifyitems", "pytest_configure", "systemd"]
+__all__ = ["clock", "pytest_collection_modifyitems", "systemd"]
