@@ -2,9 +2,7 @@
 
 import pytest
 
-from tests.support.local import pytest_configure
-
-__all__ = ["pytest_configure"]
+import tests.support.local  # noqa: F401 (keeps these tests from connecting to other hosts)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
