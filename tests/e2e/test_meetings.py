@@ -78,7 +78,7 @@ class Operator:
             try:
                 for line in process.stdout:
                     self.write(line.rstrip())
-                    if not reached and f'"phase": "{meeting.phase}"' in line and "PhaseStarted" not in line:
+                    if not reached and meeting.is_due(json.loads(line)):
                         reached = True
                         process.send_signal(meeting.signal)
                 self.write(process.communicate()[1])

@@ -54,6 +54,11 @@ class Meeting:
     """The host that is lost for good at the interruption."""
     next: str
 
+    def is_due(self, event: dict) -> bool:
+        """Whether this `--json` event shows progress in the phase. A restore's rehearsal has a phase `etcd`, too."""
+        is_rehearsal = self.operation == RESTORE and event.get("host") == "here"
+        return event.get("phase") == self.phase and event["event"] != "PhaseStarted" and not is_rehearsal
+
     def __str__(self) -> str:
         lost = f", {self.lost} lost" if self.lost else ""
         return f"`{self.operation}`, {self.signal.name} in {self.phase}{lost}, then `{self.next}`"
