@@ -2,6 +2,7 @@
 
 import subprocess
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -39,13 +40,13 @@ def run_tool(
         )  # fmt: skip
     except OSError as error:
         raise ArtifactError(f"{subject}: cannot run {argv[0]}: {error.strerror}", command=command, hint=hint) from error
-    timer = threading.Timer(deadline, process.kill)
+    began, timer = time.monotonic(), threading.Timer(deadline, process.kill)
     timer.start()
     with process:
         try:
             output, tail = _read_output(process, on_line)
         finally:
-            timed_out = not timer.is_alive()
+            timed_out = time.monotonic() - began >= deadline
             timer.cancel()
             process.kill()
     if process.returncode == 0:
