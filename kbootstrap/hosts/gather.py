@@ -10,6 +10,7 @@ from typing import Any, TypeVar
 from kbootstrap.errors import KbootstrapError, Problem
 from kbootstrap.facts.fact import PATIENCE, Fact, Facts, read_facts, read_missing
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
+from kbootstrap.facts.system.boot import ShuttingDown
 from kbootstrap.hosts.connect import connect_unidentified
 from kbootstrap.hosts.identity import ClusterIdentity, as_failure, identify
 from kbootstrap.model.cluster import Cluster, Host
@@ -23,6 +24,7 @@ SLOW_HOST_FACTOR = 5
 MIN_WAIT_SECONDS = 10.0
 """The minimum wait before the inventory's scale is applied. A swapping host takes a few seconds."""
 SSH_HINT = "is it powered on, and does `ssh` to it work by hand?"
+_SHUTTING_DOWN = KbootstrapError("it is shutting down", hint="try again once it has booted")
 
 T = TypeVar("T")
 
@@ -64,7 +66,7 @@ def gather_and_identify(
     facts_of: FactsOfHost,
 ) -> GatheredFacts:
     """Like `gather_facts`, over new connections. `failures` holds the connection errors of the other hosts."""
-    read = _reader(cluster, lambda host: (*facts_of(host), *MEMBERSHIP_FACTS))
+    read = _reader(cluster, lambda host: (*facts_of(host), ShuttingDown(), *MEMBERSHIP_FACTS))
     return without_mismatches(cluster, _answers({**failures, **_query_with_timeout(cluster, connections, read)}))
 
 
@@ -147,6 +149,11 @@ def _reader(cluster: Cluster, facts_of: FactsOfHost) -> Callable[[Connection], F
 
 
 def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> GatheredFacts:
+    """A host that is known to be shutting down counts as unread: nothing may depend on it, or start its daemons."""
+    outcomes = {
+        name: _SHUTTING_DOWN if isinstance(outcome, Facts) and outcome.get(ShuttingDown(), False) else outcome
+        for name, outcome in outcomes.items()
+    }
     facts = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, Facts)}
     unread = {name: outcome for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)}
     return GatheredFacts(

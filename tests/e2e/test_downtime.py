@@ -80,6 +80,24 @@ def test_the_cluster_is_shut_down_and_started_again(testbed: Testbed) -> None:
     damage.require_data(testbed)
 
 
+def wait_for_boot(testbed, host, former):
+    wait_until(lambda: testbed.ssh(host, f"cat {BOOT_ID}", check=False) not in ("", former), seconds=200, what="a boot")
+
+
+def test_a_host_does_not_return_to_service_during_its_shutdown(testbed: Testbed) -> None:
+    testbed.run("node", "drain", "cp2", "--yes").expect()
+    booted = testbed.ssh("cp2", f"shutdown --reboot +60; cat {BOOT_ID}")
+    assert "shutting down" not in testbed.run("status").text
+    # The inhibitor delays the shutdown as kubelet does for a pod that is slow to stop.
+    testbed.ssh("cp2", "shutdown -c; systemd-run systemd-inhibit --what=shutdown --mode=delay sleep 60")
+    wait_until(lambda: "sleep 60" in testbed.ssh("cp2", "systemd-inhibit --list"), seconds=10, what="the inhibitor")
+    testbed.ssh("cp2", "systemctl reboot")
+    testbed.run("node", "resume", "cp2").expect(4, "it is shutting down")
+    wait_for_boot(testbed, "cp2", booted)
+    testbed.run("node", "resume", "cp2").expect()
+    wait_until_healthy(testbed)
+
+
 def give_sources_of_trixie(testbed, host, directory):
     """Lab hosts reach no mirror, so the host gets a repository with the new versions of its packages."""
     listed = testbed.ssh(host, "dpkg-query --show --showformat='${Package} ${Version}\\n'")
@@ -109,9 +127,7 @@ def test_a_host_moves_to_the_next_release(testbed: Testbed, tmp_path: Path) -> N
     *install, reboot = upgrade.splitlines()
     testbed.ssh("cp2", " && ".join(install), timeout=900)
     testbed.ssh("cp2", f"rm -r {REPOSITORY} /etc/apt/sources.list; {reboot}", check=False)
-    wait_until(
-        lambda: testbed.ssh("cp2", f"cat {BOOT_ID}", check=False) not in ("", booted), seconds=200, what="a boot"
-    )
+    wait_for_boot(testbed, "cp2", booted)
     run_here(testbed, resume)
     assert testbed.ssh("cp2", ". /etc/os-release; echo $VERSION_ID") == "13"
     damage.require_data(testbed)

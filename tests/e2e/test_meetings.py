@@ -18,6 +18,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.facts.system.boot import ShuttingDown
 from kbootstrap.lab.spec import standard
 from tests.support.e2e.damage import UNHEALTHY
 from tests.support.e2e.journey import Journey, as_written
@@ -27,6 +28,7 @@ from tests.support.e2e.members import voters
 from tests.support.e2e.testbed import SLOWDOWN, UP_SECONDS, Outcome, Testbed
 from tests.support.e2e.upgrades import cordoned, versions
 from tests.support.e2e.versions import DEFAULT, NEWER
+from tests.support.e2e.waiting import wait_until
 
 SEED = os.environ.get("SEED") or "1"
 _SPANS = [span.split("-") for span in (os.environ.get("MEETINGS") or "1-25").split(",")]
@@ -88,9 +90,13 @@ class Operator:
         assert reached, f"it ended with {process.returncode} before the phase {meeting.phase}: see {self.log}"
         assert process.returncode, f"{meeting.signal.name} did not interrupt it: see {self.log}"
 
+    def is_up(self, host: str) -> bool:
+        output = self.testbed.ssh(host, ShuttingDown.command, check=False)
+        return bool(output) and not ShuttingDown().value(output.encode())
+
     def state(self) -> dict[str, str]:
         hosts = [host for host in SPEC.hosts if host != self.lost]
-        self.testbed.lab.wait_ssh(hosts)
+        wait_until(lambda: all(map(self.is_up, hosts)), seconds=120, what="an interrupted reboot has ended")
         return {**self.testbed.on_all(STATE, hosts), "inventory": self.testbed.inventory.read_text()}
 
     def advice_of_status(self) -> list[str] | None:

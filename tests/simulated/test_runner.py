@@ -63,6 +63,17 @@ def test_an_abandoned_operation_blocks_nothing(interrupted):
     assert interrupted.run("rotate ca --dry-run").code == 2
 
 
+@pytest.mark.parametrize("command", ["up", "resume", "certs renew"])
+def test_a_host_that_is_shutting_down_is_not_changed(interrupted, command):
+    interrupted["w1"].is_shutting_down = True
+    refused = interrupted.run(command)
+    assert (refused.code, interrupted.changes_since(_interrupted())) == (4, [])
+    for outcome in (refused, interrupted.run("status")):
+        assert "it is shutting down" in outcome.text
+    interrupted["w1"].boot()
+    interrupted.ok(command)
+
+
 def test_a_refusal_names_the_repair_that_resume_needs(interrupted):
     interrupted.lose("w2")
     assert interrupted.run("rotate ca --json").json["error"]["commands"][0] == ["node", "replace", "w2"]

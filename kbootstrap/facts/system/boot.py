@@ -1,4 +1,4 @@
-"""A host's current boot, and whether it needs a reboot."""
+"""A host's current boot, whether it is ending, and whether the host needs a reboot."""
 
 from collections.abc import Iterable
 from dataclasses import dataclass
@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.python import ZIPAPP
 from kbootstrap.resources import plain_script
+from kbootstrap.transport.timeouts import scaled
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
 """A file whose content changes with each boot (man 4 random)."""
@@ -41,6 +42,25 @@ class BootId(CommandFact[str]):
 
     def value(self, output: bytes) -> str:
         return output.decode(errors="replace").strip()
+
+
+@dataclass(frozen=True, slots=True)
+class ShuttingDown(CommandFact[bool]):
+    """Whether the host's shutdown has begun.
+
+    While kubelet delays it to stop the pods, systemd is still `running`, and only logind knows
+    (man 5 org.freedesktop.login1).
+    """
+
+    concurrent = True
+    command = (
+        f"timeout {scaled(2)} systemctl is-system-running\n"
+        f"timeout {scaled(2)} busctl --auto-start=no call org.freedesktop.login1 /org/freedesktop/login1"
+        " org.freedesktop.DBus.Properties Get ss org.freedesktop.login1.Manager PreparingForShutdown"
+    )
+
+    def value(self, output: bytes) -> bool:
+        return not {b"stopping", b"v b true"}.isdisjoint(output.splitlines())
 
 
 def reboot_reasons_script() -> str:

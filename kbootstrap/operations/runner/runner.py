@@ -34,6 +34,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.maintenance import MAINTENANCE
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS
 from kbootstrap.facts.installed.runs import OWNER_FILE, LockOwnerFile
+from kbootstrap.facts.system.boot import ShuttingDown
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.guards.catalogue import SMOKE_TEST, UNDO
 from kbootstrap.guards.drain_checks import list_evictions
@@ -91,7 +92,7 @@ def run_operation(cluster: Cluster, operation: Operation[S], operator: Operator)
             needs = operation.needs(cluster)
             wanted = [host.name for host in apply_limit(cluster, needs.limit)]
             run = _connect(session, cluster, operation.request, {*wanted}, needs, operator)
-            run = _read(run, lambda _host: (RECORDED_VERSION, _LOCK, MAINTENANCE, *MEMBERSHIP_FACTS))
+            run = _read(run, lambda _host: (RECORDED_VERSION, _LOCK, MAINTENANCE, ShuttingDown(), *MEMBERSHIP_FACTS))
             run = skip_drained(identify_hosts(run, {*wanted} - {*needs.optional}), needs)
             run = _lock(run, needs, progress)
             run = skip_drained(_read(run, _cluster_facts), needs)  # a drain may have ended during the wait for the lock

@@ -100,6 +100,7 @@ _MODELS = {
     ),
     "PodProbes": smoke.probes,
     "ResolvesOutside": lambda *_: "",
+    "ShuttingDown": lambda host, _: "stopping\n" if host.is_shutting_down else "running\nv b false\n",
     "SourcesReachable": lambda *_: "yes",
     "SyncLatency": lambda *_: "copied, 0.001 s\n",
     "SysctlValue": _sysctl,

@@ -81,6 +81,7 @@ class Host:
     units: dict = field(default_factory=dict, repr=False)
     """The started units, each with the error that keeps it restarting; empty if it runs."""
     is_on: bool = True
+    is_shutting_down: bool = False
     boots: int = 0
     free_bytes: int = 80 * 2**30
     breaks_pods: bool = False
@@ -109,7 +110,7 @@ class Host:
 
     def boot(self):
         self.power_off()
-        self.is_on, self.boots = True, self.boots + 1
+        self.is_on, self.is_shutting_down, self.boots = True, False, self.boots + 1
         own = {BOOT_ID: f"{self.world.new_id():032x}\n", "/proc/stat": f"btime {int(self.now)}\n"}
         for path, text in (_KERNEL_FILES | own).items():
             self.disk.put(path, text)
