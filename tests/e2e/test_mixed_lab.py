@@ -332,5 +332,6 @@ def test_lvs_is_taken_out_and_the_proxies_behind_it_only_then(testbed: Testbed) 
         testbed.run("up", timeout=UP_SECONDS).expect(0)
     testbed.note(f"without LVS from now: {probe.summary(0)}")
     assert probe.silence() < HAND_OVER_SECONDS
-    assert not probe.failures()
+    # The removal of the virtual server ends the open connections, and the probe has at most one.
+    assert [request.error.partition(":")[0] for request in probe.failures()] in ([], ["ConnectionResetError"])
     assert testbed.plan() == {}
