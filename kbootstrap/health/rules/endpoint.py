@@ -10,6 +10,8 @@ from kbootstrap.health.status.endpoint import describe_response
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.settings import Settings
 
+_UNTRUSTED = Advice("the TLS handshake fails: {} repairs the certificates, or names the hosts whose CA differs", "up")
+
 
 def unreachable_endpoint(status: Status, _: Settings) -> Iterator[Problem]:
     endpoint = status.endpoint
@@ -104,7 +106,10 @@ def unused_apiservers(status: Status, settings: Settings) -> Iterator[Problem]:
     for server in status.endpoint.unused_apiservers if status.runs.lock is None else ():
         if server.state in advice and server.reason != RECOVERING and server.server in ready:
             what = f"its apiserver is ready but gets no connections from {', '.join(server.hosts)}: {server.reason}"
-            yield Problem.of(server.server, "apiserver-unused", what, advice[server.state])
+            is_untrusted = server.state == "unready" and "[SSL:" in server.reason
+            yield Problem.of(
+                server.server, "apiserver-unused", what, _UNTRUSTED if is_untrusted else advice[server.state]
+            )
 
 
 def vrrp_fault(status: Status, host: str, failing_scripts: Sequence[str]) -> Problem:

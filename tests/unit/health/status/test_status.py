@@ -336,6 +336,11 @@ def test_a_ready_apiserver_that_proxies_cannot_reach() -> None:
     assert problems(status(proxied("unready", "recovering"))) == []
 
 
+def test_a_refused_certificate_is_not_blamed_on_a_firewall() -> None:
+    [problem] = problems(status(proxied("unready", "[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed")))
+    assert "`kbootstrap up` repairs the certificates" in str(problem.hint)
+
+
 def test_apiserver_is_out_of_rotation_during_maintenance() -> None:
     note = '548 {"who": "root@vm", "run": "r1", "command": "up", "since": "2026-11-21T03:46:37+00:00"}'
     found = proxied("out", "planned, for 731 s more; ready")
