@@ -36,7 +36,8 @@ NAME = b"\x04logs\x04logs\x03svc\x07cluster\x05local\x00"
 
 @contextmanager
 def serving(address: str, handler: type[BaseRequestHandler]) -> Iterator[ThreadingTCPServer]:
-    with ThreadingTCPServer((address, 0), handler) as server:
+    # `open` listens on the same port at 127.0.0.1, so it must be free there.
+    with ThreadingTCPServer((address, free_port()), handler) as server:
         server.daemon_threads = True
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
