@@ -1,15 +1,32 @@
 """Measures of work and time that do not depend on the speed of the CPU."""
 
-import cProfile
+import gc
+import sys
+import threading
 from contextlib import contextmanager
 
 
 @contextmanager
 def at_most_calls(limit):
-    """Require that the block makes at most `limit` function calls."""
-    with cProfile.Profile() as profile:
+    """Require that the block, and the threads that it starts, make at most `limit` function calls.
+
+    Earlier tests leave threads, which cProfile counts too since Python 3.12, and garbage with finalizers.
+    """
+    calls = 0
+
+    def count(_frame, event, _argument):
+        nonlocal calls
+        calls += event in {"call", "c_call"}
+
+    gc.disable()
+    threading.setprofile(count)
+    sys.setprofile(count)
+    try:
         yield
-    calls = sum(entry.callcount for entry in profile.getstats())
+    finally:
+        sys.setprofile(None)
+        threading.setprofile(None)
+        gc.enable()
     assert calls <= limit, f"{calls:,} function calls"
 
 
