@@ -1,5 +1,7 @@
 """The script of a task: what it reports, and that it stops at the first failure."""
 
+import os
+
 from kbootstrap.checks.check import polling_script
 from kbootstrap.engine.script import parse_progress, task_script
 from kbootstrap.steps.step import Change
@@ -43,7 +45,7 @@ def test_changes_on_slow_hosts_have_more_time() -> None:
 def test_low_priority_tasks_are_reniced() -> None:
     niceness = [shell(task_script([change("nice")], "", "marker", low_priority=low).text).text for low in (False, True)]
     usual, lowered = (int(text.split()[0]) for text in niceness)
-    assert usual < lowered == 19
+    assert (usual, lowered) == (os.nice(0), 19)
 
 
 def test_only_marked_numbers_count_as_progress() -> None:
