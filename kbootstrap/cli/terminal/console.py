@@ -196,7 +196,9 @@ def _elapsed(seconds: float, expected: float | None) -> str:
 
 def _finished_line(event: PhaseFinished) -> str:
     mark = "[red]✗[/]" if event.error else "[green]✓[/]"
-    outcome = f"[red]{escape(event.error)}[/]" if event.error else pluralize(event.changes, "change")
+    # Many phases, such as a re-encryption, do not count what they change.
+    done = pluralize(event.changes, "change") if event.changes else "done"
+    outcome = f"[red]{escape(event.error)}[/]" if event.error else done
     return f"{mark} {escape(event.host):<12} {phase_label(event.phase):<14} {event.seconds:6.1f} s  {outcome}"
 
 

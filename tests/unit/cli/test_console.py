@@ -47,6 +47,13 @@ def test_progress_lines_are_periodic_without_a_terminal() -> None:
     ]
 
 
+def test_a_phase_that_does_not_count_its_changes_claims_no_number() -> None:
+    out = io.StringIO()
+    with show_progress(Output(out), "rotate demo") as emit:
+        emit(PhaseFinished("re-encrypt", "cp1", 2.0))
+    assert "✓ cp1          re-encrypt        2.0 s  done" in out.getvalue().splitlines()
+
+
 def test_a_quick_operation_prints_no_progress(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(console, "INTERVALS", (60,))
     out = io.StringIO()
