@@ -37,6 +37,8 @@ LARGE_PACKETS = (
     "table inet block { chain in { type filter hook input priority -9; udp dport 8472 meta length > 1400 drop; };"
     " chain out { type filter hook postrouting priority 200; udp dport 8472 meta length > 1400 drop; }; }"
 )
+OTHER_POD_CIDR = "$(ip -4 route show dev flannel.1 | awk 'NR == 1 {print $1}')"
+"""Read on the host, because a node that has registered again has another."""
 KUBELET_PORT = "table ip block { chain in { type filter hook input priority -9; tcp dport 10250 drop; }; }"
 
 
@@ -87,7 +89,7 @@ FAULTS = {
     "policy routing": Fault(
         "route-overridden",
         "lookup 52",
-        (Damage("w1", "ip route add blackhole 10.244.0.0/24 table 52 && ip rule add priority 100 lookup 52"),),
+        (Damage("w1", f"ip route add blackhole {OTHER_POD_CIDR} table 52 && ip rule add priority 100 lookup 52"),),
         Damage("w1", "ip rule delete priority 100 && ip route flush table 52"),
     ),
     "another MAC address": Fault(
