@@ -17,7 +17,7 @@ from kbootstrap.lab.spec import Options
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.versions import lab_release
 
-RELEASES = ("f6580be", "eadd81e", "30a5bd41", "cd076333", "e959c26c")
+RELEASES = ("f6580be", "eadd81e", "30a5bd41", "cd076333", "e959c26c", "6131d738")
 FIRST, LATEST = RELEASES[0], RELEASES[-1]
 
 RELEASE_HOSTS = Options(packages=("ca-certificates", "curl", "dbus"))
