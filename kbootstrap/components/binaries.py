@@ -18,6 +18,7 @@ OPT = PurePosixPath("/opt/kbootstrap")
 LIBEXEC = OPT / "libexec"
 """kbootstrap's scripts that units run. The `host` component creates the directory."""
 LOCAL_BIN = PurePosixPath("/usr/local/bin")
+LOCAL_COMMANDS = tuple(LOCAL_BIN / name for name in ("ctr", "crictl", "kubectl", "etcdctl", "etcdutl"))
 
 
 @dataclass(frozen=True, slots=True)

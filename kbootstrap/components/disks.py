@@ -22,7 +22,8 @@ from kbootstrap.facts.installed.disks import STAGE, DataPlacement, Placement
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.effects import Restarts
+from kbootstrap.steps.deletion import EXTRA_SECONDS, FUNCTIONS
+from kbootstrap.steps.effects import Keeps, Restarts
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint, quote
 
@@ -31,9 +32,6 @@ RECORDS = CONFIG_DIR / "disks"
 
 NOT_MOUNTED = "is not mounted"
 """Part of the error that a daemon's unit logs while its disk is missing."""
-
-COPY_SECONDS = 3600
-"""The extra time for copying a directory: 180 GB of images at 50 MB/s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,6 +89,7 @@ class DiskScript:
     records: PurePosixPath = RECORDS
     locks: str = "/run"
     search_path: str = "/usr/sbin:/usr/bin:/sbin:/bin"
+    deletion: str = FUNCTIONS
     stage: str = STAGE
     not_mounted: str = NOT_MOUNTED
     spare_mib: int = etcd.MIN_DISK_BYTES // 2**20
@@ -121,6 +120,12 @@ class _Relocation:
     @property
     def is_due(self) -> bool:
         return self.now.disk != self.disk
+
+    @property
+    def effects(self) -> tuple[Restarts, Keeps]:
+        directory = self.directory
+        moves = Keeps((directory.on(self.now.disk),), f"the data of {directory.name}", directory.on(self.disk))
+        return Restarts(directory.daemon), moves
 
     def command(self, action: str) -> str:
         return f"{SCRIPT} {action} {self.directory.name} {quote(self.disk or '')}"
@@ -217,8 +222,8 @@ trap 'exit 1' HUP PIPE TERM"""
             fingerprint=fingerprint("move-data", *paths),
             diff="\n".join(paths),
             disrupts=True,
-            effects=frozenset(Restarts(item.directory.daemon) for item in self.items),
-            extra_seconds=COPY_SECONDS * len(self.items),
+            effects=frozenset(effect for item in self.items for effect in item.effects),
+            extra_seconds=EXTRA_SECONDS * len(self.items),
         )
 
 

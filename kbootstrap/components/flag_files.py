@@ -7,27 +7,16 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.context import HostContext
-from kbootstrap.facts.fact import CommandFact, Fact, Facts
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.baseline import BASELINE, baseline_paths
+from kbootstrap.facts.system.directories import DirectoryEntries, visible
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.sections.flag_files import Component, files_directory
+from kbootstrap.steps.deletion import FUNCTIONS, MovedAside
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import REPLACED, Change, Paths, Step, Undo, fingerprint, quote
 
 _CREDENTIALS = re.compile(rb"PRIVATE KEY-----|(key-data|token|password|secret)\"?\s*:", re.IGNORECASE)
-
-
-@dataclass(frozen=True, slots=True)
-class DirectoryEntries(CommandFact[tuple[str, ...]]):
-    """The names in a directory, without hidden ones; empty if it does not exist."""
-
-    path: PurePosixPath
-
-    @property
-    def command(self) -> str:
-        return f'for file in {quote(self.path)}/*; do [ ! -e "$file" ] || printf \'%s\\0\' "${{file##*/}}"; done'
-
-    def value(self, output: bytes) -> tuple[str, ...]:
-        return tuple(filter(None, output.decode(errors="replace").split("\0")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,10 +30,15 @@ class UserFile(File):
 
 @dataclass(frozen=True, slots=True)
 class FlagFiles:
-    """The files of a directory that kbootstrap owns. As a step, it removes all others, with their saved copies."""
+    """The files of a directory that kbootstrap owns. As a step, it removes all others.
+
+    Those that an earlier `up` has recorded in the `baseline` are deleted, with their saved copies. The rest may be
+    the user's only copies, and are moved aside.
+    """
 
     directory: PurePosixPath
     files: tuple[File, ...]
+    baseline: PurePosixPath = BASELINE
 
     @property
     def paths(self) -> tuple[PurePosixPath, ...]:
@@ -56,16 +50,19 @@ class FlagFiles:
         return [*self.files, *service, self]
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (DirectoryEntries(self.directory),)
+        return (DirectoryEntries(self.directory), PathState(self.baseline))
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
-        stale = [name for name in facts[DirectoryEntries(self.directory)] if self.directory / name not in self.paths]
-        if not stale:
+        found = (self.directory / name for name in visible(facts[DirectoryEntries(self.directory)]))
+        if not (paths := [path for path in found if path not in self.paths]):
             return None
-        paths, copies = [self.directory / name for name in stale], self.directory / REPLACED
+        recorded, copies = baseline_paths(facts[PathState(self.baseline)].content), self.directory / REPLACED
+        lines = [f"rm -f {quote(copies / path.name)}.[0-9]*Z.* {quote(path)}" for path in paths if path in recorded]
+        others = MovedAside(tuple(path for path in paths if path not in recorded), "not in the inventory", copies)
         return Change(
             title=f"remove {' '.join(map(str, paths))}",
-            script="\n".join(f"rm -rf {quote(copies / path.name)}.[0-9]*Z.* {quote(path)}" for path in paths),
+            script="\n".join((*lines, *([FUNCTIONS + others.command] if others.paths else ()))),
+            effects=frozenset({others.effect} if others.paths else ()),
             fingerprint=fingerprint("stale-files", *paths),
             paths=frozenset(paths),
             undo=Undo(frozenset(paths)),

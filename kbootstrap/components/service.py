@@ -106,7 +106,7 @@ class Service:
             "command": [unit_word(part) for part in self.command],
         }
         text = render_in(directory("templates"), "systemd/service.j2", **values)
-        return ServiceFile(unit_path(name), text.encode(), self.mode, command=tuple(self.command))
+        return ServiceFile(unit_path(name), text.encode(), self.mode, command=tuple(self.command), may_be_taken=True)
 
     def steps(self, name: str, *inputs: PurePosixPath) -> list[Step]:
         """Write the unit file and run the unit. It restarts when that file or one of `inputs` changes."""
@@ -135,6 +135,11 @@ def http_service(
         stop_seconds=5,
         options={"RuntimeDirectory": runtime.name, "KillSignal": "SIGQUIT", "KillMode": "mixed", **NETWORK_SANDBOX},
     )
+
+
+def unit_file(name: str, content: bytes) -> File:
+    """Return the step that writes a unit with a name that the user may have chosen too, such as `etcd-backup.timer`."""
+    return File(unit_path(name), content, may_be_taken=True)
 
 
 def unit_path(name: str) -> PurePosixPath:

@@ -16,4 +16,4 @@ def wrapper(program: PurePosixPath, environment: Mapping[str, str]) -> File:
         *(f'export {name}="${{{name}:={value}}}"' for name, value in environment.items()),
         f'exec {program} "$@"\n',
     )
-    return File(LOCAL_BIN / program.name, "\n".join(lines).encode(), 0o755)
+    return File(LOCAL_BIN / program.name, "\n".join(lines).encode(), 0o755, may_be_taken=True)

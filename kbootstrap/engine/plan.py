@@ -1,7 +1,7 @@
 """Plans: all pending changes, by phase and host. Planning has no side effects."""
 
 import hashlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from operator import attrgetter
@@ -12,7 +12,7 @@ from typing import Any
 from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.grouping import grouped
-from kbootstrap.steps.effects import Effect
+from kbootstrap.steps.effects import Effect, Keeps
 from kbootstrap.steps.step import Change, FollowUpStep, ServingStep, Step
 
 HostSteps = Mapping[str, Sequence[Step]]
@@ -60,7 +60,26 @@ class Plan:
     @property
     def losses(self) -> tuple[str, ...]:
         """The irreversible data losses that the changes cause."""
-        return tuple(dict.fromkeys(loss for task in self.tasks for change in task.changes for loss in change.losses))
+        changes = (change for task in self.tasks for change in task.changes if not change.deletes)
+        return (*self.deletions, *dict.fromkeys(loss for change in changes for loss in change.losses))
+
+    @property
+    def deletions(self) -> tuple[str, ...]:
+        """The losses that are files of hosts, each with its hosts."""
+        return self._with_hosts(lambda change: change.losses if change.deletes else ())
+
+    @property
+    def kept(self) -> tuple[str, ...]:
+        """The data on hosts that the changes move, or leave behind, each with its hosts."""
+        return self._with_hosts(lambda change: sorted(str(one) for one in change.effects if isinstance(one, Keeps)))
+
+    def _with_hosts(self, phrases: Callable[[Change], Iterable[str]]) -> tuple[str, ...]:
+        hosts: dict[str, dict[str, None]] = {}
+        for task in self.tasks:
+            for change in task.changes:
+                for phrase in phrases(change):
+                    hosts.setdefault(phrase, {})[task.host] = None
+        return tuple(f"on {', '.join(names)}: {phrase}" for phrase, names in hosts.items())
 
     @property
     def restarts(self) -> Mapping[str, tuple[str, ...]]:

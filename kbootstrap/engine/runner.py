@@ -182,7 +182,8 @@ class Runner:
             if (number := parse_progress(line, script.marker)) is not None:
                 applied.append(number)
                 self.emit(ChangeMade(task.phase, task.host, task.changes[number].title))
-                for loss in task.changes[number].losses:
+                # Deleted files were listed before the run, once for all hosts.
+                for loss in () if task.changes[number].deletes else task.changes[number].losses:
                     self.emit(Note(f"applied, as confirmed: {loss}", task.host, "warning"))
             elif note := parse_message(line, script.marker):
                 notes.append(note)

@@ -7,7 +7,7 @@ from enum import StrEnum
 from functools import cached_property
 from ipaddress import IPv4Address, IPv4Network, IPv6Address
 from itertools import islice
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.overrides import Override, merge
@@ -450,8 +450,18 @@ def has_registry(cluster: Cluster, host: Host) -> bool:
 
 def backs_up_volumes(cluster: Cluster, host: Host) -> bool:
     """Whether the host backs up local-path volumes. Those on a shared file system need only the control plane."""
-    is_shared = getattr(addons.settings_of(cluster.settings.addons, "local-path"), "shared", False)
-    return cluster.settings.backup.volumes and (host.is_control_plane if is_shared else host.is_node)
+    return cluster.settings.backup.volumes and (host.is_control_plane if volumes_are_shared(cluster) else host.is_node)
+
+
+def volumes_dir(cluster: Cluster) -> PurePosixPath | None:
+    """The directory of the local-path volumes on the nodes; None without that add-on."""
+    path = getattr(addons.settings_of(cluster.settings.addons, "local-path"), "path", None)
+    return None if path is None else PurePosixPath(path)
+
+
+def volumes_are_shared(cluster: Cluster) -> bool:
+    """Whether all nodes have the same directory of local-path volumes."""
+    return getattr(addons.settings_of(cluster.settings.addons, "local-path"), "shared", False)
 
 
 def is_real_server(cluster: Cluster, host: Host) -> bool:

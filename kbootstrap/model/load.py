@@ -16,6 +16,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.inventory import Inventory
 from kbootstrap.model.resolve import PathResolver, resolve, route_jumps
 from kbootstrap.model.validation.consistency import check_consistency
+from kbootstrap.model.validation.directory_checks import check_user_directories
 from kbootstrap.model.validation.local_checks import (
     check_local_files,
     check_repository_files,
@@ -59,11 +60,13 @@ def load_document(
     emit: Sink,
     files: bool = True,
     strict: bool = True,
+    pedantic: bool = False,
 ) -> Cluster:
     """Validate a parsed inventory file and return its cluster. See `load_inventory` for the arguments and errors.
 
     Without `files`, the files that the inventory refers to are not checked. Without `strict`, their problems are
-    warnings, except for those of SSH, and are listed in `Cluster.unusable`.
+    warnings, except for those of SSH, and are listed in `Cluster.unusable`. Only with `pedantic` is a setting an
+    error that a running cluster may have, since that must not block its repair.
     """
     register_data(document.value)
     path = document.path
@@ -73,6 +76,7 @@ def load_document(
     if inventory is not None:
         cluster = resolve(inventory, paths)
         issues = [*check_consistency(inventory, cluster, known=known, malformed=malformed)]
+        issues += check_user_directories(cluster, warning=not pedantic)
         of_files: list[Problem] = []
         if files:
             issues += check_schedules(cluster.settings)

@@ -1,6 +1,7 @@
 """What a change does. Effects select a run's safety checks (operations/runner/preconditions.py) and its tests."""
 
 from dataclasses import dataclass
+from pathlib import PurePosixPath
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +60,26 @@ class Wipes:
 
 
 @dataclass(frozen=True, slots=True)
+class Deletes:
+    """Deletes the data that `holds` names from the host. The change's losses have its paths."""
+
+    holds: str
+
+
+@dataclass(frozen=True, slots=True)
+class Keeps:
+    """Keeps data that is no longer in use at `paths`: there, or in the `directory` that it is moved to."""
+
+    paths: tuple[PurePosixPath, ...]
+    holds: str
+    directory: PurePosixPath | None = None
+
+    def __str__(self) -> str:
+        data = f"{', '.join(map(str, self.paths))} ({self.holds})"
+        return f"leave {data}" if self.directory is None else f"move {data} to {self.directory}"
+
+
+@dataclass(frozen=True, slots=True)
 class RemovesMember:
     """Removes the etcd member of `host`. The quorum loses nothing with one that is not healthy."""
 
@@ -73,4 +94,16 @@ class Evicts:
     batches: tuple[frozenset[str], ...]
 
 
-Effect = Restarts | Starts | SetsSysctls | ReconfiguresDns | SwitchesCa | Stops | Wipes | RemovesMember | Evicts
+Effect = (
+    Restarts
+    | Starts
+    | SetsSysctls
+    | ReconfiguresDns
+    | SwitchesCa
+    | Stops
+    | Wipes
+    | Deletes
+    | Keeps
+    | RemovesMember
+    | Evicts
+)

@@ -2,13 +2,14 @@
 
 import difflib
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.masking.data import mask_versions
+from kbootstrap.steps.originals import BACKUP_SUFFIX, MARK, save_original
 from kbootstrap.steps.step import (
     MASKED,
     REPLACED,
@@ -33,6 +34,15 @@ class PathStep:
         return (PathState(self.path),)
 
 
+def _saving_original(change: Change, path: PurePosixPath, now: PathStat) -> Change:
+    """Let a change first save the file or link that it replaces, unless that is empty or kbootstrap's."""
+    is_own = MARK.encode() in now.content or "/kbootstrap/" in now.target
+    if is_own or not (now.content or now.target):
+        return change
+    saved = f"the existing {now.kind} is saved as {path}{BACKUP_SUFFIX}"
+    return replace(change, script=save_original(path) + change.script, diff=f"{change.diff}\n{saved}")
+
+
 @dataclass(frozen=True, slots=True)
 class File(PathStep):
     """A step that sets a file's content, owner and mode. Missing parent directories get root-only access."""
@@ -44,6 +54,8 @@ class File(PathStep):
     secret: bool = False
     summary: str = ""
     """The text that a plan shows instead of a diff when a secret file is updated."""
+    may_be_taken: bool = field(default=False, kw_only=True)
+    """Whether the user or a package may have a file at this path, which is then saved."""
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         now = facts[PathState(self.path)]
@@ -64,7 +76,7 @@ class File(PathStep):
             script += f"chmod {self.mode:04o} {quote(self.path)}"
         else:
             script = _remove_directory(now, self.path) + write_file(self.path, self.content, *wanted)
-        return Change(
+        change = Change(
             title=f"{'update' if now.exists else 'write'} {self.path}",
             script=script,
             fingerprint=fingerprint("file", self.path, MASKED if self.secret else self.content, *wanted),
@@ -73,6 +85,7 @@ class File(PathStep):
             paths=frozenset() if same else frozenset({self.path}),
             undo=None if now.kind == "directory" else restoring(self.path, now.content, self.content),
         )
+        return _saving_original(change, self.path, now) if self.may_be_taken and not same else change
 
 
 def unified_diff(old: bytes, new: bytes, path: PurePosixPath) -> str:
@@ -127,13 +140,15 @@ class Link(PathStep):
     """A step that makes `path` a symbolic link to `target`, replacing it atomically."""
 
     target: str
+    may_be_taken: bool = field(default=False, kw_only=True)
+    """See `File.may_be_taken`."""
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         now = facts[PathState(self.path)]
         if now.kind == "link" and now.target == self.target:
             return None
         temporary = quote(self.path.with_name(f".{self.path.name}.kbootstrap"))
-        return Change(
+        change = Change(
             title=f"link {self.path} -> {self.target}",
             script=_remove_directory(now, self.path)
             + f"mkdir -p {quote(self.path.parent)}\nln -sfT {quote(self.target)} {temporary}\n"
@@ -144,6 +159,7 @@ class Link(PathStep):
             # `current` selects a version, which may have migrated its data at once.
             undo=None if now.kind == "directory" or self.path.name == "current" else restoring(self.path),
         )
+        return _saving_original(change, self.path, now) if self.may_be_taken else change
 
 
 @dataclass(frozen=True, slots=True)

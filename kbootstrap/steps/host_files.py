@@ -41,7 +41,7 @@ class AcquiredFile:
         script = f"""\
 if ! grep -qsxF {file} {record}; then
   (umask 077; mkdir -p {self.directory}/originals)
-  rm -rf {saved}
+  rm -f {saved}
   if [ -f {file} ] || [ -L {file} ]; then
     mkdir -p "$(dirname {saved})"; cp -aT {file} {saved}; sync -f {self.directory}
   fi
@@ -77,7 +77,7 @@ for file in {" ".join(map(quote, stale))}; do
   elif [ ! -d "$file" ] || [ -L "$file" ]; then rm -f "$file"; fi
   rm -f "$parent/.$name.kbootstrap" "$parent/.$name.sha256" "$parent/{REPLACED}/$name".[0-9]*Z.*
   grep -vxF "$file" {record} >{record}.new || [ $? = 1 ]
-  mv {record}.new {record}; rm -rf "$saved"
+  mv {record}.new {record}; rm -f "$saved"
 done"""
         return Change(
             f"remove {' '.join(stale)}",

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.pki.paths import PKI
-from kbootstrap.steps.effects import Effect
+from kbootstrap.steps.effects import Deletes, Effect
 
 Paths = AbstractSet[PurePosixPath]
 
@@ -82,6 +82,11 @@ class Change:
     """The error's message if the script fails. The default, "could not" and the title, needs an imperative title."""
     hint: str = "fix the cause"
     """What to do if the script fails, before the command is repeated."""
+
+    @property
+    def deletes(self) -> bool:
+        """Whether its losses are files of its host, and not objects of the API."""
+        return any(isinstance(effect, Deletes) for effect in self.effects)
 
 
 class Step(Protocol):

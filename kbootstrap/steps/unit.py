@@ -12,7 +12,9 @@ from typing import Any, Literal
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
+from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Restarts, Starts
+from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import Change, Paths, ServingStep, Undo, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")
@@ -148,7 +150,7 @@ class UnitAbsent:
 class RetiredUnit:
     """An obsolete kbootstrap unit that must be removed, along with its files and directories.
 
-    A unit of the same name whose `file` does not mention kbootstrap is left alone. The unit file is removed last, so
+    A unit of the same name whose `file` kbootstrap has not written is left alone. The unit file is removed last, so
     that an interrupted run can resume.
     """
 
@@ -159,12 +161,12 @@ class RetiredUnit:
         return (PathState(self.file),)
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
-        if b"kbootstrap" not in facts[PathState(self.file)].content:
+        if MARK.encode() not in facts[PathState(self.file)].content:
             return None
-        name, files = self.file.name, " ".join(map(quote, (STAMPS / self.file.name, *self.others)))
+        name, files = self.file.name, (STAMPS / self.file.name, *self.others)
         return Change(
             title=f"remove {name}",
-            script=f"systemctl disable --now --quiet {quote(name)}\nrm -rf {files}\n"
+            script=f"systemctl disable --now --quiet {quote(name)}\n{delete_replaceable(*files)}\n"
             # A unit that had to be killed would be listed as failed until the next boot.
             f"rm -f {quote(self.file)}\nsystemctl daemon-reload\n"
             f"systemctl reset-failed {quote(name)} 2>/dev/null || true",

@@ -5,7 +5,6 @@ from dataclasses import replace
 from ipaddress import IPv4Address, IPv4Interface
 from typing import Any
 
-from kbootstrap.components.flag_files import DirectoryEntries
 from kbootstrap.components.host.packages import wanted_packages
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.errors import Problem
@@ -17,6 +16,7 @@ from kbootstrap.facts.network.ports import Listeners
 from kbootstrap.facts.network.resolver import NameServers, Resolver, ResolverLists
 from kbootstrap.facts.network.ufw import Ufw, UfwLoaded
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.directories import DirectoryEntries
 from kbootstrap.facts.system.disks import DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import HostIdentity, Identity, Interface
 from kbootstrap.facts.system.paths import ABSENT, PathState

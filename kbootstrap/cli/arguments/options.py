@@ -108,6 +108,7 @@ def read_inventory(
     emit: Sink,
     files: bool = True,
     strict: bool = True,
+    pedantic: bool = False,
     advise: Callable[["Cluster"], Iterable[Problem]] = lambda _: (),
 ) -> "Cluster":
     """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here.
@@ -124,7 +125,7 @@ def read_inventory(
     document = parse_document(text, path)
     known = tuple(load_catalogue().releases)
     cluster = load_document(
-        document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict
+        document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict, pedantic=pedantic
     )
     emit_warnings(advise(cluster), document, emit)
     return cluster

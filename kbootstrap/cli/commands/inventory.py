@@ -145,7 +145,9 @@ def validate(
             if not json_:
                 console.print(f"[yellow]warning:[/] {escape(event.text)}")
 
-    cluster = options.read_inventory(inventory, local=local, emit=collect_warning, advise=version_warnings)
+    cluster = options.read_inventory(
+        inventory, local=local, emit=collect_warning, pedantic=True, advise=version_warnings
+    )
     if json_:
         typer.echo(json.dumps({"valid": True, "warnings": warnings, **_as_value(cluster)}))
     else:

@@ -129,7 +129,8 @@ def replace(
     force: Annotated[
         bool,
         typer.Option(
-            "--force", help="Also replace a running host: evict its pods, even those without a controller, and wipe it."
+            "--force",
+            help="Also replace a running host: evict its pods, even those without a controller, and reset it.",
         ),
     ] = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
@@ -141,7 +142,7 @@ def replace(
 ) -> int:
     """Replace a lost host with a fresh machine.
 
-    The host's etcd member is also replaced. After a failure, run it again to resume.
+    The host's etcd member is also replaced. Volumes on its disks stay in place. After a failure, run it again to resume.
     """
     from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.assessment import NodeRequest
@@ -173,7 +174,8 @@ def remove(
 ) -> int:
     """Remove hosts from the cluster and reset them.
 
-    The hosts are also removed from etcd and the inventory. After a failure, run it again to resume.
+    The hosts are also removed from etcd and the inventory. Their volumes and backups are set aside, and the prompt
+    lists the data that is deleted. After a failure, run it again to resume.
     """
     from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.assessment import NodeRequest
@@ -209,38 +211,43 @@ def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes:
         cluster,
         operation,
         yes=yes,
-        show=lambda proposal: _show_steps(cluster, proposal.summary, screen),
+        show=lambda proposal: _show_steps(cluster, proposal, screen),
         allowed=request.allowed,
     )
 
 
-def _show_steps(cluster: "Cluster", case: "NodeAssessment", screen: Screen) -> None:
+def _show_steps(cluster: "Cluster", proposal: "Proposal[NodeAssessment]", screen: Screen) -> None:
+    from kbootstrap.steps.effects import Wipes
+
+    case, wiped = proposal.summary, proposal.plan.hosts_with(Wipes())
     addresses = {host.name: str(host.address) for host in cluster.hosts}
     if (stacked := case.request.after_etcd_move(cluster)) is not cluster:
         screen.print(f"First, etcd moves to {escape(', '.join(host.name for host in stacked.etcd_members))}.")
     for name in case.sequence:
         where = addresses.get(name, "not in the inventory")
-        screen.print(f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name))}.")
+        screen.print(
+            f"[bold]{escape(name)}[/] ({where}): {'; '.join(_steps(cluster, case, name, is_reset=name in wiped))}."
+        )
     screen.print("Then the inventory is applied to the hosts, as with `up`.")
     for lost in case.lost_claims:
         screen.print(f"[yellow]Warning: {escape(str(lost))}.[/]")
     if backup := case.lost_backup:
         warning = Advice(
-            f"the newest backup, {backup.id}, is only on {', '.join(backup.valid)}, and is deleted;"
+            f"the newest backup, {backup.id}, is only on {', '.join(backup.valid)}, which leaves the cluster;"
             " {} takes one on another etcd host",
             "backup run --limit HOST",
         )
         screen.print(f"[yellow]Warning: {escape(warning)}.[/]")
 
 
-def _steps(cluster: "Cluster", case: "NodeAssessment", name: str) -> list[str]:
+def _steps(cluster: "Cluster", case: "NodeAssessment", name: str, *, is_reset: bool) -> list[str]:
     """Return a phrase for each step of removing or replacing the host `name`."""
     request = case.request
     steps = []
     if name in case.alive and not request.gone:
         steps += ["its clients and pods are moved to other hosts"]
     steps += [f"etcd member {member.id:x} is removed" for member in case.leaving if member.host == name]
-    if name in case.alive:
+    if is_reset:
         steps += ["everything kbootstrap installed is removed"]
     if name in case.nodes_to_delete(cluster):
         steps += ["its node is deleted"]

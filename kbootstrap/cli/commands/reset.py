@@ -27,7 +27,11 @@ def reset(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     limit: options.Limit = None,
     keep_data: Annotated[
-        bool, typer.Option("--keep-data", help="Move data, keys and backups to /var/backups/kbootstrap.")
+        bool,
+        typer.Option(
+            "--keep-data",
+            help="Keep volumes and logs, and move etcd's data, keys and backups to /var/backups/kbootstrap.",
+        ),
     ] = False,
     packages: Annotated[
         bool, typer.Option("--packages", help="Also remove the OS packages that kbootstrap installed.")
@@ -39,7 +43,8 @@ def reset(
 ) -> int:
     """Remove the cluster and all its data from the hosts.
 
-    Asks for confirmation first, and reports anything left behind.
+    Lists the data that it deletes, asks for confirmation, and reports what is left. Files that are not kbootstrap's
+    and volumes on a shared file system stay.
     """
     from kbootstrap.operations.reset.reset import Reset
 
@@ -48,7 +53,7 @@ def reset(
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
 
     def show(proposal: "Proposal[ResetSummary]") -> None:
-        for warning in _warnings(operation, proposal) if proposal.plan.changes and (dry_run or not yes) else ():
+        for warning in _warnings(operation, proposal) if proposal.plan.changes else ():
             screen.print(warning)
 
     outcome = screen.operate(f"reset {cluster.name}", cluster, operation, yes=yes, show=show)
@@ -56,7 +61,8 @@ def reset(
         return screen.report(outcome)
     changes, summary = outcome.plan.changes, outcome.summary
     if json_:
-        typer.echo(json.dumps({"changes": changes, "untouched": summary.untouched, "left": summary.leftovers}))
+        data = {"losses": outcome.plan.losses, "kept": outcome.plan.kept}
+        typer.echo(json.dumps({"changes": changes, "untouched": summary.untouched, "left": summary.leftovers, **data}))
     else:
         _print_outcome(summary, changes, screen.console)
     return 0
@@ -66,7 +72,7 @@ def _warnings(operation: "Reset", proposal: "Proposal[ResetSummary]") -> Iterato
     touched = [name for name in operation.names if name not in proposal.summary.untouched]
     yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(', '.join(touched))}."
     if not operation.keep_data:
-        yield "[bold red]All its data will be lost[/], unless you pass --keep-data."
+        yield "With --keep-data, it deletes only the images and the pods' temporary data."
     if not operation.is_whole:
         yield "The rest of the cluster will still list these hosts as nodes and etcd members."
 
@@ -77,4 +83,4 @@ def _print_outcome(done: "ResetSummary", changes: int, console: Output) -> None:
     console.print(f"{pluralize(changes, 'change')}.")
     for leftovers, hosts in grouped(done.leftovers, lambda host: done.leftovers[host]).items():
         if leftovers:
-            console.print(f"Left on {', '.join(hosts)}: {'; '.join(leftovers)}.", markup=False)
+            console.print("\n  ".join((f"Left on {', '.join(hosts)}:", *leftovers)), markup=False)

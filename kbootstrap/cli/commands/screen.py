@@ -27,6 +27,15 @@ def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
         console.print(f"  ! {loss}", markup=False)
 
 
+def show_host_data(plan: "Plan", console: Output) -> None:
+    """Print the data on hosts that a plan keeps, and then the data that it deletes."""
+    if plan.kept:
+        console.print("Data that is kept:", style="bold")
+    for phrase in plan.kept:
+        console.print(f"  = {phrase}", markup=False)
+    show_losses("Data that is deleted, which cannot be undone:", plan.deletions, console)
+
+
 @contextmanager
 def prompting() -> Iterator[None]:
     """Name `--yes` if a confirmation prompt is aborted, and there is no terminal to answer it."""
@@ -125,10 +134,14 @@ class Screen:
             display.close()
             if show is not None:
                 show(proposal)
+            is_asked = prompt != Prompt.NONE and (prompt != Prompt.ON_TERMINAL or self._is_terminal())
+            if is_asked:
+                self._show_summary()
+            if not self.dry_run:
+                show_host_data(proposal.plan, Output(stderr=True) if self.json_ else self.console)
             if prompt == Prompt.CLUSTER_NAME:
                 self.confirm_name(proposal.run.identity.name)
-            elif prompt == Prompt.YES_NO or (prompt == Prompt.ON_TERMINAL and self._is_terminal()):
-                self._show_summary()
+            elif is_asked:
                 with prompting():
                     typer.confirm("Continue?", abort=True, err=self.json_)
             began = time.monotonic()
@@ -187,7 +200,6 @@ class Screen:
 
     def confirm_name(self, name: str) -> None:
         """Prompt for the cluster's name. Raises Abort if it does not match."""
-        self._show_summary()
         question = f"Type the cluster's name ({name}) to continue"
         with prompting():
             typed = typer.prompt(question, default="", show_default=False, err=self.json_)
@@ -219,14 +231,14 @@ def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output
     """Print the result and timings of a run."""
     if json_:
         finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
-        typer.echo(json.dumps({**finished, "losses": done.losses, "withheld": done.skipped_losses}))
+        typer.echo(json.dumps({**finished, "losses": done.losses, "kept": done.kept, "withheld": done.skipped_losses}))
         return
     if done.changes:
         Output(aside=True).print(timings.table())
         console.print(f"{pluralize(done.changes, 'change')} in {seconds:.1f} s.")
     else:
         console.print(f"{'Nothing changed' if done.skipped_losses else 'Nothing to change'} ({seconds:.1f} s).")
-    show_losses("Applied, as confirmed:", done.losses, console)
+    show_losses("Applied, as confirmed:", _object_losses(done), console)
     show_losses(SKIPPED, done.skipped_losses, console)
 
 
@@ -249,7 +261,13 @@ def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
     if any(task.serving for task in plan.tasks if task.changes):
         restarts = [f"{escape(title)} on {', '.join(hosts)}" for title, hosts in plan.restarts.items()]
         console.print(f"One host at a time: {'; '.join(restarts)}." if restarts else "No running service restarts.")
-    show_losses(LOSES_DATA, plan.losses, console)
+    show_host_data(plan, console)
+    show_losses(LOSES_DATA, _object_losses(plan), console)
+
+
+def _object_losses(plan: "Plan") -> list[str]:
+    deletions = {*plan.deletions}
+    return [loss for loss in plan.losses if loss not in deletions]
 
 
 def plan_value(plan: "Plan") -> dict[str, object]:
@@ -258,6 +276,7 @@ def plan_value(plan: "Plan") -> dict[str, object]:
         "changes": plan.changes,
         "fingerprint": plan.fingerprint,
         "losses": list(plan.losses),
+        "kept": list(plan.kept),
         "restarts": {title: list(hosts) for title, hosts in plan.restarts.items()},
         "tasks": [
             {

@@ -18,7 +18,7 @@ from kbootstrap.components.etcd.backup import (
 )
 from kbootstrap.components.etcd.local_targets import mount_units, record_mounts
 from kbootstrap.components.host.system import CONFIG_DIR
-from kbootstrap.components.service import unit_path
+from kbootstrap.components.service import unit_file, unit_path
 from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
 from kbootstrap.kube.requests import ADMIN_CONF, KUBELET_CONF
@@ -27,7 +27,7 @@ from kbootstrap.model.sections.backup import Backup, Keep
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.file import Directory, File
+from kbootstrap.steps.file import Directory
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit, Unit
 
@@ -116,8 +116,8 @@ def _schedule(wanted: Backup) -> list[Step]:
         seconds=RUN_SECONDS,
     )
     return [
-        File(unit_path(SERVICE), service),
-        File(unit_path(TIMER), render_file("volumes/volume-backup.timer.j2", schedule=schedule)),
+        unit_file(SERVICE, service),
+        unit_file(TIMER, render_file("volumes/volume-backup.timer.j2", schedule=schedule)),
         Unit(TIMER, (unit_path(TIMER), unit_path(SERVICE))),
         _back_up_for_new_recipients(wanted),
     ]

@@ -99,7 +99,7 @@ def etcd(ctx: HostContext) -> list[Step]:
         File(GUARD, _GUARD.format(name=ctx.host.name, marker=MEMBER_MARKER, data=DATA).encode(), 0o755),
         *_certificates(ctx),
         wrapper(ETCD.path("etcdctl"), etcdctl_environment),
-        Link(LOCAL_BIN / "etcdutl", str(ETCD.path("etcdutl"))),
+        Link(LOCAL_BIN / "etcdutl", str(ETCD.path("etcdutl")), may_be_taken=True),
         *_service(ctx),
     ]
 

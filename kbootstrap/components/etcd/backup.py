@@ -21,7 +21,7 @@ from kbootstrap.components.etcd import etcd_tools
 from kbootstrap.components.etcd.local_targets import local_mounts, mount_units, record_mounts
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
 from kbootstrap.components.node.markers import MARKERS
-from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_path, unit_word
+from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_file, unit_path, unit_word
 from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.membership import IDENTITY
@@ -36,6 +36,7 @@ from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.render.renderer import render, render_file
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.sealed import SealedArchive
 from kbootstrap.steps.step import Step
@@ -294,12 +295,12 @@ def _schedule(ctx: HostContext, wanted: Backup) -> list[Step]:
     delay, options = ctx.cluster.etcd_members.index(ctx.host) * STAGGER_SECONDS, _sandbox(ctx, wanted)
     service = _Service({**options, **LIMITS}, (FAILURE_SERVICE, *wanted.on_failure), delay, mount_units(wanted))
     files = [
-        File(unit_path(SERVICE), render("backup/etcd-backup.service.j2", service)),
+        unit_file(SERVICE, render("backup/etcd-backup.service.j2", service)),
         File(unit_path(FAILURE_SERVICE), render("backup/etcd-backup-failed.service.j2", _Service(options))),
     ]
     if wanted.schedule is None:
         return [*_retire(TIMER), *files]
-    files.insert(0, File(unit_path(TIMER), render_file("backup/etcd-backup.timer.j2", schedule=wanted.schedule)))
+    files.insert(0, unit_file(TIMER, render_file("backup/etcd-backup.timer.j2", schedule=wanted.schedule)))
     return [*files, Unit(TIMER, tuple(file.path for file in files))]
 
 
@@ -331,7 +332,7 @@ def _retire(*units: str) -> list[Step]:
 def _remove_recorder() -> list[Step]:
     """Remove the recorder, and its state and metrics, which would report a lag forever. Recorded changes stay."""
     state = RECORDER_STATE
-    script = f"{remove_metrics(SCRIPT, job.RECORDER_METRICS)}\nrm -rf {DIRECTORY / job.QUEUES} {state}"
+    script = f"{remove_metrics(SCRIPT, job.RECORDER_METRICS)}\n{delete_replaceable(DIRECTORY / job.QUEUES, state)}"
     return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=f"[ ! -e {state} ]")]
 
 

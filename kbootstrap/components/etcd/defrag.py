@@ -10,14 +10,13 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver
 from kbootstrap.components.etcd import backup
 from kbootstrap.components.host.system import CONFIG_DIR
-from kbootstrap.components.service import NETWORK_SANDBOX, unit_path
+from kbootstrap.components.service import NETWORK_SANDBOX, unit_file, unit_path
 from kbootstrap.facts.installed.runs import RUN_FILES
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render_file
-from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import RetiredUnit, Unit
 
@@ -90,8 +89,8 @@ def scheduled_defrag(ctx: HostContext) -> list[Step]:
     return [
         *JOB.install(config_of(cluster, ctx.host)),
         JOB.script(SCRIPT),
-        File(unit_path(SERVICE), service),
-        File(unit_path(TIMER), render_file("etcd/defrag.timer.j2", schedule=schedule)),
+        unit_file(SERVICE, service),
+        unit_file(TIMER, render_file("etcd/defrag.timer.j2", schedule=schedule)),
         Unit(TIMER, (unit_path(TIMER), unit_path(SERVICE))),
     ]
 

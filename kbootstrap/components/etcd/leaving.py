@@ -33,7 +33,8 @@ from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Leaving, MemberState
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.effects import RemovesMember
+from kbootstrap.steps.deletion import delete_replaceable
+from kbootstrap.steps.effects import Keeps, RemovesMember
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.steps.unit import RetiredUnit
 
@@ -72,7 +73,8 @@ class RemoveMember(ServingStep):
             title="remove the etcd member",
             script=inline_script("etcd-leaving", **asdict(self)),
             fingerprint=fingerprint("removed-member", self.url),
-            diff=f"the host no longer has the etcd role; its data is kept in {self.data}/removed-TIMESTAMP",
+            diff="the host no longer has the etcd role",
+            effects=frozenset({Keeps((self.data / "member",), "etcd's data", self.data / "removed-TIMESTAMP")}),
             disrupts=True,
         )
 
@@ -96,7 +98,7 @@ def _removal(ctx: HostContext) -> list[Step]:
         # The binaries go last: while they are there, the next run continues the removal.
         Command(
             "uninstall etcd",
-            f"rm -f {' '.join(map(str, _FILES))}\nrm -rf {ETCD.current.parent}",
+            f"rm -f {' '.join(map(str, _FILES))}\n{delete_replaceable(ETCD.current.parent)}",
             unless=f"[ ! -d {ETCD.current.parent} ]",
             effects=frozenset({RemovesMember(ctx.host.name, ctx.host.name in ctx.leaving.healthy)}),
         ),

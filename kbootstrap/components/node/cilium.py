@@ -14,6 +14,7 @@ from kbootstrap.facts.kubernetes.api import NODES
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.kube.requests import KUBELET_CONF, change_script, merge_patch
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.deletion import Pattern, delete_replaceable
 from kbootstrap.steps.fault import Repair, RepairableProblem
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.timeouts import scaled
@@ -116,7 +117,7 @@ for ip in 'ip -4' 'ip -6'; do
   fi
 done
 while mountpoint -q {_RUNTIME}/cgroupv2; do umount {_RUNTIME}/cgroupv2; done
-rm -rf --one-file-system {_TRACES}""",
+{delete_replaceable(Pattern(_TRACES))}""",
     unless=f'[ -z "$(ls -d {_TRACES})" ]',
 )
 """For a node without pods. Deleting the pinned links detaches their programs; before Linux 6.6, tc does."""

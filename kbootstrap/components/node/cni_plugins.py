@@ -17,6 +17,7 @@ from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.steps.fault import RepairableProblem
+from kbootstrap.steps.originals import save_original
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
@@ -43,7 +44,8 @@ LIST_COPIES = f"sha256sum {' '.join(map(str, PATHS))} 2>/dev/null | grep -sFf {_
 class CniPlugin:
     """A step that atomically copies the delivered plugin `source`, whose digest is `sha256`, to `path`.
 
-    It replaces an earlier copy, the link of an earlier release, a broken file, and whatever a new node had before.
+    It replaces an earlier copy, the link of an earlier release, a broken file, and whatever a new node had before,
+    which it saves.
     """
 
     path: PurePosixPath
@@ -60,6 +62,8 @@ class CniPlugin:
         script = f"""\
 mkdir -p {self.path.parent} {_COPIED.parent}
 grep -qs {self.sha256} {_COPIED} || echo {self.sha256} >>{_COPIED}
+if [ ! -L {CNI_PLUGINS.current} ] && [ -s {self.path} ] && ! sha256sum <{self.path} | grep -qFf {_COPIED}; then
+{save_original(self.path)}fi
 install -m 0755 {self.source} {temporary}
 mv -fT {temporary} {self.path}"""
         return Change(

@@ -8,13 +8,13 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.host import apparmor
 from kbootstrap.components.node.cni_plugins import CNI_BIN, install_plugins
 from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
-from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, registries
 from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
 from kbootstrap.errors import Advice
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
+from kbootstrap.steps.originals import MARK, save_original
 from kbootstrap.steps.step import Step
 
 UNIT = "containerd.service"
@@ -27,6 +27,14 @@ CRICTL_CONFIG = PurePosixPath("/etc/crictl.yaml")
 CNI_CONFIG = PurePosixPath("/etc/cni/net.d")
 PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Where containerd looks up shims."""
+
+_CRICTL_SETTINGS = f"runtime-endpoint: unix://{SOCKET}\nimage-endpoint: unix://{SOCKET}\n"
+_LIST_OWN_CONFIG = f"grep -lsF -e '{MARK}' -e {RUNC.path()} {CONFIG}"  # nvidia-ctk drops the comments
+LIST_OWN_FILES = (
+    f"{_LIST_OWN_CONFIG}; [ ! -L {CRICTL.current} ] ||"
+    f" ! printf %s '{_CRICTL_SETTINGS}' | cmp -s - {CRICTL_CONFIG} || echo {CRICTL_CONFIG}"
+)
+"""Shell that prints the configuration files of containerd and crictl, if kbootstrap has written them."""
 
 DAMAGED_DATABASE = re.compile(r"^(panic|fatal error):|bolt|meta(data)?\.db|invalid database|freelist|page \d+")
 """Matches the errors with which containerd exits when one of its databases is damaged, as after a power loss."""
@@ -49,8 +57,8 @@ def containerd(ctx: HostContext) -> list[Step]:
 def _links(ctx: HostContext) -> list[Step]:
     return [
         *(binaries.activate(ctx) for binaries in (CONTAINERD, RUNC, CRICTL)),
-        Link(LOCAL_BIN / "ctr", str(CONTAINERD.path("ctr"))),
-        Link(LOCAL_BIN / "crictl", str(CRICTL.path())),
+        Link(LOCAL_BIN / "ctr", str(CONTAINERD.path("ctr")), may_be_taken=True),
+        Link(LOCAL_BIN / "crictl", str(CRICTL.path()), may_be_taken=True),
     ]
 
 
@@ -75,12 +83,11 @@ def _config(ctx: HostContext) -> list[Step]:
         Directory(CNI_CONFIG),
         Command(
             "move aside an existing containerd configuration",
-            f"mv {CONFIG} {CONFIG}{BACKUP_SUFFIX}",
-            # nvidia-ctk drops the comments of kbootstrap's file.
-            unless=f"[ ! -e {CONFIG} ] || grep -qF -e 'Written by kbootstrap' -e {RUNC.path()} {CONFIG}",
+            f"{save_original(CONFIG)}rm {CONFIG}",
+            unless=f"[ ! -e {CONFIG} ] || {_LIST_OWN_CONFIG}",
         ),
         TomlFile(CONFIG, config),
-        File(CRICTL_CONFIG, f"runtime-endpoint: unix://{SOCKET}\nimage-endpoint: unix://{SOCKET}\n".encode()),
+        File(CRICTL_CONFIG, _CRICTL_SETTINGS.encode(), may_be_taken=True),
     ]
 
 

@@ -6,10 +6,10 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import OPT
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.deletion import delete_replaceable
+from kbootstrap.steps.originals import SAVE_ORIGINAL
 
 BRIDGE = "cni0"
-BACKUP_SUFFIX = ".before-kbootstrap"
-"""Suffix of a pre-existing file that was moved aside; `reset` restores it."""
 FORWARDING = UNIT_DIRECTORY / "flanneld.service.d/forwarding.conf"
 _HAS_OUR_FLANNELD = f"grep -qs {OPT}/ {UNIT_DIRECTORY}/flanneld.service"
 
@@ -29,10 +29,10 @@ def clean_cni_state(own: PurePosixPath, network: str) -> Command:
     placeholder = f'{{"cniVersion": "1.0.0", "name": "{network}", "plugins": [{{"type": "waits-for-flannel"}}]}}'
     return Command(
         "move aside leftovers of another pod network",
-        f'{others} && $0 < "{own.name}"\' | while read -r file; do'
-        f" mv {directory}/$file {directory}/$file{BACKUP_SUFFIX}; done\n"
+        f'{SAVE_ORIGINAL}{others} && $0 < "{own.name}"\' | while read -r file; do'
+        f" save_original {directory}/$file; rm {directory}/$file; done\n"
         f"[ ! -e {bridge} ] || ip link delete {BRIDGE}\n"
-        f"rm -rf {allocations}\n"
+        f"{delete_replaceable(PurePosixPath(allocations))}\n"
         f"mkdir -p {directory}\n"
         f"echo '{placeholder}' >{own}",
         unless=f'[ -e {own} ] || {_HAS_OUR_FLANNELD} || [ -z "$({others}\'; ls -d {bridge} {allocations})" ]',

@@ -17,6 +17,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import Absent, Directory, File
+from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import Change, Paths, Step, Undo, fingerprint, quote
 
 CERTS = PurePosixPath("/etc/containerd/certs.d")
@@ -62,7 +63,7 @@ class RegistryFiles(CommandFact[tuple[PurePosixPath, ...]]):
     @property
     def command(self) -> str:
         return (
-            f"grep -lsF 'Written by kbootstrap' {CERTS}/*/{TOML} | while read -r file; do\n"
+            f"grep -lsF '{MARK}' {CERTS}/*/{TOML} | while read -r file; do\n"
             f'  printf \'%s\\n\' "$file"; sed -n \'s|^ *ca = "\\({CERTS}/.*\\)"$|\\1|p\' "$file"\n'
             'done | sort -u | while read -r file; do [ ! -e "$file" ] || printf \'%s\\n\' "$file"; done'
         )
@@ -174,7 +175,7 @@ def _hosts_toml(name: str, toml: HostsToml, ca: Sequence[Step] = ()) -> list[Ste
     return [
         Directory(CERTS / name),
         *ca,
-        File(CERTS / name / TOML, content, 0o600 if secret else 0o644, secret=secret),
+        File(CERTS / name / TOML, content, 0o600 if secret else 0o644, secret=secret, may_be_taken=True),
     ]
 
 

@@ -3,6 +3,7 @@
 # Usage: data-disk check|mount|release NAME, or data-disk movable|move NAME DISK. An empty DISK is the default location.
 set -euo pipefail
 . "$0.env"
+eval "$deletion" # defines delete_paths
 export PATH=$search_path LC_ALL=C
 
 readonly NAME=$2 WANTED=${3:-} STAGE="$stage"
@@ -55,7 +56,7 @@ finish_move() {
     rmdir "$target/$STAGE"
   fi
   sync --file-system "$target"
-  if [ -n "$old" ]; then rm -rf --one-file-system "${old:?}/$NAME"; else find -H "$DATA" -xdev -mindepth 1 -delete; fi
+  if [ -n "$old" ]; then delete_paths "$old/$NAME"; else delete_paths "$DATA"/* "$DATA"/.[!.]*; fi
   mv -T "$COPIED" "$RECORD"
   sync "${RECORD%/*}"
 }
@@ -75,10 +76,12 @@ bind() {
 
 # Fails for what would stop a move later, while the daemon still runs.
 movable() {
-  local others needed free
+  local others needed free old
   [ -d "$DATA" ] || return 0
   others=$(mounts_below | grep -vE '/(pods|plugins)/[^/]+/' || true)
   [ -z "$others" ] || fail "only one file system can be moved, but these are mounted below $DATA: $others"
+  old=$(disk_in "$RECORD")
+  [ -z "$old" ] || require_unmounted "$old/$NAME"
   # du fails when a file vanishes.
   needed=$({ du --summarize --one-file-system --block-size=1M "$DATA/" 2>/dev/null || true; } | cut -f1)
   needed=$((needed + spare_mib))

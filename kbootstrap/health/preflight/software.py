@@ -5,7 +5,6 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.components.daemons import daemons
-from kbootstrap.components.flag_files import DirectoryEntries
 from kbootstrap.components.footprint import ALL_UNITS, expected_units
 from kbootstrap.components.host.packages import disable_package_unit, lacks_own_packages
 from kbootstrap.components.node import kubelet
@@ -17,6 +16,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.ports import PODS, Listener, Listeners
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.directories import DirectoryEntries, visible
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.services import EnabledUnits, RunningServices
@@ -244,7 +244,7 @@ def check_host_files(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pro
         if not facts[can_be_written(path)]:
             message = f"{path} cannot be written: it is a directory, below a file, or on a read-only file system"
             yield Problem.of(host.name, "services-host-file", message, "in host.files, name the full path of a file")
-    others = [name for name in facts[MANIFESTS] if str(STATIC_POD_DIRECTORY / name) not in settings.host.files]
+    others = [name for name in visible(facts[MANIFESTS]) if str(STATIC_POD_DIRECTORY / name) not in settings.host.files]
     if others and host.is_node and not facts[RUNS_STATIC_PODS] and "staticPodPath" not in settings.kubelet.config:
         yield Problem.of(
             host.name,

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
-from kbootstrap.components.binaries import CNI_PLUGINS, LOCAL_BIN
+from kbootstrap.components.binaries import CNI_PLUGINS, LOCAL_COMMANDS
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.cluster.core_addons import kubeadm_proxy
 from kbootstrap.components.context import HostContext
@@ -11,7 +11,6 @@ from kbootstrap.components.control_plane import authorization, etcd
 from kbootstrap.components.etcd import etcd_tools
 from kbootstrap.components.footprint import CONTROL_PLANE_UNITS
 from kbootstrap.components.node import cni_plugins, containerd, kube_proxy, kubelet
-from kbootstrap.components.node.other_networks import BACKUP_SUFFIX
 from kbootstrap.components.node.registries import CERTS, RegistryFiles
 from kbootstrap.components.service import UNIT_DIRECTORY, unit_path
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -26,8 +25,10 @@ from kbootstrap.pki import paths
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.resources import plain_script
 from kbootstrap.steps.command import Command, after_change
-from kbootstrap.steps.effects import Restarts
+from kbootstrap.steps.deletion import delete_replaceable
+from kbootstrap.steps.effects import Keeps, Restarts
 from kbootstrap.steps.file import File
+from kbootstrap.steps.originals import BACKUP_SUFFIX
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 from kbootstrap.transport.timeouts import scaled
@@ -40,13 +41,14 @@ STOP_SECONDS = 120
 _DROP_IN = UNIT_DIRECTORY / "kubelet.service.d/10-kubeadm.conf"
 _CONTROL_PLANE = (*reversed(CONTROL_PLANE_UNITS), authorization.UNIT, etcd.UNIT)
 _UNITS = (*_CONTROL_PLANE, containerd.UNIT, kubelet.UNIT)
-_REPLACED = (
+_WRITTEN = (
     *map(unit_path, _UNITS),
-    *(_DROP_IN, kubelet.CONFIG, containerd.CONFIG, f"{containerd.CONFIG}{BACKUP_SUFFIX}", containerd.CRICTL_CONFIG),
+    *(_DROP_IN, kubelet.CONFIG, containerd.CONFIG, containerd.CRICTL_CONFIG),
     DROP_IN,
     *cni_plugins.PATHS,
-    *(LOCAL_BIN / name for name in ("ctr", "crictl", "kubectl", "etcdctl", "etcdutl")),
+    *LOCAL_COMMANDS,
 )
+_REPLACED = (*_WRITTEN, *(f"{path}{BACKUP_SUFFIX}" for path in _WRITTEN))
 """The files outside of /etc/kubernetes that a host's turn writes."""
 _FILES = ADOPTION / "files"
 _ETCD_OWNER = ADOPTION / "etcd-owner"
@@ -109,7 +111,9 @@ for path in $(find {paths.KUBERNETES} -mindepth 1 -maxdepth 1 ! -name tmp) {CERT
 done
 sync --file-system {new}
 mv {new} {ADOPTION}"""
-    return [_quiet(f"copy kubeadm's files to {ADOPTION}", script, f"[ -d {ADOPTION} ]")]
+    save = _quiet(f"copy kubeadm's files to {ADOPTION}", script, f"[ -d {ADOPTION} ]")
+    kept = Keeps((paths.KUBERNETES,), "kubeadm's files, with the units and commands that are replaced", _FILES)
+    return [replace(save, effects=frozenset({kept}))]
 
 
 def _binaries(ctx: HostContext) -> list[Step]:
@@ -198,9 +202,10 @@ def _archive(ctx: HostContext) -> list[Step]:
     unused += "" if ctx.host.is_control_plane else f" {paths.ETCD_CA_KEY}"
     script = f"""\
 for path in {unused}; do [ ! -e "$path" ] && [ ! -L "$path" ] || mv --backup=numbered "$path" {ADOPTION}; done
-rm -rf {etcd_tools.FALLBACK.current.parent} {STAMPS}/adopted.crt {SAVED_ETCD_KEY}
+{delete_replaceable(etcd_tools.FALLBACK.current.parent, STAMPS / "adopted.crt", SAVED_ETCD_KEY)}
 mv --backup=numbered --no-target-directory {ADOPTION} {ARCHIVE}"""
-    return [Command(f"move kubeadm's files to {ARCHIVE}", script, unless=f"[ ! -d {ADOPTION} ]")]
+    kept = frozenset({Keeps((ADOPTION,), "kubeadm's files", ARCHIVE)})
+    return [Command(f"move kubeadm's files to {ARCHIVE}", script, unless=f"[ ! -d {ADOPTION} ]", effects=kept)]
 
 
 def _quiet(title: str, script: str, unless: str) -> Command:
@@ -238,6 +243,7 @@ def undo_script(host: Host) -> str:
         control_plane_units=_CONTROL_PLANE,
         manifests=MANIFESTS,
         registries=CERTS,
+        backup_suffix=BACKUP_SUFFIX,
         etcd_unit=etcd.UNIT,
         etcd_data=etcd.DATA,
         etcd_owner=_ETCD_OWNER,

@@ -14,7 +14,7 @@ elif had_etcd_pod; then
 fi
 
 for file in $(registry_files); do
-  rm -f "$file"
+  rm -f "$file" "$file$backup_suffix"
   rmdir "${file%/*}" 2>/dev/null || true
 done
 rm -f $written

@@ -21,7 +21,7 @@ from kbootstrap.hosts.remaining import cluster_without, with_stacked_etcd
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, removal_order
 from kbootstrap.operations.nodes.volumes import LostClaim, lost_claims
-from kbootstrap.operations.reset.steps import ResetOptions, managed_host_guard
+from kbootstrap.operations.reset.target import IS_MANAGED
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.admission import way_on
 from kbootstrap.records.request import Kind
@@ -29,7 +29,6 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 _REMAINS = ClusterRemnants()
-_IS_MANAGED = managed_host_guard(ResetOptions())
 _VOLUMES = LocalVolumes()
 
 
@@ -94,7 +93,7 @@ class NodeAssessment:
     lost_claims: tuple[LostClaim, ...] = ()
     """The claims whose data was only on hosts that are gone or reinstalled."""
     lost_backup: StoredBackup | None = None
-    """The newest backup, if only the target hosts have it."""
+    """The newest backup, if only the hosts to remove have it."""
 
     @property
     def sequence(self) -> tuple[str, ...]:
@@ -147,7 +146,7 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     has_alarm = not recovering and has_corrupt_alarm(cluster, etcd_seen)
     corrupt = corrupt_members(cluster, connections, etcd_seen) if has_alarm else ()
     own = {name: connections[name] for name in request.names if name in connections}
-    host_facts = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, _IS_MANAGED, HAS_DATA)))
+    host_facts = on_all(own, lambda _name, host: read_facts(host, (_REMAINS, IS_MANAGED, HAS_DATA)))
     skipped = {name: Unreachable("is skipped", host=name) for name in cluster.away - {*connections}}
     status = read_basic_status(cluster, connections, {**skipped, **failures})
     _require_known(run, request, current, status)
@@ -182,7 +181,7 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
         *_corruption_problems(corrupt, request),
         *(problem for problem in unhealthy if needs_health or problem.where == "etcd"),
         *drain_blockers(cluster, connections, Drains([{name} for name in drained], request.allowed), ignore),
-        *_volume_problems(cluster, serving, drained),
+        *_volume_problems(cluster, serving, drained if request.removes else ()),
     ]
     # A host without kubelet files cannot have registered the existing Node.
     registered = {name for name, facts in host_facts.items() if any("kubelet" in path for path in facts[_REMAINS])}
@@ -190,7 +189,7 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
     stale = stale if needs_api or status.api else ()  # without the API, the new kubelets take over the old Nodes
     lost = _lost_claims(cluster, {**serving, **own}, request, stale)
     newest = status.backups.recovery_point if status.backups else None
-    backup = newest if newest and {*newest.valid} <= {*request.names} else None
+    backup = newest if request.removes and newest and {*newest.valid} <= {*request.names} else None
     return NodeAssessment(
         request, current, alive, stale, tuple(problems), impaired, corrupt if has_alarm else None, lost, backup
     )
@@ -247,8 +246,9 @@ def _node_names(status: Status) -> set[str]:
 def _is_alive(run: Run, request: NodeRequest, host: Host, facts: Facts, current: Collection[Member]) -> bool:
     """Whether the host has cluster data that an unfinished replacement has not installed, or is half reset."""
     if wipe_key(host.name) in run.memory:
-        return facts[_IS_MANAGED]
-    if not (facts[HAS_DATA] if host.is_etcd else facts[_REMAINS]):
+        return facts[IS_MANAGED]
+    # A member without data is replaced in place, but its host may have pods, which a removal must not overlook.
+    if not (facts[HAS_DATA] if host.is_etcd and not request.removes else facts[_REMAINS]):
         return False
     is_new = any(
         operation.kind == request.kind == Kind.NODE_REPLACE and host.name in operation.hosts
@@ -331,19 +331,19 @@ def _local_volumes(cluster: Cluster, connections: Mapping[str, Connection]) -> t
 def _lost_claims(
     cluster: Cluster, connections: Mapping[str, Connection], request: NodeRequest, stale: Collection[str]
 ) -> tuple[LostClaim, ...]:
-    """Return the PersistentVolumeClaims whose data is already lost. They never block removing or replacing a host."""
-    gone = request.names if request.gone else stale if request.removes else ()
-    replacements = {} if request.removes else {name: connections[name] for name in stale}
-    if not (gone or replacements):
+    """Return the PersistentVolumeClaims whose nodes are already lost. They never block removing or replacing a host."""
+    names = request.names if request.gone else stale
+    if not names:
         return ()
     volumes = _local_volumes(cluster, _serving(connections, request, ()))
-    return lost_claims(cluster, volumes or (), gone, replacements)
+    claims = lost_claims(cluster, volumes or (), names, connections)
+    return tuple(claim for claim in claims if request.removes or not claim.is_on_host)
 
 
 def _volume_problems(
     cluster: Cluster, connections: Mapping[str, Connection], drained: Collection[str]
 ) -> Iterator[Problem]:
-    """Report local volumes that would be lost with their nodes. A pod that uses one would wait forever."""
+    """Report claims whose volumes would leave with their nodes. A pod that uses one would wait forever."""
     if not drained:
         return
     volumes = _local_volumes(cluster, connections)

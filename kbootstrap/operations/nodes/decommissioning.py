@@ -14,12 +14,11 @@ from kbootstrap.guards.context import GuardContext
 from kbootstrap.guards.drain import has_node
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.reset.reset import plan_reset
-from kbootstrap.operations.reset.steps import ResetOptions
+from kbootstrap.operations.reset.target import Purpose, ResetOptions
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.pki import paths
 from kbootstrap.pki.rotation import exclusive_keys, parse_valid
-from kbootstrap.records.request import Kind
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -28,7 +27,7 @@ class _SkipCleanup(Exception):
     """Raised to skip undoing a host's maintenance steps (e.g. not to uncordon it), because it leaves the cluster."""
 
 
-def decommission(run: Run, ctx: GuardContext, *, graceful: bool) -> None:
+def decommission(run: Run, ctx: GuardContext, options: ResetOptions, *, graceful: bool) -> None:
     """Drain the host, remove it from proxies, virtual IPs and etcd, and uninstall everything that kbootstrap installed.
 
     `ctx` has connections to the hosts that are part of the cluster; `run` also to those that lost their data,
@@ -44,9 +43,11 @@ def decommission(run: Run, ctx: GuardContext, *, graceful: bool) -> None:
                 stack.enter_context(GUARDS[guard](ctx))
         if ctx.host.is_etcd or read_facts(ctx.connection, (HAS_DATA,))[HAS_DATA]:  # it may have lost only the role
             remove_members(ctx.cluster, run.connections, {ctx.host.name}, ctx.emit)
-        removal = ResetOptions(rejoins=run.request.kind == Kind.NODE_REPLACE)
-        reset = script_stage(plan_reset(ctx.cluster, {ctx.host.name: ctx.connection}, removal))
-        reset.apply(run, reset.plan)
+        planned = plan_reset(ctx.cluster, {ctx.host.name: ctx.connection}, options)
+        script_stage(planned.plan).apply(run, planned.plan)
+        if options.purpose == Purpose.REMOVE:
+            for name, leftovers in planned.read_leftovers(run.connections).items():
+                run.emit(Note(f"left on the host: {'; '.join(leftovers)}", name))
         raise _SkipCleanup
 
 

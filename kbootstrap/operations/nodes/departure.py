@@ -10,6 +10,7 @@ from typing import Any
 
 from kbootstrap.components.etcd.members import HAS_DATA, INSTALLED, MEMBER_LIST, STATUS, remove_members
 from kbootstrap.components.etcd.unknown_hosts import NODES
+from kbootstrap.engine.plan import Plan
 from kbootstrap.events import Event, Note, Sink
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.etcd import AlarmKind
@@ -21,7 +22,7 @@ from kbootstrap.operations.nodes.decommissioning import decommission, disarm, lo
 from kbootstrap.operations.nodes.deletion import delete_nodes, refuse_nodes
 from kbootstrap.operations.nodes.volumes import recreate_claims
 from kbootstrap.operations.reset.reset import plan_reset
-from kbootstrap.operations.reset.steps import ResetOptions
+from kbootstrap.operations.reset.target import Purpose, ResetOptions
 from kbootstrap.operations.runner.converge import PlaybookRequest, check_ahead, check_and_plan
 from kbootstrap.operations.runner.proposal import Applied, Needs, Prompt, Proposal, Stage, action
 from kbootstrap.operations.runner.run import Run
@@ -31,7 +32,7 @@ from kbootstrap.planning.planner import PlanContext
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.maintenance import end_maintenance, read_record
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.effects import Effect, Evicts, RemovesMember, Wipes
+from kbootstrap.steps.effects import Deletes, Effect, Evicts, RemovesMember, Wipes
 
 PHASE = "leave"
 
@@ -61,7 +62,8 @@ class Departure:
             request.remaining_cluster(cluster) if request.removes else cluster,
             cluster is not run.cluster,
         )
-        wiped = _hosts_to_wipe(run, assessment, moves_etcd=moves_etcd)
+        reset = _plan_resets(run, assessment)
+        wiped = reset.hosts_with(Wipes())
         # The final plan can be made only later. This one makes its checks and fetches its artifacts beforehand.
         trial = work.plan(run, cluster) if moves_etcd else work.plan(run, after, ahead=True)
         if wiped and not request.removes:  # the reset may delete the only copy of a file or an artifact
@@ -74,7 +76,7 @@ class Departure:
         stages = [
             *([disarming] if assessment.corrupt is not None else []),
             *([move] if moves_etcd else []),
-            *work.leave_stages(cluster, wiped),
+            *work.leave_stages(cluster, reset),
             stage(PHASE, f"delete what the cluster has of {', '.join(request.names)}", work.forget),
             stage(
                 "up",
@@ -89,16 +91,20 @@ class Departure:
         )
 
 
-def _hosts_to_wipe(run: Run, assessment: NodeAssessment, *, moves_etcd: bool) -> list[str]:
-    """Return the hosts to reset. Raises PreflightFailed if one is another tool's, or has the last copy of a key."""
+def _reset_options(run: Run) -> ResetOptions:
+    return ResetOptions(Purpose.REMOVE if run.request.kind == Kind.NODE_REMOVE else Purpose.REPLACE, run.owner.run)
+
+
+def _plan_resets(run: Run, assessment: NodeAssessment) -> Plan:
+    """Plan the resets of the hosts. Raises PreflightFailed if one cannot be reset, or has the last copy of a key."""
     others = dict(run.connections)
     names = [name for name in assessment.sequence if name in others]
     names = [name for name in names if assessment.request.removes or name in assessment.alive]
-    plan = plan_reset(run.cluster, {name: others[name] for name in names}, ResetOptions())
+    plan = plan_reset(run.cluster, {name: others[name] for name in names}, _reset_options(run)).plan
     for name in names:
         require_keys_elsewhere(run.cluster, run.cluster.host(name), others)
         del others[name]
-    return names if moves_etcd else plan.hosts_with(Wipes())
+    return plan
 
 
 def _remembering_disks(run: Run, assessment: NodeAssessment, wiped: Collection[str]) -> Run:
@@ -126,19 +132,31 @@ class _Work:
     assessment: NodeAssessment
     _notes: set[tuple[str | None, str]] = field(default_factory=set)
 
-    def leave_stages(self, cluster: Cluster, wiped: Collection[str]) -> Iterator[Stage]:
-        """Yield a stage for each host that is reset or loses its etcd member."""
+    def leave_stages(self, cluster: Cluster, reset: Plan) -> Iterator[Stage]:
+        """Yield a stage for each host that is reset or loses its etcd member.
+
+        The stage declares the data of the host's part of `reset`. That is planned again after the drain, and then
+        deletes no other data.
+        """
         for name in self.assessment.sequence:
             removals = [
                 RemovesMember(name, member.is_healthy_voter)
                 for member in self.assessment.leaving
                 if member.host == name
             ]
-            if name in wiped:
+            if changes := [change for task in reset.tasks_on(name) for change in task.changes]:
                 drains = name in self.assessment.alive and cluster.host(name).is_node and not self.request.gone
-                effects: list[Effect] = [Wipes(), *removals, *self.evictions([frozenset({name})] if drains else [])]
-                title, work = f"take {name} out of the cluster and reset it", partial(self._wipe, cluster, name)
-                yield action(PHASE, title, work, host=name, effects=effects, reported=False)
+                effects: list[Effect] = [effect for change in changes for effect in change.effects]
+                confirmed = frozenset(effect.holds for effect in effects if isinstance(effect, Deletes))
+                yield action(
+                    PHASE,
+                    f"take {name} out of the cluster and reset it",
+                    partial(self._wipe, cluster, name, confirmed),
+                    host=name,
+                    effects=[*effects, *removals, *self.evictions([frozenset({name})] if drains else [])],
+                    losses=[loss for change in changes for loss in change.losses],
+                    reported=False,
+                )
             elif removals:
                 yield action(
                     PHASE, f"remove the etcd member of {name}", partial(_remove_member, cluster, name), effects=removals
@@ -152,12 +170,12 @@ class _Work:
         disarm(run.cluster, run.connections, self.assessment.corrupt or (), run.emit)
         self.assessment = assess_request(run, self.request, recovering=True).require()
 
-    def _wipe(self, cluster: Cluster, name: str, run: Run) -> None:
+    def _wipe(self, cluster: Cluster, name: str, confirmed: frozenset[str], run: Run) -> None:
         serving = self.assessment.serving(run.connections)
         around = {n: host for n, host in serving.items() if n not in self.request.names or wipe_key(n) in run.memory}
         around[name] = run.connections[name]
         ctx = GuardContext(cluster, cluster.host(name), around, run.owner.run, run.emit, run.allowed)
-        decommission(run, ctx, graceful=not self.request.gone)
+        decommission(run, ctx, replace(_reset_options(run), confirmed=confirmed), graceful=not self.request.gone)
         del run.memory[wipe_key(name)]
 
     def forget(self, run: Run) -> None:

@@ -20,14 +20,17 @@ DELETION_SECONDS = 120
 
 @dataclass(frozen=True, slots=True)
 class LostClaim:
-    """A PersistentVolumeClaim whose data is lost. It is recreated empty only if it belongs to an add-on."""
+    """A PersistentVolumeClaim whose node is lost. It is recreated empty only if it belongs to an add-on."""
 
     volume: LocalVolume
     of_addon: bool
+    is_on_host: bool = False
+    """Whether a host with the node's name responds, and has the data."""
 
     def __str__(self) -> str:
         volume = self.volume
-        lost = f"the data of the claim {volume.namespace}/{volume.claim} was on {', '.join(sorted(volume.nodes))}"
+        where = f"{'stays' if self.is_on_host else 'was'} on {', '.join(sorted(volume.nodes))}"
+        lost = f"the data of the claim {volume.namespace}/{volume.claim} {where}"
         if self.of_addon:
             return f"{lost}: its add-on gets a new, empty volume"
         return (
@@ -37,14 +40,17 @@ class LostClaim:
 
 
 def lost_claims(
-    cluster: Cluster, volumes: Sequence[LocalVolume], gone: Collection[str], replacements: Mapping[str, Connection]
+    cluster: Cluster, volumes: Sequence[LocalVolume], nodes: Collection[str], connections: Mapping[str, Connection]
 ) -> tuple[LostClaim, ...]:
-    """Return the claims with a volume only on hosts that are `gone`, or whose replacements do not have its data."""
+    """Return the claims with a volume only on these `nodes`, and whether one of their hosts still has its data."""
     return tuple(
-        LostClaim(volume, _is_of_addon(cluster, volume))
+        LostClaim(
+            volume,
+            _is_of_addon(cluster, volume),
+            any(_has_data(connections[name], volume) for name in volume.nodes if name in connections),
+        )
         for volume in volumes
-        if volume.nodes <= {*gone, *replacements}
-        and not any(_has_data(replacements[name], volume) for name in volume.nodes if name in replacements)
+        if volume.nodes <= {*nodes}
     )
 
 

@@ -2,8 +2,9 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import NamedTuple
 
-from kbootstrap.engine.plan import HostSteps, Plan, host_steps, make_plan, needed_facts
+from kbootstrap.engine.plan import HostSteps, Plan, Task, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, PreflightFailed
@@ -12,36 +13,22 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
 from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.layouts.setup import IS_FOREIGN
-from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.operations.reset.steps import (
-    IS_RELEASED,
-    KEEP_DATA_PATH,
-    PHASES,
-    RELEASE_HOST,
-    ResetOptions,
-    managed_host_guard,
-    volumes_dir,
-)
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.reset.data import IS_RELEASED, release
+from kbootstrap.operations.reset.leftovers import read_leftovers
+from kbootstrap.operations.reset.obstacles import obstacle_facts, obstacles
+from kbootstrap.operations.reset.steps import PHASES, removable_directories
+from kbootstrap.operations.reset.target import IS_MANAGED, Purpose, ResetOptions, Target, target_facts
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.package import INSTALLED
-from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-_LEFTOVERS = {
-    "/var/log/kbootstrap (the journal)": "[ -d /var/log/kbootstrap ]",
-    f"{KEEP_DATA_PATH} (etcd's data, the keys and the backups)": f"[ -d {KEEP_DATA_PATH} ]",
-    "packages that kbootstrap installed (--packages removes them)": f"[ -s {INSTALLED} ]",
-    **{
-        f"{directory} (a separate file system, now empty)": f"mountpoint -q {directory}"
-        for directory in ("/var/lib/etcd", "/var/lib/kubelet", "/var/lib/containerd")
-    },
-}
-_UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
+_HAS_PACKAGES = Succeeds(f"[ -s {INSTALLED} ]")
 
 
 @dataclass(slots=True)
@@ -79,15 +66,14 @@ class Reset:
         return Needs(self.limit, including=self.names, if_lost=self._if_lost)
 
     def propose(self, run: Run) -> Proposal[ResetSummary]:
-        removal = ResetOptions(KEEP_DATA_PATH / run.owner.run if self.keep_data else None, self.packages)
-        stage = script_stage(plan_reset(run.cluster, run.targets, removal))
-        summary = ResetSummary(tuple(name for name in run.targets if not stage.plan.tasks_on(name)))
+        options = ResetOptions(Purpose.KEEP_DATA if self.keep_data else Purpose.RESET, run.owner.run, self.packages)
+        planned = plan_reset(run.cluster, run.targets, options)
+        stage = script_stage(planned.plan)
+        summary = ResetSummary(tuple(name for name in run.targets if name not in planned.targets))
 
         def apply(run: Run, plan: Plan) -> None:
             stage.apply(run, plan)
-            summary.leftovers = on_all(
-                run.targets, lambda name, host: () if name in summary.untouched else _leftovers(host, run.cluster)
-            )
+            summary.leftovers = {**dict.fromkeys(run.targets, ()), **planned.read_leftovers(run.connections)}
 
         prompt = Prompt.CLUSTER_NAME if stage.plan.changes else Prompt.NONE
         return Proposal(run, [replace(stage, apply=apply)], prompt, summary=summary)
@@ -100,40 +86,63 @@ class Reset:
         return Advice("{} resets the others", ("reset", *limit, *flags))
 
 
-def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], removal: ResetOptions) -> Plan:
-    """Plan a reset of those hosts that kbootstrap has changed. Raises PreflightFailed for another tool's hosts."""
-    playbook = builtin_playbook("reset")
-    steps = {name: _steps(playbook, cluster, cluster.host(name), removal) for name in connections}
-    is_managed, is_installed = managed_host_guard(removal), managed_host_guard(ResetOptions())
-    common = (is_managed, is_installed, IS_FOREIGN, IS_RELEASED)
-    facts = on_all(connections, lambda name, host: read_facts(host, (*common, *needed_facts(steps[name]))))
-    managed = {name: wanted for name, wanted in steps.items() if facts[name][is_managed]}
-    if foreign := [name for name in managed if facts[name][IS_FOREIGN]]:  # backups and drills leave files on them
+class PlannedReset(NamedTuple):
+    """The plan of a reset, and the hosts that kbootstrap has changed, by name."""
+
+    plan: Plan
+    targets: Mapping[str, Target]
+
+    def read_leftovers(self, connections: Mapping[str, Connection]) -> dict[str, tuple[str, ...]]:
+        """Return what is left on each of the hosts once the plan is applied."""
+        hosts = {name: connections[name] for name in self.targets}
+        return on_all(hosts, lambda name, host: read_leftovers(self.targets[name], host))
+
+
+def plan_reset(cluster: Cluster, connections: Mapping[str, Connection], options: ResetOptions) -> PlannedReset:
+    """Plan a reset of those hosts that kbootstrap has changed.
+
+    Raises PreflightFailed for another tool's hosts, and for what would stop the reset halfway.
+    """
+    playbook, common = builtin_playbook("reset"), (IS_MANAGED, _HAS_PACKAGES, IS_FOREIGN, IS_RELEASED)
+    seen = on_all(
+        connections, lambda name, host: read_facts(host, (*common, *target_facts(cluster, cluster.host(name))))
+    )
+    targets = {
+        name: Target(cluster, cluster.host(name), options, facts)
+        for name, facts in seen.items()
+        if facts[IS_MANAGED] or (options.packages and facts[_HAS_PACKAGES])
+    }
+    if foreign := [name for name in targets if seen[name][IS_FOREIGN]]:  # backups and drills leave files on them
         raise PreflightFailed(
             f"kubeadm or kubespray has installed {named(foreign)}",
             hint=Advice("reset these hosts with that tool; if an adoption has begun, first complete it: {}", "adopt"),
             code="reset-foreign-host",
         )
-    for name, phases in managed.items():
-        if not facts[name][is_installed]:  # only packages are left: a containerd there is the user's
-            managed[name] = {phase: phases[phase] if phase == "system" else () for phase in phases}
-    plan = make_plan(playbook, managed, facts)
+    steps = {name: _steps(playbook, target) for name, target in targets.items()}
+    facts = on_all(
+        {name: connections[name] for name in targets},
+        lambda name, host: read_facts(host, (*needed_facts(steps[name]), *obstacle_facts(targets[name]))),
+    )
+    installed = (name for name in targets if seen[name][IS_MANAGED])
+    if problems := [problem for name in installed for problem in obstacles(targets[name], facts[name])]:
+        raise PreflightFailed(
+            "the hosts cannot be reset", problems, hint="fix the problems above, then run the same command again"
+        )
+    plan = make_plan(playbook, steps, facts)
     # The run itself stores records on each host that it changes.
-    changed = {task.host for task in plan.tasks if task.changes or not facts[task.host][IS_RELEASED]}
+    changed = {task.host for task in plan.tasks if task.changes or not seen[task.host][IS_RELEASED]}
     tasks = (
-        replace(task, changes=(*task.changes, RELEASE_HOST)) if task.phase == "marks" and task.host in changed else task
+        _releasing(task, targets[task.host]) if task.phase == "marks" and task.host in changed else task
         for task in plan.tasks
     )
-    return replace(plan, tasks=tuple(tasks))
+    return PlannedReset(replace(plan, tasks=tuple(tasks)), targets)
 
 
-def _steps(playbook: Playbook, cluster: Cluster, host: Host, removal: ResetOptions) -> HostSteps:
-    return host_steps(playbook, lambda phase: PHASES[phase.phase](cluster, host, removal))
+def _steps(playbook: Playbook, target: Target) -> HostSteps:
+    """Return a host's steps. If only packages are left on it, a kubelet or an etcd there is the user's."""
+    phases = PHASES if target.facts[IS_MANAGED] else {"system": PHASES["system"]}
+    return host_steps(playbook, lambda phase: phases[phase.phase](target) if phase.phase in phases else ())
 
 
-def _leftovers(connection: Connection, cluster: Cluster) -> tuple[str, ...]:
-    checks = {what: Succeeds(test) for what, test in _LEFTOVERS.items()}
-    if volumes := volumes_dir(cluster):
-        checks[f"{volumes} (the applications' volumes)"] = Succeeds(f"ls -d {quote(volumes)}/pvc-*")
-    facts = read_facts(connection, list(checks.values()))
-    return (*(what for what, guard in checks.items() if facts[guard]), _UNTIL_REBOOT)
+def _releasing(task: Task, target: Target) -> Task:
+    return replace(task, changes=(*task.changes, release(target, removable_directories(target))))

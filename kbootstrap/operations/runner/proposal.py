@@ -73,6 +73,7 @@ def action(
     *,
     host: str = HERE,
     effects: Iterable[Effect] = (),
+    losses: Iterable[str] = (),
     reported: bool = True,
 ) -> Stage:
     """Return a stage with one change, which a Python function makes. Without `reported`, that emits its own events."""
@@ -85,7 +86,7 @@ def action(
             run.emit(ChangeMade(phase, host, title))
         return result
 
-    change = Change(title, "", fingerprint(title), effects=frozenset(effects))
+    change = Change(title, "", fingerprint(title), effects=frozenset(effects), losses=tuple(losses))
     return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (Task(phase, host, (change,)),)), apply)
 
 
@@ -120,6 +121,12 @@ class Proposal(Generic[S_co]):
     def plan(self) -> Plan:
         """The changes of all stages."""
         return joined([stage.plan for stage in self.stages])
+
+    @property
+    def confirms_losses(self) -> bool:
+        """Whether the prompt, or `--yes`, covers all losses: they are files of hosts, and are listed before it."""
+        plan = self.plan
+        return self.prompt in (Prompt.YES_NO, Prompt.CLUSTER_NAME) and plan.losses == plan.deletions
 
 
 class Operation(Protocol[S_co]):

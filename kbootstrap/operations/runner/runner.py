@@ -228,7 +228,7 @@ def _require_initial_checks(proposal: Proposal[Any]) -> None:
 
 def _with_confirmed_losses(proposal: Proposal[S], accept: Confirm) -> Proposal[S]:
     losses = proposal.plan.losses
-    if proposal.run.mode == Mode.PLAN or not losses or accept(losses):
+    if proposal.run.mode == Mode.PLAN or not losses or proposal.confirms_losses or accept(losses):
         return proposal
     stages = [replace(stage, plan=confirm_losses(stage.plan, decline)) for stage in proposal.stages]
     return replace(proposal, stages=stages)

@@ -6,7 +6,6 @@ from kbootstrap.components.cluster.inventory_objects import AppliedObjects, Last
 from kbootstrap.components.cluster.kubeadm_objects import KubeadmWorkloads
 from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
-from kbootstrap.components.flag_files import DirectoryEntries
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
 from kbootstrap.distros.facts import InstalledPackages
@@ -17,6 +16,7 @@ from kbootstrap.facts.network.ipvs import VirtualServers
 from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.facts.network.resolver import Resolver, ResolverLists
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.directories import DirectoryEntries
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue
 from kbootstrap.facts.system.units import NO_UNIT, UnitState

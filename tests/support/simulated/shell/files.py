@@ -83,7 +83,7 @@ def mv(shell, *arguments):
     found, names = options(arguments, "f T|no-target-directory backup")
     for name, target in _destinations(shell, found, names).items():
         shell.entry(name, follow=False)
-        if "backup" in found and shell.disk.find(target):
+        if "backup" in found and shell.disk.find(target, follow=False):
             mv(shell, "-T", "--backup", target, f"{target}.~1~")
         if len(shell.disk.tree(target)) > 1:
             raise OSError(f"{target}: Directory not empty")
