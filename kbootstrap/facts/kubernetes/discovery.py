@@ -25,6 +25,8 @@ class Resource(NamedTuple):
     plural: str
     namespaced: bool
     versions: tuple[str, ...]
+    deletable: bool = True
+    """Whether its objects can be listed and deleted, as the garbage collector requires. Metrics cannot."""
 
     def path(self, group: str, version: str = "", namespace: str = "") -> str:
         """Return the path of its objects, by default in all namespaces, and in the preferred version."""
@@ -49,7 +51,8 @@ class Resources(ApiFact[Mapping[tuple[str, str], Resource] | None]):
                 for entry in version.get("resources") or ():
                     key = (group.get("metadata", {}).get("name", ""), entry.get("responseKind", {}).get("kind", ""))
                     versions = (*(resources[key].versions if key in resources else ()), version["version"])
-                    resources[key] = Resource(entry["resource"], entry["scope"] == "Namespaced", versions)
+                    deletable = {"list", "delete"} <= {*(entry.get("verbs") or ())}
+                    resources[key] = Resource(entry["resource"], entry["scope"] == "Namespaced", versions, deletable)
         return resources
 
 
