@@ -6,9 +6,8 @@ from typing import Any
 
 from kbootstrap.components.agent import zipapp
 from kbootstrap.components.binaries import control_plane_binaries, node_binaries
-from kbootstrap.components.cluster.additions import custom_objects, inventory_objects, pod_network
+from kbootstrap.components.cluster.additions import charts, custom_objects, inventory_objects, pod_network
 from kbootstrap.components.cluster.admin import admin
-from kbootstrap.components.cluster.charts import charts
 from kbootstrap.components.cluster.cordons import cordons
 from kbootstrap.components.cluster.core_addons import coredns, kubeadm_dns, kubeadm_proxy, rbac
 from kbootstrap.components.cluster.node_labels import node_labels

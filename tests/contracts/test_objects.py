@@ -1,5 +1,6 @@
 """Losses and drift of manifests, add-ons and charts, with a real apiserver, kubectl and Helm."""
 
+import base64
 import json
 from dataclasses import replace
 from pathlib import Path
@@ -9,9 +10,9 @@ import pytest
 import yaml
 
 from kbootstrap.artifacts.store.cache import Cache
-from kbootstrap.components.cluster.additions import inventory_objects
+from kbootstrap.components.cluster.additions import charts, inventory_objects
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
-from kbootstrap.components.cluster.charts import Release, Uninstall, charts
+from kbootstrap.components.cluster.charts import Release, Uninstall
 from kbootstrap.components.cluster.core_addons import coredns, rbac
 from kbootstrap.components.cluster.inventory_objects import OWNER, InventoryObjects
 from kbootstrap.components.cluster.manifests import Manifests
@@ -74,7 +75,7 @@ def test_data_is_deleted_only_after_confirmation(api: Loopback) -> None:
     assert sorted(loss.split()[1] for loss in losses) == sorted(
         one["kind"] for one in objects if one["kind"] != "ConfigMap"
     )
-    assert "delete A database with the claims that it owns: of-database" in losses
+    assert "delete A database with what it owns: PersistentVolumeClaim of-database" in losses
     assert all(map(api.has, precious))
     assert not api.has("-n shop configmap web")
     pending = api.plan(inventory())
@@ -84,6 +85,56 @@ def test_data_is_deleted_only_after_confirmation(api: Loopback) -> None:
     assert len(api.up(inventory(), confirmed=True).losses) == len(losses) - 1
     assert [api.has(what) for what in precious[:4]] == [False, False, True, False]
     assert not api.plan(inventory()).changes
+
+
+def test_the_claims_of_an_owned_stateful_set_are_a_loss(api: Loopback) -> None:
+    api.up(inventory(made("ConfigMap", "operator"), made("ConfigMap", "bystander")))
+    policy = {"persistentVolumeClaimRetentionPolicy": {"whenDeleted": "Delete"}, "podManagementPolicy": "Parallel"}
+    templates = {"volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": CLAIM}]}
+    database = made("StatefulSet", "owned", APPS, spec=WORKLOAD | policy | templates | {"replicas": 1})
+    uid = api.kubectl("get configmap operator --output=jsonpath={.metadata.uid}")
+    owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "operator", "uid": uid}
+    database["metadata"]["ownerReferences"] = [owner]
+    api.kubectl("create --filename=-", database)
+    api.kubectl("wait pvc/data-owned-0 --for=create --timeout=60s")
+    api.kubectl("annotate statefulset owned sync=again")  # the controller's cache may have lacked the new claim
+    api.kubectl("wait pvc/data-owned-0 --for=jsonpath='{.metadata.ownerReferences[0].name}'=owned --timeout=60s")
+
+    loss = "delete ConfigMap operator with what it owns: PersistentVolumeClaim data-owned-0"
+    assert api.up(inventory()).losses == (loss,)
+    assert (api.has("configmap operator"), api.has("configmap bystander")) == (True, False)
+    api.up(inventory(), confirmed=True)
+    api.kubectl("wait pvc/data-owned-0 --for=delete --timeout=60s")
+
+
+def test_a_secret_is_taken_over_only_after_confirmation(api: Loopback) -> None:
+    def placeholder(value: str) -> list[Step]:
+        return inventory(made("Secret", "login", stringData={"password": value}))
+
+    def password() -> bytes:
+        return base64.b64decode(api.kubectl("get secret login --output=jsonpath={.data.password}"))
+
+    loss = ("overwrite the changed values of Secret login: password",)
+    api.kubectl("create --filename=-", made("Secret", "login", stringData={"password": "hunter2"}))
+    assert "left out" in api.execute(api.blind_plan(placeholder("first"))).text
+    assert api.up(placeholder("first")).losses == loss
+    assert password() == b"hunter2"
+    assert api.up(placeholder("first"), confirmed=True).losses == loss
+    assert not api.plan(placeholder("first")).changes
+    assert not api.up(placeholder("second")).losses
+    assert password() == b"second"
+    api.kubectl(patch("secret login", {"stringData": {"password": "rotated"}}))
+    assert api.up(placeholder("third")).losses == loss
+    assert api.up(inventory()).losses == ("delete Secret login with the values that were set by hand (password)",)
+    assert password() == b"rotated"
+    api.up(inventory(), confirmed=True)
+
+
+def test_a_plan_made_without_the_api_updates_our_own_secret(api: Loopback) -> None:
+    for value in ("MQ==", "Mg=="):
+        result = api.execute(api.blind_plan(inventory(made("Secret", "own", data={"a": value}))))
+        assert (result.ok, api.kubectl("get secret own --output=jsonpath={.data.a}")) == (True, value)
+    assert not api.up(inventory()).losses
 
 
 def test_a_readded_object_is_not_a_loss_and_an_existing_one_is_adopted(api: Loopback) -> None:
@@ -364,6 +415,16 @@ def test_a_claim_survives_a_chart_that_renders_differently_in_the_cluster(api: L
     api.up(chart.steps("three", persistence=True, lookup=True, other=1))
     assert api.kubectl("-n three get pvc data --output=jsonpath='{.metadata.deletionTimestamp}'") == ""
     assert "resource-policy" not in api.kubectl("-n three get pvc data --output=json")
+
+
+def test_an_upgrade_keeps_a_rotated_password_until_the_loss_is_confirmed(api: Loopback, chart: Chart) -> None:
+    api.up(chart.steps("five"), confirmed=True)
+    assert not api.up(chart.steps("five", other=1)).losses
+    api.kubectl(patch("-n five secret web", {"data": {"password": "MQ=="}}))
+    [loss] = api.up(chart.steps("five", other=2)).losses
+    assert loss.endswith("overwrite the changed values of Secret five/web: password")
+    assert api.kubectl("-n five get secret web --output=jsonpath={.data.password}") == "MQ=="
+    api.up(chart.steps(None), confirmed=True)
 
 
 def test_the_objects_of_a_release_are_repaired_without_a_new_revision(api: Loopback, chart: Chart) -> None:

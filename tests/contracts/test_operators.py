@@ -13,9 +13,9 @@ import yaml
 from kbootstrap.artifacts.store.cache import Cache
 from kbootstrap.components.cluster import inventory_objects as objects_module
 from kbootstrap.components.cluster import webhooks
-from kbootstrap.components.cluster.additions import custom_objects, inventory_objects
+from kbootstrap.components.cluster.additions import charts, custom_objects, inventory_objects
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
-from kbootstrap.components.cluster.charts import Release, Uninstall, charts
+from kbootstrap.components.cluster.charts import Release, Uninstall
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.api import is_builtin
@@ -184,6 +184,6 @@ def test_webhook_and_finalizer_timeouts_give_a_hint(
     failed = api.execute(api.plan(steps_of(api, manifests=entries)))
     assert (failed.ok, "the webhook pools.three.test did not respond in time" in failed.errors) == (False, True)
 
-    failed = api.execute(api.plan(steps_of(api)))
+    failed = api.execute(api.plan(steps_of(api)), confirmed=True)
     assert (failed.ok, "Pool held is still terminating" in failed.errors) == (False, True)
     assert api.has("validatingwebhookconfiguration three"), "an operator outlives its custom resources"

@@ -1,11 +1,12 @@
-"""Add-ons, tenants and user manifests of the inventory, applied from the first control-plane host."""
+"""Add-ons, tenants, user manifests and charts of the inventory, applied from the first control-plane host."""
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 
 from kbootstrap.components.cluster import addon_files, runtime_classes
 from kbootstrap.components.cluster.changes import NAMESPACE
-from kbootstrap.components.cluster.charts import deployed_revisions, release_steps
+from kbootstrap.components.cluster.charts import Uninstall, deployed_revisions, release_steps
 from kbootstrap.components.cluster.core_addons import coredns, is_first_control_plane, rbac
 from kbootstrap.components.cluster.inventory_objects import SYSTEM_NAMESPACES, InventoryObjects, LastApplied
 from kbootstrap.components.cluster.manifests import Manifests
@@ -65,10 +66,27 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     """
     if not is_first_control_plane(ctx):
         return []
+    step = _main_step(ctx)
+    return [*([] if ctx.cluster.settings.network.cni_entry else _namespaces(ctx, step.entries)), step]
+
+
+def charts(ctx: HostContext) -> list[Step]:
+    """Apply the inventory's charts, repair their drift, and uninstall releases that were removed from the inventory.
+
+    Healthy when `helm list --all-namespaces` shows them as deployed.
+    """
+    steps = release_steps(ctx, of_pod_network=False) if is_first_control_plane(ctx) else []
+    if not any(isinstance(step, Uninstall) for step in steps):
+        return steps
+    finalized = _main_step(ctx).finalized_removals
+    return [replace(step, finalized_removals=finalized) if isinstance(step, Uninstall) else step for step in steps]
+
+
+def _main_step(ctx: HostContext) -> InventoryObjects:
+    """Return the step that records and prunes all entries. Raises InvalidInput."""
     entries = _entries(ctx)
     separate = _after_charts(ctx, entries) | _of_pod_network(ctx)
-    namespaces = [] if ctx.cluster.settings.network.cni_entry else _namespaces(ctx, entries)
-    return [*namespaces, InventoryObjects(entries, separate, namespaces=named_namespaces(ctx))]
+    return InventoryObjects(entries, separate, namespaces=named_namespaces(ctx))
 
 
 def _entries(ctx: HostContext) -> dict[str, tuple[Object, ...]]:

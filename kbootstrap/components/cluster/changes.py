@@ -1,11 +1,7 @@
 """How a plan describes the change of an object, and which changes lose data."""
 
-from http import HTTPStatus
-
 import yaml
 
-from kbootstrap.components.cluster.lookup import Lookup
-from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.masking.data import mask_versions
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import diff_text
@@ -15,13 +11,18 @@ NAMESPACE = ("", "Namespace")
 CRD = ("apiextensions.k8s.io", "CustomResourceDefinition")
 STATEFUL_SET = ("apps", "StatefulSet")
 SECRET = ("", "Secret")
+CLAIM = ("", "PersistentVolumeClaim")
 VOLUME = ("", "PersistentVolume")
 
 HOLDS_DATA = {
     NAMESPACE: "everything in it, its volumes too",
     CRD: "all objects of its kind",
-    ("", "PersistentVolumeClaim"): "its data",
+    CLAIM: "its data",
     VOLUME: "its data",
+    ("snapshot.storage.k8s.io", "VolumeSnapshot"): "its data",
+    ("snapshot.storage.k8s.io", "VolumeSnapshotContent"): "its data",
+    ("groupsnapshot.storage.k8s.io", "VolumeGroupSnapshot"): "its data",
+    ("groupsnapshot.storage.k8s.io", "VolumeGroupSnapshotContent"): "its data",
 }
 """By group and kind, what is deleted along with such an object."""
 
@@ -30,27 +31,6 @@ def describe_deletion(key: ObjectKey) -> str:
     """The plan line for the deletion of an object."""
     cascade = HOLDS_DATA.get(key[:2])
     return f"delete {key}{f' with {cascade}' if cascade else ''}"
-
-
-def deletion_loss(lookup: Lookup, item: Object) -> str | None:
-    """Describe the data lost by deleting an object (its own, or its PVCs'); None if none. If unsure, assume a loss."""
-    key, response = ObjectKey.of(item), lookup.get(item)
-    if response.status == HTTPStatus.NOT_FOUND:
-        return None
-    live = response.body if response.status == HTTPStatus.OK else None
-    key = ObjectKey.of(live) if live else key
-    if key[:2] in HOLDS_DATA:
-        return describe_deletion(key)
-    claims = lookup.claims()
-    if live is None or claims is None:
-        may_own = key[:2] == STATEFUL_SET or not is_builtin(item["apiVersion"])
-        return f"delete {key} with any claims that it owns" if may_own else None
-    owned = [
-        claim["metadata"]["name"]
-        for claim in claims
-        if any(owner["uid"] == live["metadata"]["uid"] for owner in claim["metadata"].get("ownerReferences") or ())
-    ]
-    return f"delete {key} with the claims that it owns: {', '.join(owned)}" if owned else None
 
 
 def update_loss(live: Object, wanted: Object, before: Object | None = None) -> str | None:
@@ -71,6 +51,14 @@ def update_loss(live: Object, wanted: Object, before: Object | None = None) -> s
         if policies == ["Retain", "Delete"]:
             return f"set the reclaim policy of the released {key} to Delete, which deletes its data"
     return None
+
+
+def may_delete_volumes(wanted: Object) -> bool:
+    """Whether applying `wanted` has an `update_loss` for some state of the live object."""
+    kind, spec = ObjectKey.of(wanted)[:2], wanted.get("spec") or {}
+    if kind == STATEFUL_SET:
+        return (spec.get("persistentVolumeClaimRetentionPolicy") or {}).get("whenScaled") == "Delete"
+    return kind == VOLUME and spec.get("persistentVolumeReclaimPolicy") == "Delete"
 
 
 def _merge(live: Object, before: Object, wanted: Object) -> Object:

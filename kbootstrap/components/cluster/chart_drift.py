@@ -100,11 +100,19 @@ def as_applied(item: Object, release: ReleaseKey, *, namespaced: bool) -> Object
     """Return a copy of a chart's object with the namespace, label and annotations that Helm adds on installation."""
     metadata = dict(item["metadata"])
     namespace = metadata.pop("namespace", None) or release.namespace
-    owner = {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": release.namespace}
     metadata |= {"namespace": namespace} if namespaced else {}
     metadata["labels"] = {**(metadata.get("labels") or {}), MANAGED_BY: "Helm"}
-    metadata["annotations"] = {**(metadata.get("annotations") or {}), **owner}
+    metadata["annotations"] = {**(metadata.get("annotations") or {}), **_ownership(release)}
     return {**item, "metadata": metadata}
+
+
+def belongs_to(live: Object, release: ReleaseKey) -> bool:
+    """Whether an object has the annotations with which a release adopts it, such as one kept by an uninstall."""
+    return bool(_ownership(release).items() <= (live["metadata"].get("annotations") or {}).items())
+
+
+def _ownership(release: ReleaseKey) -> dict[str, str]:
+    return {"meta.helm.sh/release-name": release.name, "meta.helm.sh/release-namespace": release.namespace}
 
 
 @cache

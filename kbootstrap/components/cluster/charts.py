@@ -6,9 +6,8 @@ Installation runs on a host, which has access to the API and the admin kubeconfi
 
 import base64
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from http import HTTPStatus
 from pathlib import PurePosixPath
 from typing import Any
 
@@ -16,17 +15,18 @@ from kbootstrap.components.binaries import HELM
 from kbootstrap.components.cluster.changes import (
     CRD,
     HOLDS_DATA,
+    SECRET,
     STATEFUL_SET,
     VOLUME,
-    deletion_loss,
     describe_change,
     describe_deletion,
     update_loss,
 )
-from kbootstrap.components.cluster.chart_drift import MANAGER, ReleaseDrift
-from kbootstrap.components.cluster.core_addons import is_first_control_plane
+from kbootstrap.components.cluster.chart_drift import MANAGER, ReleaseDrift, belongs_to
+from kbootstrap.components.cluster.deletions import Deletions
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
+from kbootstrap.components.cluster.secret_values import overwrite_loss, secret_data
 from kbootstrap.components.cluster.webhooks import WEBHOOK_SECONDS, await_webhooks
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
@@ -76,14 +76,6 @@ REMOVAL_SECONDS = 300
 """Timeout for deleting all objects of a release."""
 
 Objects = Mapping[ObjectKey, Object]
-
-
-def charts(ctx: HostContext) -> list[Step]:
-    """Apply the inventory's charts, repair their drift, and uninstall releases that were removed from the inventory.
-
-    Healthy when `helm list --all-namespaces` shows them as deployed.
-    """
-    return release_steps(ctx, of_pod_network=False) if is_first_control_plane(ctx) else []
 
 
 def release_steps(ctx: HostContext, *, of_pod_network: bool) -> list[Step]:
@@ -181,25 +173,30 @@ class Release(FollowUpStep):
             for key, item in dropped.items()
             if lookup.path(item) not in staying and not _is_kept(lookup.live(item) or item)
         }
-        losses = [
-            *filter(None, (*(deletion_loss(lookup, item) for item in deleted.values()), *self._update_losses(lookup)))
-        ]
-        what = f"upgrade {packed.key} to" if self.newest and self.newest.is_installed else f"install {packed.key} from"
+        losses = [*filter(None, (*map(Deletions(lookup).loss, deleted.values()), *self._update_losses(lookup)))]
+        verb, source = ("upgrade", "to") if self.newest and self.newest.is_installed else ("install", "from")
         return Change(
-            title="; ".join((f"{what} {chart.name} {chart.version}", *losses)),
+            title="; ".join((f"{verb} {packed.key} {source} {chart.name} {chart.version}", *losses)),
             script="\n".join((_PREAMBLE, *self._script(self._protected(lookup)))),
             fingerprint=fingerprint("release", packed.key, packed.digest),
             diff="\n".join((*self._differences(), *map(describe_deletion, deleted))) or "its objects are unchanged",
             extra_seconds=WEBHOOK_SECONDS + packed.seconds,
-            losses=tuple(f"upgrade the release {packed.key}, and so {loss}" for loss in losses),
+            losses=tuple(f"{verb} the release {packed.key}, and so {loss}" for loss in losses),
             evidence=PodErrors((f"/api/v1/namespaces/{packed.key.namespace}/pods",)),
         )
 
     def _update_losses(self, lookup: Lookup) -> Iterator[str | None]:
+        """Yield the loss of each object that Helm updates or adopts. It refuses those that belong to no release."""
         for key, item in self.after.items():
-            before = self.before.get(key)
-            if key[:2] in (STATEFUL_SET, VOLUME) and before and lookup.get(item).status != HTTPStatus.NOT_FOUND:
-                yield update_loss(lookup.live(item) or before, item, before)
+            if key[:2] not in (SECRET, STATEFUL_SET, VOLUME) or (response := lookup.get(item)).is_missing:
+                continue
+            before, live = self.before.get(key), lookup.live(item)
+            if live and (before or belongs_to(live, self.key)):
+                yield overwrite_loss(live, item, before, MANAGER) or update_loss(live, item, before)
+            elif not response.ok and self.is_known and secret_data(item):
+                yield f"overwrite any changed values of {key}, which could not be read"
+            elif before:
+                yield update_loss(before, item, before)
 
     def _protected(self, lookup: Lookup) -> list[ObjectKey]:
         """The namespaces, CRDs, PVCs and PVs to protect from Helm during an upgrade, as the plan expects them to stay.
@@ -254,11 +251,14 @@ class Uninstall(FollowUpStep):
     """Uninstalls a Helm release that was removed from the inventory.
 
     `before` is None if its objects could not be read. `successors` are the releases that the same run installs.
+    `finalized_removals` returns the custom resources that the run deletes first. The release may be their operator, so
+    it waits for the same confirmation.
     """
 
     key: ReleaseKey
     before: Objects | None = field(repr=False)
     successors: tuple[Release, ...] = ()
+    finalized_removals: Callable[[Facts], Sequence[ObjectKey]] = field(default=lambda _facts: (), repr=False)
 
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
@@ -275,9 +275,10 @@ class Uninstall(FollowUpStep):
         # Helm's default watcher stops as soon as the first object is gone, if it has not seen the others yet.
         options = f"--ignore-not-found --wait=legacy --timeout={scaled(REMOVAL_SECONDS)}s"
         deleted = {key: item for key, item in (self.before or {}).items() if not _is_kept(item)}
-        losses = [
-            *filter(None, (deletion_loss(lookup, item) or _orphaned_claims_loss(item) for item in deleted.values()))
-        ]
+        deletions = Deletions(lookup)
+        losses = [*filter(None, (deletions.loss(item) or _orphaned_claims_loss(item) for item in deleted.values()))]
+        if finalized := self.finalized_removals(lookup.seen):
+            losses.append(f"remove any operator that is needed to delete {', '.join(map(str, finalized))}")
         losses += ["delete its objects, which could not be read"] if self.before is None else []
         reused = {
             Lookup(lookup.seen, release.key.namespace).path(item)

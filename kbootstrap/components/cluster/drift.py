@@ -3,7 +3,6 @@
 Only an object that lost fields to another manager costs a request: a server-side dry run shows what an apply would do.
 """
 
-import base64
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
@@ -11,6 +10,7 @@ from http import HTTPStatus
 from kbootstrap.components.cluster.changes import SECRET, describe_change, update_loss
 from kbootstrap.components.cluster.lookup import Lookup
 from kbootstrap.components.cluster.ownership import is_intact, without_foreign_fields
+from kbootstrap.components.cluster.secret_values import overwrite_loss, secret_data
 from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
@@ -54,7 +54,7 @@ def find_drift(lookup: Lookup, wanted: Object, live: Object, manager: str) -> Dr
         diff = describe_change(key, _content(live), _content(response.body), "repair")
     else:
         return None
-    return DriftRepair(key, body, diff, _secret_loss(live, body) or update_loss(live, body))
+    return DriftRepair(key, body, diff, overwrite_loss(live, body) or update_loss(live, body))
 
 
 def immutable_fields(response: ApiResponse) -> list[str]:
@@ -78,25 +78,14 @@ def is_expiring_job(item: Object) -> bool:
 def _as_stored(item: Object) -> Object:
     """Return the object without its status, and with a Secret's `stringData` moved to `data`, as the API stores it."""
     stored = {name: value for name, value in item.items() if name != "status"}
-    if ObjectKey.of(item)[:2] == SECRET and (texts := stored.pop("stringData", None)):
-        encoded = {name: base64.b64encode(str(text or "").encode()).decode() for name, text in texts.items()}
-        stored["data"] = {**(stored.get("data") or {}), **encoded}
+    if ObjectKey.of(item)[:2] == SECRET and stored.pop("stringData", None):
+        stored["data"] = secret_data(item)
     return stored
 
 
 def _content(item: Object) -> Object:
     metadata = {name: value for name, value in item["metadata"].items() if name not in _BOOKKEEPING}
     return {name: metadata if name == "metadata" else item[name] for name in sorted(item) if name != "status"}
-
-
-def _secret_loss(live: Object, body: Object) -> str | None:
-    """Describe the Secret values that a repair would overwrite. A manually rotated key may exist nowhere else."""
-    if ObjectKey.of(live)[:2] != SECRET:
-        return None
-    now = live.get("data") or {}
-    wanted = {name: "".join(str(value or "").split()) for name, value in (body.get("data") or {}).items()}
-    changed = [name for name, value in wanted.items() if now.get(name) and now[name] != value]
-    return f"overwrite the changed values of {ObjectKey.of(live)}: {', '.join(changed)}" if changed else None
 
 
 def _message(response: ApiResponse) -> str:

@@ -14,16 +14,17 @@ from http import HTTPStatus
 from typing import Any, ClassVar
 
 from kbootstrap.components.cluster.changes import (
+    CLAIM,
     CRD,
     HOLDS_DATA,
     NAMESPACE,
     STATEFUL_SET,
-    deletion_loss,
     describe_change,
     describe_deletion,
     fingerprint_text,
     update_loss,
 )
+from kbootstrap.components.cluster.deletions import Deletions, operator_finalizers
 from kbootstrap.components.cluster.drift import find_drift, immutable_fields, is_expiring_job
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl, with_retries
 from kbootstrap.components.cluster.lookup import Lookup
@@ -35,7 +36,9 @@ from kbootstrap.components.cluster.manifests import (
     with_ownership,
 )
 from kbootstrap.components.cluster.namespaces import namespace_object
-from kbootstrap.components.cluster.service_accounts import token_refreshes
+from kbootstrap.components.cluster.secret_values import overwrite_loss
+from kbootstrap.components.cluster.service_accounts import WORKLOADS, token_refreshes
+from kbootstrap.components.cluster.unread import apply_unless_in_use
 from kbootstrap.components.cluster.webhooks import CONFIGURATIONS, WEBHOOK_SECONDS, apply_with_webhooks
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.api import ApiList, is_builtin
@@ -139,6 +142,7 @@ class _Update:
     loss: str | None = None
     is_drift: bool = False
     is_missing: bool = False
+    is_unread: bool = False
     record: LastApplied | None = None
     """For a run-once Job: it is applied only if this record is missing, and the record is written afterward."""
 
@@ -183,13 +187,20 @@ class InventoryObjects(FollowUpStep):
         change = self._change(facts, updates, removals)
         if change is None or not change.losses:
             return change
-        safe = [action for action in updates if not action.loss], [action for action in removals if not action.loss]
+        withheld = _withheld(lookup, removals)
         # What is not deleted now stays on record, so that the next plan lists it again.
-        pending = grouped((removal for removal in removals if removal.loss), lambda removal: removal.entry)
+        pending = grouped((removal for removal in removals if removal.key in withheld), lambda removal: removal.entry)
         records = [
             LastApplied(entry, tuple(removal.item for removal in reversed(ones))) for entry, ones in pending.items()
         ]
-        return replace(change, fallback=self._change(facts, *safe, records))
+        safe_updates = [update for update in updates if not update.loss]
+        safe_removals = [removal for removal in removals if removal.key not in withheld]
+        return replace(change, fallback=self._change(facts, safe_updates, safe_removals, records))
+
+    def finalized_removals(self, facts: Facts) -> list[ObjectKey]:
+        """The custom resources that this step deletes once that is confirmed, and whose operator must still run."""
+        lookup = Lookup(facts)
+        return _finalized(lookup, self._pruned(lookup)) if LastAppliedRecords() in facts else []
 
     @cached_property
     def _wanted(self) -> Mapping[ObjectKey, tuple[str, Object]]:
@@ -233,15 +244,16 @@ class InventoryObjects(FollowUpStep):
             response = lookup.get(item)
             if response.status != HTTPStatus.OK:
                 is_missing = response.status == HTTPStatus.NOT_FOUND
-                return _Update(key, entry, item, f"create {key}", is_missing=is_missing, record=record)
+                created = _Update(key, entry, item, f"create {key}", record=record)
+                return replace(created, is_missing=is_missing, is_unread=not is_missing)
             live, diff = response.body, f"take over {key}"
-        loss = None
+        loss = overwrite_loss(live, item, before if _is_labeled(live) else None, FIELD_MANAGER)
         if is_builtin(item["apiVersion"]):
             result = lookup.dry_run(item, FIELD_MANAGER)
             if fields := immutable_fields(result):
                 return _Update(key, entry, None, _immutable_error(key, fields))
             is_known = result.status == HTTPStatus.OK
-            loss = update_loss(live, result.body, live) if is_known else update_loss(live, item, before)
+            loss = loss or (update_loss(live, result.body, live) if is_known else update_loss(live, item, before))
         return _Update(key, entry, item, diff, loss, record=record)
 
     def _has_lost_namespace(self, lookup: Lookup, key: ObjectKey) -> bool:
@@ -253,12 +265,17 @@ class InventoryObjects(FollowUpStep):
         return lookup.get(namespace_object(key.namespace)).status == HTTPStatus.NOT_FOUND
 
     def _removals(self, lookup: Lookup) -> list[_Removal]:
+        """The objects to prune, each with its loss."""
+        deletions = Deletions(lookup)
+        return [replace(removal, loss=deletions.loss(removal.item)) for removal in self._pruned(lookup)]
+
+    def _pruned(self, lookup: Lookup) -> list[_Removal]:
         """The objects to prune, in deletion order; not those annotated as kept or stripped of kbootstrap's label."""
         dropped = [removal for removal in self._dropped(lookup.seen) if not _is_kept(removal.item)]
         # A cluster-scoped object is the same object, whatever namespace its manifest names.
         wanted = {lookup.path(item) for _, item in self._wanted.values()} - {None} if dropped else set()
         return [
-            replace(removal, loss=deletion_loss(lookup, removal.item))
+            removal
             for removal in sorted(dropped, key=_deletion_order)
             if lookup.path(removal.item) not in wanted and not _is_unlabeled(lookup, removal.item)
         ]
@@ -330,6 +347,24 @@ def _deletion_order(removal: _Removal) -> tuple[bool, bool]:
     return is_builtin(removal.item["apiVersion"]), removal.key[:2] not in CONFIGURATIONS
 
 
+def _is_deleted_last(key: ObjectKey) -> bool:
+    """Whether other objects may use an object until they are updated. A snapshot goes early: it needs its operator."""
+    return key[:2] in HOLDS_DATA and is_builtin(f"{key.group}/")
+
+
+def _finalized(lookup: Lookup, removals: Sequence[_Removal]) -> list[ObjectKey]:
+    """The removed custom resources that have finalizers."""
+    live = ((removal.key, lookup.live(removal.item)) for removal in removals)
+    return [key for key, item in live if item and operator_finalizers(key, item["metadata"])]
+
+
+def _withheld(lookup: Lookup, removals: Sequence[_Removal]) -> set[ObjectKey]:
+    """The removals that wait for a confirmation: the losses, and each entry that may have a finalizer's operator."""
+    with_workloads = {removal.entry for removal in removals if removal.key[:2] in WORKLOADS}
+    operators = with_workloads if _finalized(lookup, removals) else set()
+    return {removal.key for removal in removals if removal.loss or removal.entry in operators}
+
+
 def _is_kept(item: Object) -> bool:
     return KEEP_ANNOTATION in (item["metadata"].get("annotations") or {})
 
@@ -337,7 +372,11 @@ def _is_kept(item: Object) -> bool:
 def _is_unlabeled(lookup: Lookup, item: Object) -> bool:
     """Whether the user has removed kbootstrap's label from the live object, to keep it."""
     live = lookup.live(item)
-    return live is not None and OWNER not in (live["metadata"].get("labels") or {})
+    return live is not None and not _is_labeled(live)
+
+
+def _is_labeled(live: Object) -> bool:
+    return OWNER in (live["metadata"].get("labels") or {})
 
 
 def _immutable_error(key: ObjectKey, fields: Sequence[str]) -> str:
@@ -354,7 +393,7 @@ def _script(
     records: Sequence[LastApplied], updates: Sequence[_Update], deletions: Sequence[ObjectKey], old: Sequence[str]
 ) -> Iterator[str]:
     """Shell that applies and deletes objects. Deletions go first to free ports, but namespaces, CRDs, volumes last."""
-    yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in deletions if key[:2] not in HOLDS_DATA)
+    yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in deletions if not _is_deleted_last(key))
     due = {change.key: change.body for change in updates if change.body and not change.record}
     yield from apply_objects(
         [*(record.secret() for record in records), *(due[key] for key in due if key[:2] in _PREREQUISITES)]
@@ -363,7 +402,8 @@ def _script(
     if kinds:
         limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
         yield with_retries(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
-    yield from apply_with_webhooks([item for key, item in due.items() if key[:2] not in _PREREQUISITES])
+    unread = {update.key for update in updates if update.is_unread}
+    yield from apply_unless_in_use([item for key, item in due.items() if key[:2] not in _PREREQUISITES], unread)
     for update in updates:
         if update.body and update.record:
             yield from _start_job_once(update.body, update.record)
@@ -372,9 +412,7 @@ def _script(
     if failures := [change.diff for change in updates if change.body is None and not change.is_drift]:
         yield f"printf '%s\\n' {' '.join(map(quote, failures))} >&2; exit 1"
     # Delete a claim before its volume, whose deletion waits for it.
-    last = sorted(
-        (key for key in deletions if key[:2] in HOLDS_DATA), key=lambda key: key.kind != "PersistentVolumeClaim"
-    )
+    last = sorted(filter(_is_deleted_last, deletions), key=lambda key: key[:2] != CLAIM)
     yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in last)
     if old:
         names = " ".join(map(quote, old))

@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.discovery import Resources
-from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, ApiResponse
+from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
 
 T = TypeVar("T")
@@ -48,11 +48,6 @@ class Lookup:
             return ApiResponse()
         query, body = f"{path}?dryRun=All&force=true&fieldManager={manager}", json.dumps(item, ensure_ascii=False)
         return self.ask(ApiRequest(query, "PATCH", body, "application/apply-patch+yaml", seconds=DRY_RUN_SECONDS))
-
-    def claims(self) -> Sequence[Object] | None:
-        """All PersistentVolumeClaims; None if they are unknown."""
-        response = self.ask(ApiRequest("/api/v1/persistentvolumeclaims", seconds=LIST_TIMEOUT))
-        return response.items if response.status == HTTPStatus.OK else None
 
     def path(self, item: Object) -> str | None:
         """The object's path in the API; None if its kind is not served, or that is unknown."""

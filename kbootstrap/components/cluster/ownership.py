@@ -21,12 +21,26 @@ _MANUAL = re.compile(
 """Prefixes of the field managers of interactive tools. Any other manager is a controller, and keeps its fields."""
 
 
+def is_manual(manager: str) -> bool:
+    """Whether a field manager is a tool that a person uses, as opposed to a controller."""
+    return _MANUAL.match(manager) is not None
+
+
+def managers_of(live: Object, field: str, key: str) -> set[str]:
+    """The managers that own a key in the mapping `field` of an object."""
+    return {
+        entry.get("manager", "unknown")
+        for entry in live["metadata"].get("managedFields") or ()
+        if f"f:{key}" in (entry.get("fieldsV1") or {}).get(f"f:{field}", {})
+    }
+
+
 def without_foreign_fields(wanted: Object, live: Object, manager: str) -> Object:
     """The wanted object without the fields that controllers have taken over, such as an autoscaler's replicas."""
     owned = _owned(live, manager)
     for entry in live["metadata"].get("managedFields") or ():
         name = entry.get("manager", "unknown")
-        if name != manager and not _MANUAL.match(name) and entry.get("subresource") != "status":
+        if name != manager and not is_manual(name) and entry.get("subresource") != "status":
             wanted = _without(wanted, entry.get("fieldsV1") or {}, owned)
     return wanted
 

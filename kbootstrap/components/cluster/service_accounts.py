@@ -11,7 +11,7 @@ from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import quote
 
-_WORKLOADS = {("apps", kind) for kind in ("Deployment", "DaemonSet", "StatefulSet")}
+WORKLOADS = {("apps", kind) for kind in ("Deployment", "DaemonSet", "StatefulSet")}
 
 
 class Restart(NamedTuple):
@@ -28,7 +28,7 @@ def token_refreshes(missing: Collection[ObjectKey], live: Iterable[Object]) -> l
     restarts = []
     for item in live:
         key = ObjectKey.of(item)
-        if key[:2] not in _WORKLOADS or item["spec"].get("paused"):
+        if key[:2] not in WORKLOADS or item["spec"].get("paused"):
             continue
         account = item["spec"]["template"]["spec"].get("serviceAccountName", "")
         if ObjectKey("", "ServiceAccount", key.namespace, account) in missing:

@@ -25,6 +25,7 @@ from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.validation.chart_files import Archive
 from kbootstrap.steps.step import Change, Step
 from tests.support.local_host import shell
+from tests.support.object_api import ObjectApi
 from tests.support.responses import NO_RESPONSE, listing
 
 KEY = ReleaseKey("shop", "web")
@@ -71,7 +72,7 @@ def test_an_upgrade_shows_what_changes_and_no_secrets() -> None:
     after = by_key(
         made("ConfigMap", "a", data={"n": "2"}), made("Secret", "s", data={"p": "hunter2"}), made("Pod", "new")
     )
-    change = due(Release(PACKED, installed(), before, after))
+    change = ObjectApi(*before.values()).change(Release(PACKED, installed(), before, after))
     assert change.title == "upgrade shop/web to shop 1.2.3"
     assert "change ConfigMap a" in change.diff
     assert "-  n: '1'\n+  n: '2'" in change.diff
@@ -128,14 +129,15 @@ def test_a_failure_is_followed_by_the_errors_of_its_pods() -> None:
 
 def test_deleted_volumes_are_in_the_title() -> None:
     claim = by_key(made("PersistentVolumeClaim", "data"), made("Pod", "p"))
-    assert due(Uninstall(KEY, claim)).title == "uninstall shop/web; delete PersistentVolumeClaim data with its data"
+    title = ObjectApi(*claim.values()).change(Uninstall(KEY, claim)).title
+    assert title == "uninstall shop/web; delete PersistentVolumeClaim data with its data"
     assert "data with its data" in due(Release(PACKED, installed(), claim, {})).title
 
 
 def test_objects_that_a_chart_keeps_are_not_listed_as_deleted() -> None:
     kept = made("CustomResourceDefinition", "widgets")
     kept = {**kept, "metadata": {"name": "widgets", "annotations": {"helm.sh/resource-policy": "keep"}}}
-    change = due(Uninstall(KEY, by_key(kept, made("Pod", "p"))))
+    change = ObjectApi(kept, made("Pod", "p")).change(Uninstall(KEY, by_key(kept, made("Pod", "p"))))
     assert (change.title, change.diff) == ("uninstall shop/web", "delete Pod p")
 
 

@@ -21,6 +21,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.discovery import Resource, Resources
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.step import Change
+from tests.support.object_api import ObjectApi
 from tests.support.responses import listing
 
 
@@ -63,6 +64,12 @@ def due(
     return found
 
 
+def removed(*objects: Object) -> Change:
+    """The change for an inventory that no longer has these objects."""
+    api = ObjectApi(*(with_ownership(item, OWNER, "shop") for item in objects))
+    return api.change(InventoryObjects({}), Facts({LastAppliedRecords(): memory(*objects)}))
+
+
 def sent(script: str) -> list[list[str]]:
     """The kinds of what is applied, for each call of kubectl."""
     parts = [part.partition("END_OF_OBJECTS\n")[0] for part in script.split("<<'END_OF_OBJECTS'\n")[1:]]
@@ -94,7 +101,7 @@ def test_only_changed_objects_are_applied() -> None:
 
 
 def test_objects_removed_from_the_inventory_are_deleted() -> None:
-    found = due(last_applied=memory(SHOP, CONFIG))
+    found = removed(SHOP, CONFIG)
     assert found.title == (
         "delete objects removed from the inventory; delete Namespace shop with everything in it, its volumes too"
     )
@@ -103,19 +110,19 @@ def test_objects_removed_from_the_inventory_are_deleted() -> None:
 
 
 def test_an_unconfirmed_deletion_stays_on_record() -> None:
-    found = due(last_applied=memory(SHOP, CONFIG))
+    found = removed(SHOP, CONFIG)
     assert found.losses == ("delete Namespace shop with everything in it, its volumes too",)
     assert found.fallback is not None
     assert "delete ConfigMap" in found.fallback.script
     assert "delete Namespace" not in found.fallback.script
     assert sent(found.fallback.script) == [["Secret"]]
-    again = due(last_applied=memory(SHOP))
+    again = removed(SHOP)
     assert (again.losses, again.fallback) == (found.losses, None)
 
 
 def test_objects_annotated_as_kept_stay() -> None:
     kept = {**SHOP, "metadata": {"name": "shop", "annotations": {KEEP_ANNOTATION: "true"}}}
-    found = due(last_applied=memory(kept, CONFIG))
+    found = removed(kept, CONFIG)
     assert found.title == (
         "delete objects removed from the inventory; leave Namespace shop with everything in it as it is"
     )
