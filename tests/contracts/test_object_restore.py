@@ -196,6 +196,8 @@ def test_existing_objects_are_skipped_unless_overwritten(cluster: Cluster) -> No
     planned = notes(cluster.plan(backup, scope))
     assert planned["Secret edited/login"] == "skip: exists and differs; --overwrite replaces it"
     assert planned["Secret edited/web.v1"] == "skip: Helm has changed the release edited/web since"
+    [step] = cluster.plan(backup, Scope(objects=("secrets/login",)), overwrite=True)
+    assert step.loss == "overwrite the changed values of Secret edited/login: password"
     assert cluster.restore(backup, Scope(objects=("secrets/login",)), overwrite=True) == {}
     assert base64.b64decode(cluster.get("-n edited secret/login")["data"]["password"]) == b"first-value"
 

@@ -201,7 +201,10 @@ def test_a_changed_secret_is_shown_masked_and_overwritten(shop: Shop) -> None:
     ]
     assert original["password"] not in diff.text
     scope = ("-n", shop.name, "--object", "secret/login")
-    restored = cluster.run("restore", *scope, "--to", shop.intact, "--overwrite", "--yes", "--json").expect()
+    overwrite = ("restore", *scope, "--to", shop.intact, "--overwrite", "--yes")
+    cluster.run(*overwrite).expect(0, "Skipped to avoid data loss", f"{shop.name}/login: password")
+    assert shop.get("secret/login")["data"] != original
+    restored = cluster.run(*overwrite, "--allow-data-loss", "--json").expect()
     assert [json.loads(line) for line in restored.out.splitlines()][-1]["changes"] == 1
     assert shop.get("secret/login")["data"] == original
 

@@ -1,14 +1,15 @@
 """What follows from writing an object: access that is granted, work that runs again, and data that is deleted."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from datetime import UTC, datetime
 
 from kbootstrap.backups.objects import kinds
 from kbootstrap.backups.objects.api import RBAC, Key, Listing
 from kbootstrap.backups.objects.cronjobs import due_cronjobs
-from kbootstrap.backups.objects.kinds import CLAIM, CRONJOB, JOB, POD, STATEFUL_SET
+from kbootstrap.backups.objects.kinds import CLAIM, CRONJOB, JOB, POD, SECRET, STATEFUL_SET
 from kbootstrap.backups.objects.rollouts import first_manifest, pod_ordinals
 from kbootstrap.components.cluster.changes import update_loss
+from kbootstrap.components.cluster.secret_values import overwrite_loss, secret_data
 from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.kube.client import Object
 
@@ -52,13 +53,18 @@ def find_warnings(manifest: Object, backup: Listing, live: Listing) -> Iterator[
             yield "the pods below its partition get the template from before the rollout, as they had"
         elif outdated and not spec.get("paused"):
             yield f"{outdated} of its pods had an earlier template; all new pods get the newest"
-    elif existing and not is_builtin(stored["apiVersion"]) and _owns_storage(existing, live):
-        yield "its operator may delete claims if this scales it down"
 
 
-def find_loss(manifest: Object, live: Listing) -> str:
-    """Describe the data that Kubernetes deletes when a manifest is written; empty if none."""
+def find_loss(manifest: Object, live: Listing, storage_owners: Container[str]) -> str:
+    """Describe the data that is lost when a manifest is written; empty if none. See `find_storage_owners`."""
     key, spec = Key.of(manifest), manifest.get("spec", {})
+    existing = live.objects.get(key)
+    if existing and key.group_kind == SECRET:
+        emptied = dict.fromkeys(secret_data(existing))  # the whole Secret is replaced
+        return overwrite_loss(existing, {**manifest, "data": emptied | secret_data(manifest)}) or ""
+    if existing and not is_builtin(manifest["apiVersion"]):
+        may_scale = existing["metadata"]["uid"] in storage_owners and spec != existing.get("spec", {})
+        return f"overwrite {key}, whose operator may delete claims if that scales it down" if may_scale else ""
     if key.group_kind == ("autoscaling", "HorizontalPodAutoscaler"):
         reference = spec["scaleTargetRef"]
         target = live.objects.get(Key("apps", reference["kind"], key.namespace, reference["name"]))
@@ -66,15 +72,19 @@ def find_loss(manifest: Object, live: Listing) -> str:
         return f"let {key} {loss}" if loss else ""
     if key.group_kind != STATEFUL_SET:
         return ""
-    existing = live.objects.get(key)
     if not existing and (orphans := pod_ordinals(key, live)):  # a new StatefulSet adopts them
         count = max(orphans) - min(orphans) + 1
         existing = {**manifest, "spec": {"replicas": count, "ordinals": {"start": min(orphans)}}}
     return (update_loss(existing, manifest, existing) or "") if existing else ""
 
 
-def _owns_storage(owner: Object, live: Listing) -> bool:
-    storage = (item for key, item in live.objects.items() if key.group_kind in (CLAIM, STATEFUL_SET))
-    return any(
-        reference["uid"] == owner["metadata"]["uid"] for item in storage for reference in kinds.owner_references(item)
-    )
+def find_storage_owners(live: Listing) -> set[str]:
+    """Return the UIDs of the objects that own a claim or a StatefulSet, directly or through others."""
+    by_uid = {item["metadata"]["uid"]: item for item in live.objects.values()}
+    dependents = [item for key, item in live.objects.items() if key.group_kind in (CLAIM, STATEFUL_SET)]
+    owners = set[str]()
+    while dependents:
+        uids = {reference["uid"] for reference in kinds.owner_references(dependents.pop())} - owners
+        owners |= uids
+        dependents += (by_uid[uid] for uid in uids if uid in by_uid)
+    return owners

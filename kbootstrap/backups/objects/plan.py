@@ -7,7 +7,7 @@ from typing import Literal
 
 from kbootstrap.backups.objects import kinds
 from kbootstrap.backups.objects.api import Key, Listing, ObjectApi
-from kbootstrap.backups.objects.consequences import describe_grant, find_loss, find_warnings
+from kbootstrap.backups.objects.consequences import describe_grant, find_loss, find_storage_owners, find_warnings
 from kbootstrap.backups.objects.dependencies import find_dependencies, is_opt_in
 from kbootstrap.backups.objects.kinds import ACCOUNT, CLAIM, CRD, JOB, NAMESPACE, POD, SECRET, SERVICE, VOLUME
 from kbootstrap.backups.objects.manifests import comparable, to_manifest
@@ -44,7 +44,7 @@ class ObjectStep:
     after: tuple[Key, ...] = ()
     """The claims and Secrets that this object's controller would replace with empty or new ones if it came first."""
     loss: str = ""
-    """The data that Kubernetes deletes because of this step, which is applied only if the user confirms that."""
+    """The data that is lost because of this step, which is applied only if the user confirms that."""
     on_request: bool = False
     """Whether the object is missing, and is restored only if the user names it."""
 
@@ -146,7 +146,8 @@ class _Planner:
                 steps[key] = self._missing(key, steps)
             elif key in restored or is_unfinished(self.live.objects[key]):
                 steps[key] = self._existing(key)
-        steps = {key: self._with_consequences(step) for key, step in steps.items()}
+        storage_owners = find_storage_owners(self.live)
+        steps = {key: self._with_consequences(step, storage_owners) for key, step in steps.items()}
         for key, users in find_dependencies(restored, self.backup).items():
             steps.setdefault(key, self._dependency(key, users, steps))
         data = {
@@ -173,7 +174,7 @@ class _Planner:
         state = "cannot be read" if key.group_kind in self.live.unreadable else "MISSING"
         return ObjectStep(key, "skip", _join(f"{state}, and {reason}", describe_grant(stored)), True, on_request=True)
 
-    def _with_consequences(self, step: ObjectStep) -> ObjectStep:
+    def _with_consequences(self, step: ObjectStep, storage_owners: Container[str]) -> ObjectStep:
         if step.action not in ("create", "overwrite"):
             return step
         manifest, notes = step.manifest, []
@@ -181,7 +182,7 @@ class _Planner:
             manifest["spec"]["suspend"] = True
             notes.append("suspended until you set spec.suspend to false")
         notes += find_warnings(manifest, self.backup, self.live)
-        loss = find_loss(manifest, self.live)
+        loss = find_loss(manifest, self.live, storage_owners)
         if step.action == "create":
             manifest = first_manifest(self.backup.objects[step.key], self.backup, self.live) or manifest
         warning = step.warning or bool(notes)
