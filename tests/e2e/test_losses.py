@@ -1,5 +1,6 @@
 """Data loss needs confirmation; drift in the cluster is repaired; add-ons survive the loss of a host with volumes."""
 
+import base64
 import json
 from ipaddress import IPv4Network
 
@@ -8,6 +9,7 @@ import pytest
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.testbed import CHANGES, Testbed
 from tests.support.e2e.topology import LOCAL, Topology
+from tests.support.e2e.waiting import wait_until
 
 SHOP = """\
 {apiVersion: v1, kind: Namespace, metadata: {name: shop}}
@@ -15,6 +17,27 @@ SHOP = """\
 {apiVersion: v1, kind: ConfigMap, metadata: {name: web, namespace: shop}, data: {colour: blue}}
 """
 LOSS = "delete Namespace shop with everything in it, its volumes too"
+
+OPERATOR = "{apiVersion: v1, kind: ConfigMap, metadata: {name: operator}}\n"
+# No class provides its claim, so its pod stays Pending and needs no image.
+DATABASE = """\
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: db
+  ownerReferences: [{apiVersion: v1, kind: ConfigMap, name: operator, uid: "OWNER"}]
+spec:
+  podManagementPolicy: Parallel  # otherwise only the claims of ready pods are sure to get their owner
+  persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
+  selector: {matchLabels: {app: db}}
+  template:
+    metadata: {labels: {app: db}}
+    spec: {containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /data}]}]}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec: {storageClassName: "", accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}
+"""
+PLACEHOLDER = "{apiVersion: v1, kind: Secret, metadata: {name: login}, stringData: {password: CHANGEME}}\n"
 
 
 @pytest.fixture(scope="module")
@@ -52,6 +75,50 @@ def test_a_namespace_is_deleted_only_when_confirmed(testbed: Testbed) -> None:
     testbed.run("up", "--plan", "plan.json", "--allow-data-loss").expect(0, "Applied, as confirmed", LOSS)
     assert not testbed.kubectl("get namespace shop --ignore-not-found")
     testbed.require_converged()
+
+
+def test_the_owner_of_a_stateful_set_with_claims_is_deleted_only_when_confirmed(testbed: Testbed) -> None:
+    loss = "delete ConfigMap operator with what it owns: PersistentVolumeClaim data-db-0"
+    (testbed.directory / "operator.yaml").write_text(OPERATOR)
+    testbed.write({"manifests": {"operator": "operator.yaml"}})
+    testbed.run("up", "--allow-data-loss").expect()  # the namespace `shop` goes, if this test runs alone
+    uid = testbed.kubectl("get configmap operator --output=jsonpath={.metadata.uid}")
+    testbed.ssh(testbed.control_planes[0], "kubectl create --filename=-", stdin=DATABASE.replace("OWNER", uid))
+    owner = "get pvc data-db-0 --ignore-not-found --output=jsonpath='{.metadata.ownerReferences[*].name}'"
+    wait_until(lambda: bool(testbed.kubectl("get pvc data-db-0 --ignore-not-found")), seconds=60, what="its claim")
+    testbed.kubectl("annotate statefulset db sync=again")  # the controller's cache may have lacked the new claim
+    wait_until(lambda: testbed.kubectl(owner) == "db", seconds=60, what="the StatefulSet owns its claim")
+
+    testbed.write({})
+    assert json.loads(testbed.run("plan", "--json").expect(CHANGES).out)["losses"] == [loss]
+    testbed.run("up", "--yes").expect(0, "Skipped to avoid data loss", loss)
+    assert not testbed.kubectl("get configmap/operator statefulset/db pvc/data-db-0 -o jsonpath={..deletionTimestamp}")
+    testbed.run("up", "--allow-data-loss").expect(0, "Applied, as confirmed", loss)
+    wait_until(lambda: not testbed.kubectl("get pvc data-db-0 --ignore-not-found"), seconds=60, what="the claim goes")
+    testbed.require_converged()
+
+
+def test_a_placeholder_replaces_a_live_password_only_when_confirmed(testbed: Testbed) -> None:
+    def password() -> str:
+        return base64.b64decode(testbed.kubectl("get secret login --output=jsonpath={.data.password}")).decode()
+
+    loss = "overwrite the changed values of Secret login: password"
+    testbed.kubectl("create secret generic login --from-literal=password=live-password")
+    (testbed.directory / "login.yaml").write_text(PLACEHOLDER)
+    testbed.write({"manifests": {"login": "login.yaml"}})
+    for _ in range(2):  # the second run finds the manifest on record
+        plan = testbed.run("plan", "--json").expect(CHANGES)
+        assert loss in json.loads(plan.out)["losses"]
+        skipped = testbed.run("up", "--yes").expect(0, "Skipped to avoid data loss", loss)
+        assert password() == "live-password"
+        for value in ("live-password", base64.b64encode(b"live-password").decode()):
+            assert value not in plan.text + skipped.text
+    testbed.run("up", "--allow-data-loss").expect(0, "Applied, as confirmed", loss)
+    assert password() == "CHANGEME"
+    testbed.require_converged()
+    testbed.write({})
+    testbed.run("up", "--yes").expect()
+    assert not testbed.kubectl("get secret login --ignore-not-found")
 
 
 def test_an_add_on_gets_new_volumes_for_those_of_a_lost_host(testbed: Testbed) -> None:
