@@ -46,6 +46,14 @@ def test_a_killed_restore_is_resumed_or_rolled_back(sim, point):
     assert (state(resumed), state(undone)) == ((False, files), (True, files))
 
 
+def test_a_repeated_restore_keeps_the_writes_since_the_api_has_started(sim):
+    _, files = state(sim)
+    sim.run(RESTORE, kill="dns")
+    sim.api.patch("configmaps", "default", "later", {})
+    assert "keeps all writes since" in sim.ok(RESTORE).text
+    assert state(sim) == (True, files)
+
+
 @pytest.mark.parametrize(
     ("damage", "text"),
     [

@@ -89,10 +89,50 @@ def test_an_unfinished_restore_never_stands_in_for_a_new_one(stale):
     assert secrets(stale) == {"later", "last"}
 
 
-def test_the_same_backup_is_restored_again_once_the_cluster_has_served(stale):
+def test_the_same_backup_is_restored_again_only_once_its_restore_has_ended(stale):
     as_released(stale)
+    assert "keeps all writes since" in stale.ok(RESTORE).text
+    assert_settled(stale, kept=["saved", "later"])
     assert "will be lost" in stale.ok(RESTORE).text
     assert secrets(stale) == {"saved"}
+
+
+def latest_backup(sim):
+    return sim.run(f"{RESTORE} --dry-run --json").json["summary"][0].split()[0]
+
+
+@pytest.mark.parametrize(("first", "again"), [("latest", "latest"), ("ID", "ID"), ("latest", "ID"), ("ID", "latest")])
+def test_a_repeated_restore_keeps_the_writes_since_the_api_has_started(sim, first, again):
+    names = {"latest": "latest", "ID": latest_backup(sim)}
+    sim.run(f"{RESTORE} {names[first]}", kill="leaders")
+    add_secret(sim, "later")
+    sim.run(f"{RESTORE} {names[again]}", kill="dns")
+    assert "keeps all writes since" in sim.ok(f"{RESTORE} {names[again]}").text
+    assert_settled(sim, kept=["saved", "later"])
+    sim.ok(UNDO)
+    assert_settled(sim)
+
+
+def test_a_repeated_restore_leaves_a_lost_quorum_to_recover(stale):
+    lose_quorum(stale)
+    stale.ok(advice(stale, RESTORE, 5))
+    assert_settled(stale, kept=["saved", "later"])
+
+
+def test_a_repeated_restore_starts_over_if_no_member_has_data(stale):
+    for host in CONTROL_PLANES:
+        stale[host].sh("systemctl stop etcd; rm -r /var/lib/etcd/member")
+    assert "restored in" in stale.ok(RESTORE).text
+    assert_settled(stale, kept=["saved"])
+
+
+def test_a_repeated_return_to_before_an_upgrade_keeps_the_writes_since():
+    sim = _upgraded().copy()
+    sim.run(f"restore before-{NEW} -y", kill="dns")
+    add_secret(sim, "last")
+    sim.ok(f"restore before-{NEW} -y")
+    assert_runs(sim, OLD)
+    assert_settled(sim, kept=["saved", "recent", "last"])
 
 
 def test_a_stale_restore_is_closed_without_loss_or_key(stale):
@@ -143,7 +183,7 @@ def test_the_undo_skips_an_attempt_that_never_served():
 
 
 def test_another_backup_replaces_a_halted_restore(sim):
-    first = sim.run(f"{RESTORE} --dry-run --json").json["summary"][0].split()[0]
+    first = latest_backup(sim)
     sim.ok("backup run")
     sim.run(RESTORE, kill="in-step")
     assert "replaces the unfinished restore" in sim.ok(f"{RESTORE} {first}").text

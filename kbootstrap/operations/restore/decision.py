@@ -3,7 +3,9 @@
 from dataclasses import dataclass
 from enum import Enum, auto
 
+from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.operations.restore.earlier import Earlier, Progress
+from kbootstrap.records.restore_record import RestoreRecord
 
 
 class Action(Enum):
@@ -44,6 +46,8 @@ class RestoreWanted:
     """With `resume`: what the unfinished restore has resolved its selection to; empty if it has not come that far."""
     selected_before: str | None = None
     """The selection of the unfinished restore, if its record has that."""
+    found: str = ""
+    """What the selection has resolved to, once its backup is open: `ID`, or `ID --to REVISION`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +71,7 @@ class Decision:
 
 
 def next_action(observed: Observed, wanted: RestoreWanted | UndoWanted | RecoveryWanted) -> Decision:
-    """Decide what a run does. Only `resume` completes a restore: the command itself always replaces the data."""
+    """Decide what a run does. Like `resume`, a restore of the same data completes an unfinished one."""
     match wanted:
         case RestoreWanted():
             return _restore(observed.earlier, wanted)
@@ -87,9 +91,28 @@ def _restore(earlier: Earlier | None, wanted: RestoreWanted) -> Decision:
         return Decision(Action.REFUSE_PARTLY_UNDONE)
     if resumes and earlier.is_taken_over and earlier.is_replaced:
         return Decision(Action.COMPLETE, target)
+    if _has_served(earlier, wanted) and _selects_its_data(earlier.record, wanted):
+        return Decision(Action.COMPLETE, earlier.record.arguments)
     # `latest` and relative times have moved on since the same command was interrupted.
     is_repeated = wanted.selected and earlier.progress == Progress.HALTED and earlier.record.request == wanted.selected
     return Decision(Action.RESTORE, target or (earlier.record.arguments if is_repeated else ""))
+
+
+def _has_served(earlier: Earlier, wanted: RestoreWanted) -> bool:
+    """Whether an unfinished restore has put data in place that may have newer writes, and that still exists."""
+    is_open = earlier.is_unfinished or wanted.selected_before is not None  # otherwise, the run takes over an undo
+    return earlier.is_taken_over and earlier.is_replaced and is_open and bool(earlier.with_data)
+
+
+def _selects_its_data(record: RestoreRecord, wanted: RestoreWanted) -> bool:
+    """Whether a restore is of the record's data. The same words are, except for `latest` if it is another snapshot.
+
+    A relative time has moved on since. So has the end of continuous backups, which the running cluster is ahead of.
+    """
+    if record.arguments in (wanted.selected, wanted.found):
+        return True
+    has_changes = record.revision is not None or " --to " in wanted.found
+    return bool(wanted.selected) and wanted.selected == record.request and (wanted.selected != LATEST or has_changes)
 
 
 def _undo(observed: Observed) -> Action:

@@ -118,11 +118,14 @@ class Restore:
         if decision.action == Action.REFUSE_PARTLY_UNDONE:
             hint = Advice("{} finishes that", UNDO)
             raise PreflightFailed("the restore is partly undone", hint=hint, code="restore-partly-undone")
+        if decision.action == Action.RESTORE:
+            require_reachable(run, _with_revision(run.request.arguments, decision.target))
+            backup = self._open(run, decision.target)
+            decision = next_action(observed, replace(wanted, found=self._record(run, backup).arguments))
         if earlier and decision.action == Action.COMPLETE:
             summary = RestoreSummary(earlier.record, earlier)
             return propose_completion(run.with_target(decision.target), inventory, earlier, self.without, summary)
-        require_reachable(run, _with_revision(run.request.arguments, decision.target))
-        return self._propose_restore(run, self._open(run, decision.target), earlier)
+        return self._propose_restore(run, backup, earlier)
 
     def _propose_restore(self, run: Run, backup: OpenBackup, earlier: Earlier | None) -> Proposal[RestoreSummary]:
         installation, archive = installation_of(run.cluster), backup.archive
@@ -140,7 +143,7 @@ class Restore:
             )
             suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
         bump = revision_bump(database.revision if database else backup.revision, facts, run.cluster)
-        record = succeeding(earlier, self._record(run, backup, version, bump))
+        record = succeeding(earlier, self._record(run, backup).model_copy(update={"kubernetes": version, "bump": bump}))
         manifest = manifest.model_copy(update={"revision": backup.revision, "made": backup.at, "db_bytes": size})
         if not record.attempt and (advice := recovery_advice(manifest, facts, run.cluster, installation.serves)):
             run.emit(Note(advice, level="warning"))
@@ -190,16 +193,14 @@ class Restore:
             )
         return _open_selected(run, self.selection, target)
 
-    def _record(self, run: Run, backup: OpenBackup, version: str, bump: int) -> RestoreRecord:
+    def _record(self, run: Run, backup: OpenBackup) -> RestoreRecord:
         return RestoreRecord(
             backup=backup.archive.manifest.id,
             run=run.owner.run,
             began=current_time(),
             revision=backup.revision if backup.changes else None,
             request=self._selected,
-            kubernetes=version,
             members=tuple(host.name for host in run.cluster.etcd_members),
-            bump=bump,
         )
 
 

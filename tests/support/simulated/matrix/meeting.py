@@ -9,6 +9,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from tests.support.simulated.clusters import HOSTS, NEW, OLD, POWER, add_secret, inventory, secrets
 from tests.support.simulated.matrix.cells import FOREIGN, OPERATIONS, VOLUME, YESTERDAY, before, interrupted, stops
 from tests.support.simulated.matrix.operator import advice, has_option, parses, provide_machines, unattended
+from tests.support.simulated.outcomes import unfinished
 from tests.support.simulated.world.apiserver import is_ready
 
 MAX_ADVICE = 3
@@ -50,7 +51,14 @@ class Meeting:
             self.requested.append(cell.command)
         if cell.command == "restore" and not outcome.code:
             saved = {"saved", "recent"} if _backups(start) > _backups(before(cell.operation)) else {"saved"}
-            self.require(secrets(sim) == saved, "a restore that succeeds has restored")
+            if (
+                cell.operation == "restore"
+                and unfinished(start.copy())
+                and start.api
+                and "recent" not in secrets(start)
+            ):
+                saved = secrets(start)  # it continues the interrupted one
+            self.require(secrets(sim) == saved, "a restore that succeeds has restored, and continues its own")
         self._follow_advice(outcome)
         if self._is_reset():
             return None

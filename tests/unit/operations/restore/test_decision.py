@@ -1,6 +1,9 @@
 """The decision of `restore`, its undo and `recover`, over every state of the hosts and every request."""
 
+from dataclasses import replace
 from itertools import product
+
+import pytest
 
 from kbootstrap.operations.restore.decision import (
     Action,
@@ -51,10 +54,47 @@ def test_each_command_has_its_own_actions():
     ]
 
 
-def test_resume_keeps_the_writes_since_its_restore_and_the_command_itself_never_does():
+def test_only_resume_completes_a_restore_whose_data_is_gone():
     for _, earlier, wanted, decision in decisions(RESTORES):
         has_its_data = bool(earlier and earlier.is_taken_over and earlier.is_replaced and resumes_the_same(wanted))
         assert (decision.action == Action.COMPLETE) == has_its_data, (earlier, wanted)
+
+
+def served(request, revision=None):
+    record = RestoreRecord(backup="b1", run="r", began="", revision=revision, request=request)
+    return Earlier(record, Progress.REPLACED, NONE, NONE, frozenset({"cp1"}), is_taken_over=True)
+
+
+@pytest.mark.parametrize(
+    ("earlier", "selected", "found", "action"),
+    [
+        (served("b1"), "b1", "", Action.COMPLETE),
+        (served("latest"), "b1", "", Action.COMPLETE),
+        (served("b1"), "latest", "b1", Action.COMPLETE),
+        (served("latest"), "latest", "", Action.RESTORE),  # the backup must be opened first
+        (served("latest"), "latest", "b1", Action.COMPLETE),
+        (served("latest"), "latest", "b2", Action.RESTORE),
+        (served("latest"), "latest", "b2 --to 9", Action.COMPLETE),
+        (served("latest", 7), "latest", "", Action.COMPLETE),
+        (served("latest", 7), "b1", "b1", Action.RESTORE),
+        (served("latest --to 10m ago", 7), "latest --to 10m ago", "", Action.COMPLETE),
+        (served("latest --to 10m ago", 7), "latest --to rev:7", "b1 --to 7", Action.COMPLETE),
+        (served("latest --to 10m ago", 7), "latest --to 20m ago", "b1 --to 5", Action.RESTORE),
+        (served("latest --to 10m ago", 7), "latest", "b1 --to 9", Action.RESTORE),
+        (served("b1"), "b2", "b2", Action.RESTORE),
+        (replace(served("b1"), is_taken_over=False), "b1", "b1", Action.RESTORE),
+    ],
+)
+def test_a_restore_of_the_same_data_completes_the_one_that_has_served(earlier, selected, found, action):
+    wanted = RestoreWanted(selected, selected_before=earlier.record.request, found=found)
+    decision = next_action(Observed(earlier, takes_over=True), wanted)
+    assert decision == Decision(action, earlier.record.arguments if action == Action.COMPLETE else "")
+
+
+@pytest.mark.parametrize(("selected_before", "action"), [("b1", Action.COMPLETE), (None, Action.RESTORE)])
+def test_a_finished_restore_is_completed_only_if_its_own_operation_is_open(selected_before, action):
+    observed = Observed(replace(served("b1"), progress=Progress.FINISHED), takes_over=True)
+    assert next_action(observed, RestoreWanted("b1", selected_before=selected_before)).action == action
 
 
 def test_resume_does_not_continue_a_restore_that_is_being_undone():
