@@ -256,6 +256,13 @@ class Unexpected(KbootstrapError):
     code = "internal-error"
 
 
+class Interrupted(KbootstrapError):
+    """The user has pressed Ctrl-C, or declined a prompt."""
+
+    exit_code = 130  # what a shell reports for SIGINT
+    code = "interrupted"
+
+
 class HostsFailed(KbootstrapError):
     """An operation failed on several hosts. `failures` holds each host's error."""
 

@@ -14,9 +14,11 @@ from kbootstrap.cli.commands.help import version
 from kbootstrap.cli.commands.root import Root
 from kbootstrap.cli.terminal import crash
 from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
-from kbootstrap.cli.terminal.output import QUIET, Output
+from kbootstrap.cli.terminal.interrupts import handle_interrupts
+from kbootstrap.cli.terminal.output import QUIET, Output, discard_output
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.transport.log import LOG, LoggedRun, logged_run
+from kbootstrap.interruption import advise_if_interrupted, interrupted_error
+from kbootstrap.transport.log import LOG, log_path, logged_run
 
 COLLECT_AFTER = 300_000
 """Garbage collection threshold. It exceeds the number of objects that imports allocate, since nearly all survive."""
@@ -63,28 +65,36 @@ def whole_command_line() -> Root:
 
 def main() -> None:
     """Run the CLI and exit with its exit code."""
+    arguments = sys.argv[1:]
     gc.set_threshold(COLLECT_AFTER)
-    crash.install_hooks(sys.argv[1:])
+    crash.install_hooks(arguments)
     try:
-        sys.exit(run(sys.argv[1:]))
+        handle_interrupts(lambda stdout, stderr: _report(interrupted_error(), arguments, stdout, stderr))
+        code = run(arguments)
+    except KeyboardInterrupt:  # before the command, or while its result was being reported
+        code = INTERRUPTED
     finally:  # skip the final garbage collection, which takes about 0.1 s; the memory is freed on exit anyway
         gc.freeze()
+    if code == INTERRUPTED:  # the threads that Ctrl-C has abandoned must not print after the last line
+        discard_output(1)
+    sys.exit(code)
 
 
 def run(arguments: list[str]) -> int:
     """Run one command line and return its exit code. Errors are never shown as tracebacks."""
     QUIET.set(False)
-    with logged_run(f"kbootstrap {__version__}: {shlex.join(arguments)}") as logged:
-        code = _invoke(arguments, logged)
+    advise_if_interrupted(None)
+    with logged_run(f"kbootstrap {__version__}: {shlex.join(arguments)}"):
+        code = _invoke(arguments)
         LOG.info("exit code %d", code)
     return code
 
 
-def _invoke(arguments: list[str], logged: LoggedRun) -> int:
+def _invoke(arguments: list[str]) -> int:
     try:
         outcome = build_app()(arguments, prog_name="kbootstrap", standalone_mode=False)
     except KbootstrapError as error:
-        return _fail(error, arguments, logged)
+        return _fail(error, arguments)
     except (KeyboardInterrupt, typer.Abort):
         outcome = INTERRUPTED
     except typer.Exit as exit_:
@@ -97,23 +107,27 @@ def _invoke(arguments: list[str], logged: LoggedRun) -> int:
             # Help shown because arguments are missing goes to standard output, like all help.
             error.show(sys.stdout if type(error).__name__ == "NoArgsIsHelpError" else None)
             return USAGE
-        return _fail(crash.report_crash(error, arguments), arguments, logged)
+        return _fail(crash.report_crash(error, arguments), arguments)
     if outcome == INTERRUPTED:
-        Output(stderr=True).print("interrupted")
+        return _fail(interrupted_error(), arguments)
     return outcome if isinstance(outcome, int) else 0
 
 
-def _fail(error: KbootstrapError, arguments: list[str], logged: LoggedRun) -> int:
+def _fail(error: KbootstrapError, arguments: list[str]) -> int:
+    _report(error, arguments, Output(), Output(stderr=True))
+    return error.exit_code
+
+
+def _report(error: KbootstrapError, arguments: list[str], stdout: Output, stderr: Output) -> None:
+    if "--json" in arguments:
+        stdout.out(failure_as_json(error))
+    else:
+        show_failure(error, stderr)
+    if path := log_path():
+        stderr.print(f"  log: {path}", markup=False)
     text = io.StringIO()
     show_failure(error, Output(text))
-    LOG.info("%s", text.getvalue().rstrip())
-    if "--json" in arguments:
-        typer.echo(failure_as_json(error))
-    else:
-        show_failure(error, Output(stderr=True))
-    if logged.path is not None:
-        Output(stderr=True).print(f"  log: {logged.path}", markup=False)
-    return error.exit_code
+    LOG.info("%s", text.getvalue().rstrip())  # last, because a thread that hangs may hold the log's lock
 
 
 if __name__ == "__main__":

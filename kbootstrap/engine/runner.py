@@ -69,53 +69,56 @@ class Runner:
     settled: Mapping[str, Facts] = field(default_factory=dict)
     """Facts by host that need not be read again, because the plan changes nothing."""
     _failures: dict[TaskId, KbootstrapError] = field(default_factory=dict)
+    _running: dict[Future[None], TaskId] = field(default_factory=dict)
+    _ended: "SimpleQueue[Future[None]]" = field(init=False)
     _changing: frozenset[str] = field(init=False)
     """The phases that change any host."""
 
     def __post_init__(self) -> None:
+        self._ended = SimpleQueue()
         self._changing = frozenset(task.phase for task in self.plan.tasks if task.changes)
 
     def run(self) -> None:
-        """Run all tasks. Raises HostsFailed, or the only failure, after the running tasks have finished."""
+        """Run all tasks. Raises HostsFailed, or the only failure, after the running tasks have finished.
+
+        Ctrl-C sets `stop`, and is raised again once they have finished.
+        """
+        with ThreadPoolExecutor(max_workers=min(MAX_PARALLEL, len(self.plan.tasks) or 1)) as pool:
+            try:
+                self._run_in_order(pool)
+            except KeyboardInterrupt:
+                self.stop.set()
+                self.emit(Note("stopping after the running tasks finish; interrupt again to abort them"))
+                while not all(future.done() for future in self._running):  # Ctrl-C may have cost an item of the queue
+                    self._ended.get()
+                for future in [*self._running]:
+                    self._collect(future)
+        self._raise_failures()
+
+    def _run_in_order(self, pool: ThreadPoolExecutor) -> None:
         tasks = {TaskId(task.phase, task.host): task for task in self.plan.tasks}
         order = TopologicalSorter(task_graph(self.plan))
         order.prepare()
-        running: dict[Future[None], TaskId] = {}
-        ended: SimpleQueue[Future[None]] = SimpleQueue()
-        with ThreadPoolExecutor(max_workers=min(MAX_PARALLEL, len(tasks) or 1)) as pool:
-            while order.is_active():
-                while ready := order.get_ready():
-                    for key in ready:
-                        if isinstance(key, Milestone) or self._is_skipped(key):
-                            order.done(key)
-                            continue
-                        future = pool.submit(self._run_task, tasks[key])
-                        running[future] = key
-                        future.add_done_callback(ended.put)
-                if running and (done := self._wait_for_task(ended)):
-                    key = running.pop(done)
-                    try:
-                        done.result()
-                    except KbootstrapError as error:
-                        self._failures[key] = error
-                    order.done(key)
-        self._raise_failures()
+        while order.is_active():
+            while ready := order.get_ready():
+                for key in ready:
+                    if isinstance(key, Milestone) or self._is_skipped(key):
+                        order.done(key)
+                        continue
+                    future = pool.submit(self._run_task, tasks[key])
+                    future.add_done_callback(self._ended.put)
+                    self._running[future] = key
+            if self._running:
+                order.done(self._collect(self._ended.get()))
 
-    def _wait_for_task(self, ended: "SimpleQueue[Future[None]]") -> Future[None] | None:
-        """Wait for the next task to finish. Return None after Ctrl-C.
-
-        The first Ctrl-C lets running tasks finish; the second aborts them, also on the hosts.
-        """
+    def _collect(self, future: Future[None]) -> TaskId:
+        """Note whether a finished task has failed, and return its ID."""
+        key = self._running.pop(future)
         try:
-            return ended.get()
-        except KeyboardInterrupt:
-            if self.stop.is_set():
-                for connection in self.connections.values():
-                    connection.close()
-            else:
-                self.emit(Note("stopping after the running tasks finish; interrupt again to abort them"))
-            self.stop.set()
-            return None
+            future.result()
+        except KbootstrapError as error:
+            self._failures[key] = error
+        return key
 
     def _is_skipped(self, task: TaskId) -> bool:
         """Whether to skip a task: the run was stopped, its host has failed, or a phase has exceeded `max_failures`."""

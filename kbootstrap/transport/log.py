@@ -92,6 +92,11 @@ def logged_run(header: str) -> Iterator[LoggedRun]:
                 handler.close()
 
 
+def log_path() -> Path | None:
+    """Return the current run's log file, if it has one."""
+    return next((run.path for run in _runs[-1:]), None)
+
+
 def enable_debug() -> None:
     """Also write the log to standard error, and log each command when it starts."""
     if LOG.level != logging.DEBUG:

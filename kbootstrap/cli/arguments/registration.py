@@ -13,13 +13,14 @@ from typer.core import TyperCommand
 
 from kbootstrap.cli.arguments.invocation import ARGUMENTS, portable_arguments
 from kbootstrap.cli.terminal.output import QUIET
+from kbootstrap.errors import Interrupted
 from kbootstrap.transport.log import enable_debug
 
 CHANGES_PENDING = 2
 """Exit code of a plan with pending changes, as with `terraform plan -detailed-exitcode`."""
 USAGE = 64
 """EX_USAGE from sysexits.h. The usual 2 would mean "changes pending" to callers of `plan`."""
-INTERRUPTED = 130
+INTERRUPTED = Interrupted.exit_code
 
 EXIT_CODES: Mapping[int, str] = {
     0: "success",

@@ -7,7 +7,15 @@ from dataclasses import replace
 from rich.markup import escape
 
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import HostsFailed, InvalidInput, KbootstrapError, PreflightFailed, Problem, Unhealthy
+from kbootstrap.errors import (
+    HostsFailed,
+    Interrupted,
+    InvalidInput,
+    KbootstrapError,
+    PreflightFailed,
+    Problem,
+    Unhealthy,
+)
 from kbootstrap.formats import problems_value, type_name
 from kbootstrap.grouping import named
 
@@ -37,7 +45,10 @@ def _outcome(error: KbootstrapError) -> str:
 
 
 def _lines(error: KbootstrapError) -> Iterator[str]:
-    yield f"[bold red]error:[/] {escape(str(error))}{_outcome(error)}{code_label(error.code)}"
+    if isinstance(error, Interrupted):
+        yield error.message
+    else:
+        yield f"[bold red]error:[/] {escape(str(error))}{_outcome(error)}{code_label(error.code)}"
     if isinstance(error, HostsFailed):
         for failure in error.failures:
             yield from (f"  {line}" for line in _lines(failure))

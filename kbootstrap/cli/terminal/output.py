@@ -1,5 +1,6 @@
 """Console output that strips control characters from untrusted text and never truncates lines."""
 
+import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -19,6 +20,13 @@ UNLIMITED = 1_000_000
 
 _CONTROLS = dict.fromkeys([*range(32), *range(127, 160)]) | {ord(kept): kept for kept in "\n\t"}
 """Translation table that removes control characters, including escape codes."""
+
+
+def discard_output(descriptor: int) -> None:
+    """Discard all that is written to a file descriptor from now on."""
+    null = os.open(os.devnull, os.O_WRONLY)
+    os.dup2(null, descriptor)
+    os.close(null)
 
 
 class Output(Console):
@@ -45,6 +53,10 @@ class Output(Console):
         self.live.stop()
         yield
         self.live.start()
+
+    def on_broken_pipe(self) -> None:
+        """Go on without output. Ctrl-C also ends a reader such as `tee`, and Rich would exit during a task."""
+        discard_output(self.file.fileno())
 
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """Render without control characters from hosts or users. With color disabled, drop all styles."""

@@ -3,7 +3,7 @@
 import threading
 import time
 from collections import UserDict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 
@@ -14,6 +14,7 @@ from kbootstrap.errors import Advice, Command, CommandFailed, KbootstrapError
 from kbootstrap.events import ChangeMade, Event, Note, PhaseStarted
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.interruption import advise_if_interrupted
 from kbootstrap.operations.runner.identity import identity_script
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.admission import WITHOUT_RECORD
@@ -84,8 +85,6 @@ class Recorder:
                 is_left = NOTHING_LEFT not in self._memory
                 self._entry = entry.model_copy(update={"error": _reason(error)}) if is_left else None
                 self._store(self._holders)
-                if isinstance(error, KeyboardInterrupt):
-                    run.emit(Note(Advice("{} continues the operation, from any machine", "resume")))
                 raise
             self._entry = entry.model_copy(update={"arguments": then, "paused": True}) if then else None
             self._warn(self._store(self._holders))
@@ -146,6 +145,7 @@ class Recorder:
                 rollback = () if ONE_WAY in self._memory else run.request.rollback
                 current = {"progress": progress, "memory": {**self._memory}, "rollback": rollback}
                 operations.append(self._entry.model_copy(update=current))
+            advise_on_unfinished(operations)
             record = OperationRecord(serial=self._serial, cluster=run.identity.id, operations=tuple(operations))
             copies = dict.fromkeys(self._holders, write_record(RECORD.path, record.model_dump_json().encode() + b"\n"))
 
@@ -200,6 +200,16 @@ class Recorder:
             entry = self._journal_entry(outcome, max(plan.changes, self._progress.changes))
             seconds = round(time.monotonic() - began, 1)
             append_to_journals(self._run.connections, replace(entry, seconds=seconds, error=reason))
+
+
+def advise_on_unfinished(operations: Sequence[Unfinished]) -> None:
+    """Make an interruption name the commands that end the newest of the unfinished operations, if there are any."""
+    hint = None
+    for newest in operations[-1:]:
+        hint = Advice(f"{{}} continues the unfinished `{newest.kind}`, from any machine", "resume")
+        if newest.rollback:
+            hint += Advice("; {} reverts it", newest.rollback)
+    advise_if_interrupted(hint)
 
 
 def claim_hosts(run: Run, connections: Mapping[str, Connection]) -> None:
