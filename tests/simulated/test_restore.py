@@ -135,6 +135,15 @@ def test_a_repeated_return_to_before_an_upgrade_keeps_the_writes_since():
     assert_settled(sim, kept=["saved", "recent", "last"])
 
 
+def test_an_interrupted_restore_names_the_way_on(sim):
+    error = sim.run(f"{RESTORE} --json", ctrl_c="aside").json["error"]
+    assert (error["exit_code"], error["commands"]) == (130, [["resume"], ["restore", "--undo"]])
+    declined = sim.run("resume", typed="no")  # before it has written a record of its own
+    assert (declined.code, "`kbootstrap restore --undo` reverts it" in declined.text) == (130, True)
+    sim.ok(UNDO)
+    assert_settled(sim)
+
+
 def test_a_stale_restore_is_closed_without_loss_or_key(stale):
     as_released(stale)
     del stale.files[KEY_FILE]

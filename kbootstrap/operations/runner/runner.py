@@ -48,7 +48,7 @@ from kbootstrap.operations.runner.identity import identify_hosts, require_curren
 from kbootstrap.operations.runner.losses import Confirm, confirm_losses, decline
 from kbootstrap.operations.runner.preconditions import Prospect, drains_of, require_preconditions
 from kbootstrap.operations.runner.proposal import Applied, Needs, Operation, Outcome, Proposal
-from kbootstrap.operations.runner.recorder import Progress, Recorder
+from kbootstrap.operations.runner.recorder import Progress, Recorder, advise_on_unfinished
 from kbootstrap.operations.runner.run import Mode, Run
 from kbootstrap.operations.runner.stages import require_initial_checks
 from kbootstrap.operations.runner.targets import select_targets, skip_drained
@@ -97,6 +97,7 @@ def run_operation(cluster: Cluster, operation: Operation[S], operator: Operator)
             run = _lock(run, needs, progress)
             run = skip_drained(_read(run, _cluster_facts), needs)  # a drain may have ended during the wait for the lock
             unfinished = unfinished_operations(run.records)
+            advise_on_unfinished(unfinished)
             with _advising_like_status(cluster, unfinished):
                 run = _admit(run, unfinished, operator.resumed)
                 run = require_current_inventory(run)
