@@ -15,7 +15,8 @@ from kbootstrap.drills.run.interrupts import uninterruptible
 from kbootstrap.drills.run.state import DrillState, format_error
 from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, wait_until_no_failures, wait_until_steady
 from kbootstrap.engine.journal import state_dir
-from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
+from kbootstrap.interruption import advise_if_interrupted
 from kbootstrap.transport.connection import Connection
 
 ARMED_MARGIN = 30.0
@@ -34,6 +35,7 @@ CALM_TIMEOUT = 60.0
 
 def inject_and_undo(ctx: DrillContext, state: DrillState, fault: Fault, awaits: Sequence[Condition]) -> None:
     """Inject the fault, observe it, and always undo it."""
+    advise_if_interrupted(Advice("the drill's fault is undone when its timer expires; then run {}", "status"))
     with ExitStack() as stack:
 
         def inject() -> None:
@@ -56,6 +58,7 @@ def inject_and_undo(ctx: DrillContext, state: DrillState, fault: Fault, awaits: 
             state.problems.append("the drill was interrupted, and its fault was undone")
         with uninterruptible() as interrupted:
             _recover(ctx, state, fault)
+        advise_if_interrupted(None)
         if interrupted():
             state.interrupted = True
             ctx.timeline.note(EventKind.NOTE, "an interrupt was received during the undo")

@@ -1,4 +1,4 @@
-"""Signal handling: a drill can be interrupted at any time except during the undo."""
+"""Signal handling: a drill can be interrupted at any time, and only a second Ctrl-C interrupts its undo."""
 
 import os
 import signal
@@ -8,7 +8,7 @@ from contextlib import AbstractContextManager, contextmanager
 from types import FrameType
 from typing import Any
 
-UNDO_NOTICE = b"\nundoing the fault; this cannot be interrupted\n"
+UNDO_NOTICE = b"\nundoing the fault; a second Ctrl-C leaves that to the hosts' timers\n"
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
@@ -16,9 +16,9 @@ Handler = Callable[[int, FrameType | None], Any]
 
 
 def _raise(_signal: int, _frame: FrameType | None) -> None:
-    """Raise KeyboardInterrupt once. Further signals are ignored, because they would disrupt the cleanup."""
+    """Raise KeyboardInterrupt once. Further signals raise nothing, because they would disrupt the cleanup."""
     for stop in STOP_SIGNALS:
-        signal.signal(stop, signal.SIG_IGN)
+        signal.signal(stop, lambda *_: None)  # with SIG_IGN, the CLI would not notice a second Ctrl-C
     raise KeyboardInterrupt
 
 
@@ -29,7 +29,7 @@ def interruptible() -> AbstractContextManager[None]:
 
 @contextmanager
 def uninterruptible() -> Iterator[Callable[[], bool]]:
-    """Ignore termination signals except SIGKILL, printing why. Yields a function that reports whether one arrived."""
+    """Raise nothing for termination signals, and print why. Yields a function that reports whether one arrived."""
     received: list[int] = []
 
     def on_signal(number: int, _frame: FrameType | None) -> None:
