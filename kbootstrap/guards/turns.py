@@ -20,6 +20,7 @@ from kbootstrap.guards.context import GuardContext
 from kbootstrap.guards.drain_checks import DRAINED
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.hooks import Hook
+from kbootstrap.private import private_dir
 from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
@@ -97,20 +98,23 @@ def _run_hooks(ctx: GuardContext, key: str, hooks: Sequence[Hook], command: str,
 
 
 def _run_here(script: str, seconds: int) -> None:
-    """Run a script on this machine. Raises CommandFailed; after the timeout, its processes are killed."""
-    with TemporaryFile() as source, TemporaryFile() as output:  # no pipe: a background process would keep it open
+    """Run a script on this machine. Raises CommandFailed; its processes are killed at the timeout, or with this one."""
+    # The output is no pipe, because a background process would keep that open.
+    with TemporaryFile() as source, TemporaryFile() as output, private_dir() as directory:
         source.write(script.encode())
         source.seek(0)
         # `eval` keeps the script out of the process list, and its commands from reading the rest of it.
         command = ("sh", "-c", 'eval "$(cat)"')
         with subprocess.Popen(command, stdin=source, stdout=output, stderr=output, start_new_session=True) as process:
+            (group := directory / "hook.pid").write_text(f"-{process.pid}")
             try:
-                if (code := process.wait(seconds)) == 0:
-                    return
-                failure = f"command failed with exit code {code}"
+                code = process.wait(seconds)
+                failure = f"command failed with exit code {code}" if code else ""
             except subprocess.TimeoutExpired:
                 failure = f"command did not finish within {seconds} s"
                 with suppress(ProcessLookupError, PermissionError):  # macOS refuses to signal zombies
                     os.killpg(process.pid, signal.SIGKILL)
-        output.seek(0)
-        raise CommandFailed(f"{failure} on this machine", output=output.read().decode(errors="replace").strip())
+            group.unlink()  # what it has started in the background may stay
+        if failure:
+            output.seek(0)
+            raise CommandFailed(f"{failure} on this machine", output=output.read().decode(errors="replace").strip())
