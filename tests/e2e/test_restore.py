@@ -1,20 +1,23 @@
 """Restores on real hosts keep every write acknowledged before the backup, on the same hosts or on new ones."""
 
 import json
+import signal
 import subprocess
+import time
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from ipaddress import IPv4Network
 from pathlib import Path
 
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
+from kbootstrap.errors import Interrupted
 from kbootstrap.lab.spec import standard
 from tests.support.e2e.backups import require_as_before, write_after, write_before
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.object_store import ObjectStore, bucket_target
-from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.testbed import SLOWDOWN, Testbed
 from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.76.0/24")
@@ -161,6 +164,31 @@ def test_a_killed_restore_resumes(backed: Backed) -> None:
                 break
         process.kill()
     testbed.run(*backed.restore("--no-verify")).expect(0, "Resuming the restore", "restored in")
+    require_as_before(testbed)
+
+
+def test_a_second_ctrl_c_ends_a_restore_at_once(backed: Backed, tmp_path: Path) -> None:
+    """Nobody reads the output meanwhile. The lock, the decrypted backup and the temporary etcd end with the command."""
+    testbed = backed.testbed
+    write_after(testbed)
+    watched = replace(testbed, environment={**testbed.environment, "TMPDIR": str(tmp_path)})
+    with watched.start(*backed.restore("--no-verify", "--json")) as process:
+        assert process.stdout
+        assert process.stderr
+        try:
+            assert any('"PhaseStarted", "phase": "etcd"' in line for line in process.stdout), process.stderr.read()
+            assert [*tmp_path.glob("kbootstrap-*")]
+            process.send_signal(signal.SIGINT)
+            time.sleep(0.05)  # the kernel merges signals that are pending
+            process.send_signal(signal.SIGINT)
+            code = process.wait(10 * SLOWDOWN)
+        finally:
+            process.kill()
+        out, err = process.stdout.read(), process.stderr.read()
+    assert code == Interrupted.exit_code, out + err
+    assert json.loads(out.splitlines()[-1])["error"]["commands"] == [["resume"], ["restore", "--undo"]]
+    wait_until(lambda: not [*tmp_path.glob("kbootstrap-*")], seconds=10, what="the removal of the decrypted backup")
+    testbed.run("resume", "--yes").expect(0, "Resuming the restore", "restored in")
     require_as_before(testbed)
 
 
