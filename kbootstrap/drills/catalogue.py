@@ -1,6 +1,7 @@
 """All drills, in suite order: the least disruptive first.
 
 To add a drill, define a `Drill` (model/drill.py) in a file in `faults/`, as in faults/endpoint.py, and list it here.
+It declares what it can lose (model/losses.py), which keeps it out of suites in production.
 Its undo must be safe to run twice, concurrently, and without a preceding fault. A condition other than successful
 requests, such as a new leader, is a `Condition` with the name of its rule. `make test-journey-drills` runs all drills.
 """

@@ -13,7 +13,7 @@ from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.commands import drill_reports
 from kbootstrap.cli.commands.backup_recovery import Identity
 from kbootstrap.cli.commands.drill_reports import ReportFiles
-from kbootstrap.cli.commands.drill_schedule import BreakProduction, Without, schedule
+from kbootstrap.cli.commands.drill_schedule import BreakProduction, Without, report_skipped, schedule, suite_drills
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
@@ -66,7 +66,8 @@ def list_(
 ) -> None:
     """List the drills and which this cluster supports.
 
-    Each drill has an outage budget: what may fail, and for how long (see --wide).
+    Each drill has an outage budget: what may fail, and for how long (see --wide). The drills that can lose data are
+    listed below the table.
     """
     from kbootstrap.drills.catalogue import DRILLS
 
@@ -78,19 +79,24 @@ def list_(
 
 
 def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> None:
-    """Print a table of the drills, followed by the reasons why this cluster does not support some of them."""
+    """Print a table of the drills, followed by what they can lose, and why this cluster does not support some."""
     from kbootstrap.drills.catalogue import DRILLS
     from kbootstrap.drills.reports.text import format_limit
 
     table = Table("drill", "here", Column("budget", drop=1), Column("what happens", prose=True), wide=wide)
+    losses: dict[str, list[str]] = {}
     unsupported: dict[str, list[str]] = {}
     for drill in DRILLS:
         budget = ", ".join(f"{rule.limit.what}: {format_limit(rule.limit)}" for rule in drill.budget(cluster))
         reason = drill.needs(cluster)
         table.row(drill.name, "yes" if reason is None else ("no", "yellow"), budget, drill.title)
+        if loss := drill.loses(cluster):
+            losses.setdefault(loss, []).append(drill.name)
         if reason is not None:
             unsupported.setdefault(reason, []).append(drill.name)
     console.print(table)
+    for loss, names in losses.items():
+        console.print(f"can lose data: {', '.join(names)}: {loss}", style="yellow", markup=False)
     for reason, names in unsupported.items():
         console.print(f"not supported here: {', '.join(names)}: {reason}", style="yellow", markup=False)
 
@@ -131,27 +137,11 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     The `verify` tests run before and after them. The hangs, `quorum-loss-recover` and `total-loss-restore` are never
     included, nor `quorum-loss-restore` on a kubeadm cluster: use `drill run`.
 
-    With --identity or KBOOTSTRAP_AGE_IDENTITY, it includes `quorum-loss-restore`, which loses writes.
+    In production, it also skips every drill that can lose data, as shown by `drill list`. Elsewhere, it includes
+    `quorum-loss-restore` with --identity or KBOOTSTRAP_AGE_IDENTITY.
     """
-    from kbootstrap.drills.catalogue import DRILLS, find_drills
-    from kbootstrap.layouts.catalogue import layout_of
-
     cluster = options.load(opts.inventory, foreign=True)
-    excluded = {drill.name for drill in find_drills(without or [])}
-    chosen = []
-    for drill in (drill for drill in DRILLS if drill.in_suite):
-        reason = "excluded with --without" if drill.name in excluded else drill.needs(cluster)
-        if not reason and not drill.in_foreign_suite and layout_of(cluster).tool:
-            reason = f"it takes the API down; on this cluster, only `kbootstrap drill run {drill.name}` runs it"
-        if reason is None:
-            chosen.append(drill)
-        else:
-            _report_skipped(drill.name, reason)
-    return _run(cluster, chosen, opts, suite=True)
-
-
-def _report_skipped(drill: str, reason: str) -> None:
-    Output(stderr=True).print(f"{drill} is skipped: {reason}", markup=False)
+    return _run(cluster, suite_drills(cluster, without or []), opts, suite=True)
 
 
 def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, suite: bool = False) -> int:
@@ -160,14 +150,19 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
     from kbootstrap.drills.run.runner import DrillOptions, check_drills, run_drill
 
     drill_options = DrillOptions(opts.allowed, opts.rate, opts.identity and opts.identity.expanduser().absolute())
+    losses = [f"{drill.name} can lose {loss}." for drill in drills if (loss := drill.loses(cluster))]
     if opts.dry_run:
-        check_drills(cluster, drills, drill_options)
         screen = Screen(dry_run=True, verbose=False, json_=opts.json_)
         for drill in drills:
             screen.print(f"{drill.name}: {drill.title}.")
+        for loss in losses:
+            screen.print(loss)
+        check_drills(cluster, drills, drill_options)
         return screen.show_preview(None, {})
     files = ReportFiles(opts.report, opts.junit, opts.metrics)
     drill_reports.require_writable(files)
+    for loss in losses:  # before the refusal that asks for --yes-break-production
+        Output(stderr=True).print(loss, style="yellow", markup=False)
     console = Output()
     results: list[DrillResult] = []
     verify = suite if opts.verify is None else opts.verify
@@ -179,7 +174,7 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
             for drill in drills:
                 result = run_drill(cluster, drill, drill_options, emit)
                 if suite and not result.possible:
-                    _report_skipped(drill.name, "; ".join(result.problems))
+                    report_skipped(drill.name, "; ".join(result.problems))
                     continue
                 results.append(replace(result, series=results[0].run if results else result.run))
                 save_result(results[-1])
@@ -203,6 +198,7 @@ def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
         "budget": [to_value(rule.limit) for rule in drill.budget(cluster)],
         "alert": drill.alert,
         "impossible": drill.needs(cluster),
+        "loses": drill.loses(cluster),
     }
 
 

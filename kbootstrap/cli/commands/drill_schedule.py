@@ -21,11 +21,12 @@ from kbootstrap.cli.commands.schedule import (
     one_schedule,
 )
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import InvalidInput
+from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
+    from kbootstrap.drills.model.drill import Drill
     from kbootstrap.model.cluster import Cluster
 
 Without = Annotated[
@@ -75,7 +76,7 @@ def schedule(
     """Run the drill suite on a schedule.
 
     Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. Without WHEN, shows
-    the current schedule.
+    the current schedule. In production, the suite skips every drill that can lose data.
     """
     from kbootstrap.drills import schedule as drills
 
@@ -108,7 +109,8 @@ def suite_options(
 ) -> tuple[str, ...]:
     """Return the arguments of the scheduled `drill suite`.
 
-    Raises InvalidInput, or DrillRefused unless `allowed` confirms a production cluster by name.
+    Prints which drills it will skip. Raises InvalidInput; PreflightFailed if it skips all, or unless `allowed` confirms
+    a production cluster by name.
     """
     from kbootstrap.drills.catalogue import find_drills
     from kbootstrap.drills.run.guards import require_permission
@@ -120,7 +122,28 @@ def suite_options(
         if path is not None and not PurePosixPath(path).is_absolute():
             raise InvalidInput(f"{option}: {path} is not an absolute path")
         arguments += [option, path] if path else []
+    suite_drills(cluster, without)
     return tuple(arguments)
+
+
+def suite_drills(cluster: "Cluster", without: list[str]) -> "Sequence[Drill]":
+    """Return the suite's drills, and print which it skips. Raises InvalidInput, or PreflightFailed if it skips all."""
+    from kbootstrap.drills.suite import select_suite
+
+    suite = select_suite(cluster, without)
+    for name, reason in suite.skipped.items():
+        report_skipped(name, reason)
+    if not suite.drills:
+        raise PreflightFailed(
+            f"the suite has no drill to run on {cluster.name}",
+            hint=Advice("{} shows the drills that `drill run` can start", "drill list"),
+        )
+    return suite.drills
+
+
+def report_skipped(drill: str, reason: str) -> None:
+    """Print to standard error why a suite skips a drill."""
+    Output(stderr=True).print(f"{drill} is skipped: {reason}", markup=False)
 
 
 def _cronjob_settings(when: str | None, image: str | None) -> tuple[str, str]:

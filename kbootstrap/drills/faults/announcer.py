@@ -4,6 +4,7 @@ from kbootstrap.drills.faults.power import power_off_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import DrillRefused
+from kbootstrap.drills.model.losses import power_cut
 from kbootstrap.drills.model.measure import outage
 from kbootstrap.drills.model.prerequisites import power, several_workers
 from kbootstrap.model.cluster import Cluster
@@ -51,6 +52,7 @@ def _power_off_announcer(ctx: DrillContext) -> Fault:
 POWER_OFF = Drill(
     name="announcer-power-off",
     title="The node that announces a LoadBalancer address loses power",
+    loses=lambda cluster: power_cut(cluster.nodes),
     budget=lambda _cluster: (outage("requests at the address", FAILOVER_SECONDS, LOAD_BALANCER),),
     prepare=_power_off_announcer,
     needs=_needs,

@@ -4,6 +4,7 @@ from kbootstrap.components.control_plane.kube_apiserver import UNIT
 from kbootstrap.drills.faults.units import kill_fault, stop_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import APPLICATION, EDGE, READS, WRITES, no_failures, outage
 from kbootstrap.drills.model.prerequisites import several_control_planes
 from kbootstrap.model.cluster import Host
@@ -26,6 +27,7 @@ def _stop(ctx: DrillContext) -> Fault:
 STOP = Drill(
     name="apiserver-stop",
     title="An apiserver is stopped gracefully, as for maintenance",
+    loses=nothing,
     budget=lambda _cluster: (no_failures(*READS, *WRITES, *APPLICATION, *EDGE),),
     prepare=_stop,
     needs=several_control_planes,
@@ -34,6 +36,7 @@ STOP = Drill(
 KILL = Drill(
     name="apiserver-kill",
     title="An apiserver is killed",
+    loses=nothing,
     budget=lambda _cluster: (outage("requests", 1, *READS, *WRITES),),
     prepare=lambda ctx: kill_fault(UNIT, _select_target(ctx), layout=ctx.layout),
     limits_pods=True,

@@ -10,6 +10,7 @@ from kbootstrap.drills.faults.real_server import REMOVAL_SECONDS
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Rule
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import node_not_ready, power_cut
 from kbootstrap.drills.model.measure import READS, WRITES, edge_outage, longest_wait, outage
 from kbootstrap.drills.model.prerequisites import control_plane_to_spare, power
 from kbootstrap.model.cluster import Cluster, Host
@@ -48,6 +49,7 @@ def _budget(cluster: Cluster) -> tuple[Rule, ...]:
 POWER_OFF = Drill(
     name="control-plane-power-off",
     title="A control-plane host without the VIP loses power",
+    loses=lambda cluster: power_cut(cluster.control_planes),
     budget=_budget,
     prepare=lambda ctx: power_off_fault(ctx, select_target(ctx).name, seconds=FAULT_SECONDS),
     needs=lambda cluster: power(cluster) or control_plane_to_spare(cluster),
@@ -58,6 +60,7 @@ POWER_OFF = Drill(
 PARTITION = Drill(
     name="control-plane-partition",
     title="A control-plane host without the VIP is partitioned from the network",
+    loses=lambda cluster: node_not_ready(cluster, cluster.control_planes),
     budget=_budget,
     prepare=lambda ctx: partition_fault(ctx, select_target(ctx), "both"),
     needs=control_plane_to_spare,

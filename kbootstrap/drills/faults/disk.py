@@ -4,6 +4,7 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import EVICTED
 from kbootstrap.drills.model.measure import READS, WRITES, met_within, outage
 from kbootstrap.drills.model.prerequisites import quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
@@ -67,6 +68,7 @@ def _reported(ctx: DrillContext) -> str | None:
 FULL = Drill(
     name="disk-full",
     title="The etcd data disk of a control-plane host is full",
+    loses=lambda _cluster: f"writes to volumes and logs on the same disk, {EVICTED}",
     budget=lambda _cluster: (
         outage("reads", 5, *READS),
         outage("writes", 5, *WRITES),

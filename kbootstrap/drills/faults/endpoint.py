@@ -7,6 +7,7 @@ from kbootstrap.components.endpoint.handover import drain_vips
 from kbootstrap.drills.faults.units import stop_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import (
     NEW,
     READS,
@@ -35,6 +36,7 @@ def _elsewhere(ctx: DrillContext) -> str | None:
 KEEPALIVED = Drill(
     name="keepalived-stop",
     title="keepalived is stopped on the VIP holder",
+    loses=nothing,
     budget=lambda cluster: (outage("requests", 1, *READS, *WRITES), *edge_outage(cluster, 1)),
     prepare=lambda ctx: stop_fault(keepalived.UNIT, ctx.replaceable_holder()),
     needs=vip,
@@ -51,6 +53,7 @@ def _proxy_stop(name: str, title: str, unit: str, needs: Callable[[Cluster], str
     return Drill(
         name=name,
         title=title,
+        loses=nothing,
         budget=budget,
         prepare=lambda ctx: stop_fault(unit, ctx.replaceable_holder(), seconds=12.0),
         needs=needs,
@@ -98,6 +101,7 @@ def _hand_over_budget(cluster: Cluster) -> tuple[Rule, ...]:
 HAND_OVER = Drill(
     name="vip-handover",
     title="The VIP is handed over, as before maintenance",
+    loses=nothing,
     budget=_hand_over_budget,
     prepare=_hand_over,
     conditions=lambda _cluster: (Condition(NEW_HOLDER, 10, _elsewhere),),

@@ -7,6 +7,7 @@ from kbootstrap.components.monitoring import watchdog
 from kbootstrap.drills.faults.control_plane import select_target
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault
+from kbootstrap.drills.model.losses import node_not_ready, nothing
 from kbootstrap.drills.model.measure import READS, WRITES, detection_seconds, outage
 from kbootstrap.drills.model.prerequisites import (
     control_plane_to_spare,
@@ -21,6 +22,8 @@ FAULT_SECONDS = 15.0
 OUTAGE_SECONDS = 5.0
 POLL_SECONDS = 1
 
+_NODE_DAEMONS = ("containerd", "kubelet")
+
 
 def _worker(ctx: DrillContext) -> Host:
     return min((host for host in ctx.cluster.hosts if host.is_worker), key=lambda host: host.is_control_plane)
@@ -32,6 +35,10 @@ def _etcd_leader(ctx: DrillContext) -> Host:
 
 def _spare_proxy(cluster: Cluster) -> str | None:
     return proxied_vip(cluster) or holder_to_spare(cluster)
+
+
+def _evicted(cluster: Cluster) -> str | None:
+    return node_not_ready(cluster, cluster.nodes)
 
 
 _TARGETS = {
@@ -48,7 +55,7 @@ def _freeze(name: str, ctx: DrillContext) -> Fault:
     """Build the fault. On a host with the watchdog, it lasts until the daemon is restarted."""
     unit, host = watchdog.WATCHED[name], _TARGETS[name][1](ctx).name
     # Their units also hold processes of pods: shims and mount helpers.
-    signal = partial(ctx.layout.kill, unit, main_only=name in ("containerd", "kubelet"))
+    signal = partial(ctx.layout.kill, unit, main_only=name in _NODE_DAEMONS)
     undo = f"{signal('CONT')} || true\n{ctx.layout.start(unit)}"
     fault = Fault(f"freeze {name} on {host}", (host,), {host: signal("STOP")}, {host: undo}, FAULT_SECONDS)
     connection = ctx.connections[host]
@@ -69,6 +76,7 @@ DRILLS = tuple(
     Drill(
         name=f"{name}-hang",
         title=title,
+        loses=_evicted if name in _NODE_DAEMONS else nothing,
         budget=lambda cluster: (outage("requests", detection_seconds(cluster, OUTAGE_SECONDS), *READS, *WRITES),),
         prepare=partial(_freeze, name),
         needs=needs,

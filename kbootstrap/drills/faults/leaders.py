@@ -4,6 +4,7 @@ from kbootstrap.components.control_plane import etcd, kube_controller_manager, k
 from kbootstrap.drills.faults.units import kill_and_stop_fault, kill_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import READS, WRITES, backend_outage, met_within
 from kbootstrap.drills.model.prerequisites import quorum_to_spare, several_control_planes
 from kbootstrap.drills.results.result import EventKind
@@ -28,6 +29,7 @@ def _drill(unit: str, name: str) -> Drill:
     return Drill(
         name=name,
         title=f"The {daemon} leader is killed",
+        loses=nothing,
         budget=lambda _cluster: (met_within(what, ELECTION_SECONDS),),
         prepare=lambda ctx: kill_and_stop_fault(unit, ctx.leader_of(unit), layout=ctx.layout),
         conditions=lambda _cluster: (Condition(what, ELECTION_TIMEOUT, leads),),
@@ -42,6 +44,7 @@ SCHEDULER = _drill(kube_scheduler.UNIT, "scheduler-kill")
 ETCD = Drill(
     name="etcd-leader-kill",
     title="The etcd leader is killed",
+    loses=nothing,
     budget=lambda _cluster: (backend_outage("writes", 2, *WRITES), backend_outage("reads", 2, *READS)),
     prepare=lambda ctx: kill_fault(etcd.UNIT, ctx.etcd_leader, 10.0, ctx.layout),
     needs=quorum_to_spare,

@@ -14,6 +14,7 @@ from kbootstrap.components.etcd.member_setup import member_setups
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import APPLICATION, EDGE, READS, WRITES, no_failures, recovers_within
 from kbootstrap.drills.model.prerequisites import own_cluster, quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
@@ -90,6 +91,7 @@ def _drain_apiserver(ctx: DrillContext, member: Host) -> None:
 MEMBER_WIPE = Drill(
     name="etcd-member-wipe",
     title="An etcd member is wiped and rejoins",
+    loses=nothing,  # the other members have every write
     budget=lambda _cluster: (no_failures(*READS, *WRITES, *APPLICATION, *EDGE), recovers_within("recovery", 60)),
     prepare=_wipe,
     needs=_can_rebuild,
@@ -197,7 +199,8 @@ def _needs_backups(cluster: Cluster) -> str | None:
 
 QUORUM_LOSS = Drill(
     name="quorum-loss-restore",
-    title="Most etcd members lose their data; a backup is restored, and all later writes are lost",
+    title="Most etcd members lose their data, and a backup is restored",
+    loses=lambda _cluster: "every client's writes after its backup",
     budget=lambda _cluster: (recovers_within("restore and recovery", RECOVERY_SECONDS),),
     prepare=_lose_quorum,
     needs=_needs_backups,
@@ -217,6 +220,7 @@ def _recover(ctx: DrillContext) -> None:
 QUORUM_RECOVERY = Drill(
     name="quorum-loss-recover",
     title="Most etcd members lose their data, and a survivor's is used",
+    loses=lambda _cluster: "the last writes, if no surviving member has received them",
     budget=lambda _cluster: (recovers_within("recovery", RECOVERY_SECONDS),),
     prepare=lambda ctx: _lose_majority(ctx, _recover),
     needs=quorum_to_spare,

@@ -4,6 +4,7 @@ from kbootstrap.components.control_plane import etcd
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import READS, WRITES, outage
 from kbootstrap.drills.model.prerequisites import quorum_to_spare
 from kbootstrap.facts.fact import read_facts
@@ -90,6 +91,7 @@ def _interface(ctx: DrillContext, host: Host) -> str:
 LOSS = Drill(
     name="network-loss",
     title="The network between etcd's leader and the other members loses packets",
+    loses=nothing,
     budget=lambda _cluster: (outage("reads", 2, *READS), outage("writes", 2, *WRITES)),
     prepare=_loss,
     needs=quorum_to_spare,
@@ -98,6 +100,7 @@ LOSS = Drill(
 DELAY = Drill(
     name="network-delay",
     title="The network of the etcd leader is slow",
+    loses=nothing,
     budget=lambda _cluster: (outage("reads", 2, *READS), outage("writes", 2, *WRITES)),
     prepare=_delay,
     needs=quorum_to_spare,

@@ -10,6 +10,7 @@ from typing import Literal
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import node_not_ready
 from kbootstrap.drills.model.measure import READS, WRITES, detection_seconds, edge_outage, met_within, outage
 from kbootstrap.drills.model.prerequisites import holder_to_spare
 from kbootstrap.facts.fact import read_facts
@@ -107,6 +108,7 @@ def _drill(name: str, title: str, direction: Direction) -> Drill:
     return Drill(
         name=name,
         title=title,
+        loses=lambda cluster: node_not_ready(cluster, cluster.vip_hosts),
         budget=_budget,
         prepare=lambda ctx: partition_fault(ctx, ctx.replaceable_holder(), direction),
         conditions=lambda _cluster: (Condition(HOLDER, HOLDER_SECONDS, _one_holder),),

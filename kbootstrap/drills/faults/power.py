@@ -4,6 +4,7 @@ from kbootstrap.components.failover import UPSTREAM_GRACE_SECONDS, own_grace_sec
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Fault, Rule
 from kbootstrap.drills.model.errors import NotPossible
+from kbootstrap.drills.model.losses import power_cut, toleration_seconds
 from kbootstrap.drills.model.measure import READS, WRITES, edge_outage, met_within, outage, recovers_within
 from kbootstrap.drills.model.prerequisites import holder_to_spare, power, several_workers
 from kbootstrap.model.cluster import Cluster
@@ -20,8 +21,6 @@ nohup sh -c 'sleep 0.2; echo b >/proc/sysrq-trigger' >/dev/null 2>&1 &"""
 """Script that crashes a host like a power failure. The host reboots on its own."""
 
 RESCHEDULED = "pods rescheduled"
-TOLERATION_SECONDS = 300
-"""How long pods tolerate an unreachable node (the apiserver's default)."""
 START_SECONDS = 30
 """The time for a pod to be deleted, rescheduled, started and ready on another node."""
 
@@ -41,6 +40,7 @@ def _holder_budget(cluster: Cluster) -> tuple[Rule, ...]:
 VIP_HOLDER = Drill(
     name="vip-holder-power-off",
     title="The VIP holder loses power",
+    loses=lambda cluster: power_cut(cluster.vip_hosts),
     budget=_holder_budget,
     prepare=lambda ctx: power_off_fault(ctx, ctx.replaceable_holder().name, seconds=15.0),
     needs=lambda cluster: power(cluster) or holder_to_spare(cluster),
@@ -52,6 +52,7 @@ VIP_HOLDER = Drill(
 COLD_RESTART = Drill(
     name="cold-restart",
     title="All hosts lose power and restart",
+    loses=lambda cluster: power_cut(cluster.hosts),
     budget=lambda _cluster: (recovers_within("unattended recovery", 120),),
     prepare=lambda ctx: power_off_fault(ctx, *(host.name for host in ctx.cluster.hosts), seconds=3.0),
     needs=power,
@@ -63,9 +64,8 @@ COLD_RESTART = Drill(
 
 def reschedule_seconds(cluster: Cluster) -> float:
     """Return the seconds from the loss of a worker until its pods must be ready elsewhere, as configured."""
-    flags = cluster.settings.kube_apiserver.extra_args
-    tolerated = flags.get("default-unreachable-toleration-seconds", TOLERATION_SECONDS)
-    return float(tolerated) + (own_grace_seconds(cluster) or UPSTREAM_GRACE_SECONDS) + START_SECONDS
+    tolerated = toleration_seconds(cluster, "unreachable")
+    return tolerated + (own_grace_seconds(cluster) or UPSTREAM_GRACE_SECONDS) + START_SECONDS
 
 
 def _power_off_worker(ctx: DrillContext) -> Fault:
@@ -85,6 +85,7 @@ def _rescheduled(ctx: DrillContext) -> str | None:
 WORKER = Drill(
     name="worker-power-off",
     title="A worker loses power",
+    loses=lambda cluster: power_cut(cluster.nodes),
     budget=lambda cluster: (
         met_within(RESCHEDULED, reschedule_seconds(cluster)),
         outage("API requests", 3, *READS, *WRITES),

@@ -4,6 +4,7 @@ from kbootstrap.components.endpoint import nginx
 from kbootstrap.drills.faults.units import kill_and_stop_fault
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import NEW, met_within, outage
 from kbootstrap.drills.model.prerequisites import real_servers
 from kbootstrap.drills.results.result import EventKind
@@ -31,6 +32,7 @@ def _removed_from_lvs(ctx: DrillContext) -> str | None:
 KILL = Drill(
     name="real-server-kill",
     title="The proxy to which LVS forwards on a control-plane host is killed",
+    loses=nothing,
     budget=lambda _cluster: (outage("new connections", REMOVAL_SECONDS, *NEW), met_within(REMOVED, REMOVAL_SECONDS)),
     prepare=lambda ctx: kill_and_stop_fault(nginx.UNIT, ctx.cluster.control_planes[0], seconds=12.0),
     conditions=lambda _cluster: (Condition(REMOVED, REMOVAL_TIMEOUT, _removed_from_lvs, EventKind.DETECTED),),

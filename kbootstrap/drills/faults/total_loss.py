@@ -142,7 +142,8 @@ def _needs_continuous_backups(cluster: Cluster) -> str | None:
 
 TOTAL_LOSS = Drill(
     name="total-loss-restore",
-    title=f"All etcd hosts fail, and a restore from a target discards up to {MAX_LAG_SECONDS} s of everyone's writes",
+    title="All etcd hosts fail, and the cluster is restored from a target",
+    loses=lambda _cluster: f"up to {MAX_LAG_SECONDS} s of every client's writes",
     budget=lambda _cluster: (loses_at_most(MAX_LAG_SECONDS),),
     prepare=_lose_all,
     needs=lambda cluster: own_cluster(cluster) or _needs_continuous_backups(cluster),

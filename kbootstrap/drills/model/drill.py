@@ -86,6 +86,8 @@ class Drill:
 
     name: str
     title: str
+    loses: Callable[[Cluster], str | None]
+    """The data that the drill can lose, in words; None if it can lose none. No suite in production loses any."""
     budget: Callable[[Cluster], tuple[Rule, ...]]
     prepare: Callable[[DrillContext], Fault]
     conditions: Callable[[Cluster], tuple[Condition, ...]] = lambda _cluster: ()

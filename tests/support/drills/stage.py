@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Drill, Fault, Rule
+from kbootstrap.drills.model.losses import nothing
 from kbootstrap.drills.model.measure import READS, no_failures
 from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.power.power import Power
@@ -82,7 +83,7 @@ def _short(command: str) -> str:
 
 def drill(prepare: Callable[[DrillContext], Fault], *rules: Rule, **overrides: Any) -> Drill:
     """A drill for a test."""
-    return Drill("test", "A test", lambda _cluster: rules or (no_failures(*READS),), prepare, **overrides)
+    return Drill("test", "A test", nothing, lambda _cluster: rules or (no_failures(*READS),), prepare, **overrides)
 
 
 def track(name: str, good: Sequence[float], failed: Sequence[float] = (), seconds: float = 0.01) -> Track:

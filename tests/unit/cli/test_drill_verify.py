@@ -65,7 +65,8 @@ def test_a_suite_never_includes_the_total_loss(world: World, inventory: str) -> 
     target = "{type: s3, path: bucket, options: {provider: Other}}"
     recipient = pyrage.x25519.Identity.generate().to_public()
     path.write_text(
-        f"{path.read_text()}\nbackup: {{continuous: true, recipients: [{recipient}], targets: {{s: {target}}}}}"
+        f"{path.read_text()}\ndrills: {{production: false}}"
+        f"\nbackup: {{continuous: true, recipients: [{recipient}], targets: {{s: {target}}}}}"
     )
     assert run(["drill", "suite", "-i", inventory, "--no-verify"]) == 0
     assert "quorum-loss-restore" in world.ran
@@ -77,6 +78,7 @@ def test_a_suite_leaves_the_api_of_a_kubeadm_cluster_up(world: World, inventory:
     path, recipient = Path(inventory), pyrage.x25519.Identity.generate().to_public()
     value = yaml.safe_load(path.read_text())
     value["cluster"] |= {"managed_by": "kubeadm", "endpoint": {"address": "198.18.0.100"}}
+    value["drills"] = {"production": False}
     path.write_text(yaml.safe_dump({**value, "network": {"cni": "none"}, "backup": {"recipients": [str(recipient)]}}))
     assert run(["drill", "suite", "-i", inventory, "--no-verify"]) == 0
     assert world.ran and "quorum-loss-restore" not in world.ran
