@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.cli.arguments import completion
+from kbootstrap.cli.arguments.output_kinds import kind_of, require_replaceable
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Event, Note, Sink
@@ -190,7 +191,8 @@ def print_note(event: Event) -> None:
 
 
 def write(path: Path, text: str) -> None:
-    """Write an output file that the user requested. Raises InvalidInput."""
+    """Write an output file, which replaces only an earlier output of its kind. Raises InvalidInput."""
+    require_replaceable(path, kind_of(text))
     try:
         path.write_text(text, encoding="utf-8")
     except OSError as error:
@@ -198,10 +200,14 @@ def write(path: Path, text: str) -> None:
 
 
 def write_atomically(path: Path, text: str) -> None:
-    """Write a file atomically, for files that may be read at any time. Raises InvalidInput."""
+    """Write an output file like `write`, but atomically, because it may be read at any time. Raises InvalidInput."""
+    if path.exists() and not path.is_file():  # a rename would replace a pipe or /dev/null
+        write(path, text)
+        return
+    require_replaceable(path, kind_of(text))
     new = path.with_name(f".{path.name}.new")
-    write(new, text)
     try:
+        new.write_text(text, encoding="utf-8")
         new.chmod(0o644)
         new.replace(path)
     except OSError as error:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.artifacts.artifact import Architecture
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import options, output_kinds
 from kbootstrap.cli.arguments.bundle import Signer
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.terminal.console import show_progress
@@ -75,8 +75,7 @@ def create(
     earlier, architectures = open_bundle(since) if since else None, tuple(sorted(set(arch or [Architecture.AMD64])))
     bundle_options = workflow.BundleOptions(versions, tuple(release or ()), earlier, sign, architectures)
     target = out or Path(f"{cluster.name}-{max((cluster.kubernetes, *versions))}.bundle")
-    if not target.absolute().parent.is_dir():
-        raise InvalidInput(f"the output directory {target.parent} does not exist")
+    _check_target(target, since)
     if sign is not None and not sign.is_file():
         raise InvalidInput(f"the signing key {sign} does not exist")
     with show_progress(Output(stderr=True), f"bundle create {target}", json_lines=json_) as emit:
@@ -88,6 +87,22 @@ def create(
     files, megabytes = pluralize(len(contents.items), "file"), target.stat().st_size / 1e6
     console.print(f"{target}: {files}, {megabytes:,.0f} MB", markup=False)
     console.print(f"To install: tar -xf {target.name} install.sh && sh install.sh {target.name}", markup=False)
+
+
+def _check_target(target: Path, since: Path | None) -> None:
+    """Raise InvalidInput if a new bundle cannot be written to `target`, or would replace a file that is needed."""
+    if not target.absolute().parent.is_dir():
+        raise InvalidInput(f"the output directory {target.parent} does not exist")
+    if not target.exists():
+        return
+    if not target.is_file():
+        raise InvalidInput(f"{target} is not a regular file", hint="pass a file name to --output")
+    if since is not None and target.samefile(since):
+        raise InvalidInput(
+            f"{target} is not replaced: the new bundle omits its files (--since), and so needs it",
+            hint="choose another file name with --output",
+        )
+    output_kinds.require_replaceable(target, output_kinds.BUNDLE)
 
 
 def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) -> None:

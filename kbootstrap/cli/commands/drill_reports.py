@@ -1,7 +1,6 @@
 """Drill results: display, report files and trends."""
 
 import json
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import completion, options
+from kbootstrap.cli.arguments import completion, options, output_kinds
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 
@@ -36,9 +35,10 @@ class ReportFiles:
 
 def require_writable(files: ReportFiles) -> None:
     """Check up front that the report files can be written. Raises InvalidInput."""
-    for file in filter(None, (files.html, files.junit, files.metrics)):
-        if not os.access(file.parent, os.W_OK | os.X_OK):
-            raise InvalidInput(f"{file} cannot be written: the directory does not exist or is not writable")
+    kinds = (output_kinds.HTML, output_kinds.JUNIT, output_kinds.METRICS)
+    for file, kind in zip((files.html, files.junit, files.metrics), kinds, strict=True):
+        if file is not None:
+            output_kinds.require_writable(file, kind)
 
 
 def show(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 from rich.markup import escape
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import options, output_kinds
 from kbootstrap.cli.arguments.bundle import BundleOptions
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
@@ -117,7 +117,8 @@ def upgrade(
             show_rollout(rollout, Output(), wide=wide)
         return CHANGES_PENDING if rollout.plan.changes else 0
     if report is not None:
-        options.write(report, "")  # fail before changing anything if the report cannot be written
+        for file, kind in _report_files(report).items():
+            output_kinds.require_writable(file, kind)
     proposals: list[Proposal[UpgradeSummary]] = []
 
     def show(proposal: "Proposal[UpgradeSummary]") -> None:
@@ -213,13 +214,18 @@ def _report(
     return Report.of(f"Upgrade of {cluster.name} from {route.origin} to {route.target}", facts, observation)
 
 
+def _report_files(file: Path) -> dict[Path, output_kinds.OutputKind]:
+    """Return the files of `--report FILE`. If FILE ends in .json, there is no HTML file."""
+    return {file: output_kinds.HTML, file.parent / f"{file.stem}.json": output_kinds.PROBES}
+
+
 def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
     """Write the report on a rollout's client impact to `file` as HTML and beside it as JSON; print its summary."""
     from kbootstrap.probes.reports.page import html
     from kbootstrap.probes.reports.report import as_json, terminal
 
-    options.write(file, html(report).decode())
-    options.write(file.with_suffix(".json"), as_json(report) + "\n")
+    for path, kind in _report_files(file).items():
+        options.write(path, html(report).decode() if kind is output_kinds.HTML else as_json(report) + "\n")
     if json_:
         typer.echo(json.dumps({"event": "Report", "html": str(file), **json.loads(as_json(report))}))
     else:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import options, output_kinds
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
@@ -60,6 +60,8 @@ def verify(
         raise InvalidInput("--conformance cannot be combined with --limit, --hosts-only or --live-only")
     if not conformance and (focus or skip or hydrophone_arg):
         raise InvalidInput("--focus, --skip and --hydrophone-arg need --conformance")
+    if junit is not None:
+        output_kinds.require_replaceable(junit, output_kinds.JUNIT)
     if not (conformance or quick):
         verification.prepare()
     cluster = replace(options.load(inventory, foreign=True, strict=not quick), all_pairs=all_pairs)
