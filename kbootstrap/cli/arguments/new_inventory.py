@@ -29,3 +29,21 @@ def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) ->
         raise InvalidInput(f"{path} already exists", hint="pass another name with -i, or --overwrite") from None
     except OSError as error:
         raise InvalidInput(f"{path} cannot be written: {error.strerror}") from None
+
+
+def keep_copy(path: Path) -> Path:
+    """Copy an inventory that is about to be replaced to a new private file, and return that. Raises InvalidInput.
+
+    The inventory may have edits that exist nowhere else, and so may an earlier copy.
+    """
+    copy, number = path.with_name(f"{path.name}.replaced"), 1
+    while os.path.lexists(copy):
+        number += 1
+        copy = path.with_name(f"{path.name}.replaced.{number}")
+    try:
+        content = path.read_bytes()
+        copy.touch(0o600, exist_ok=False)
+        copy.write_bytes(content)
+    except OSError as error:
+        raise InvalidInput(f"{path} is not replaced: it cannot be copied to {copy}: {error.strerror}") from None
+    return copy

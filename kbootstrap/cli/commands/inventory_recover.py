@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kbootstrap.cli.arguments import options
-from kbootstrap.cli.arguments.new_inventory import Force, write_inventory
+from kbootstrap.cli.arguments.new_inventory import Force, keep_copy, write_inventory
 from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.commands.backup_recovery import Identity, require_identity
 from kbootstrap.cli.terminal.output import Output
@@ -102,7 +102,7 @@ def recover(
     """
     from kbootstrap.backups.inventory.recover import from_backup, from_host
     from kbootstrap.backups.inventory.references import list_references
-    from kbootstrap.model.yaml.document import encoding_of, parse_document
+    from kbootstrap.model.yaml.document import parse_document
 
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
@@ -114,9 +114,7 @@ def recover(
         copy = from_host(source, ssh.resolve())
     text = copy.content.decode(errors="replace")
     written = existing != text.encode()
-    kept = inventory.with_name(f"{inventory.name}.replaced") if written and existing and force else None
-    if kept and existing:  # it may have edits that were never applied
-        write_inventory(kept, existing.decode(encoding_of(existing), "replace"), force=True, mode=0o600)
+    kept = keep_copy(inventory) if written and existing and force else None
     if written:
         write_inventory(inventory, text, force=force, mode=0o600)  # it may contain passwords
     console = Output(stderr=to_stdout or json_)

@@ -142,6 +142,16 @@ def test_a_different_file_is_replaced_only_with_force(store: Store) -> None:
     assert "inventory.yml is the same as" in store.out
 
 
+def test_a_second_recovery_keeps_the_first_copy(store: Store) -> None:
+    file = store.backup(BASE)
+    for edits in ("first", "second"):
+        Path("inventory.yml").write_text(edits)
+        assert store.recover(file, "--overwrite") == 0
+    copies = {path.name: (path.read_text(), path.stat().st_mode & 0o777) for path in Path().glob("*.replaced*")}
+    assert copies == {"inventory.yml.replaced": ("first", 0o600), "inventory.yml.replaced.2": ("second", 0o600)}
+    assert "is now inventory.yml.replaced.2" in store.out
+
+
 def test_a_directory_is_not_replaced(store: Store) -> None:
     assert store.recover(store.backup(BASE), "-i", ".", "--force") == 3
     assert "is a directory" in store.err
