@@ -4,6 +4,7 @@ Every resource on this machine is named after its lab and is found by that name,
 """
 
 import os
+import re
 import shutil
 import sys
 import time
@@ -16,7 +17,7 @@ from pathlib import Path
 
 from pydantic import BaseModel, ValidationError, model_validator
 
-from kbootstrap.errors import Advice, LabError
+from kbootstrap.errors import Advice, InvalidInput, LabError
 from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.lab import base, cgroups, keys, machine, modules, network, ssh_check
 from kbootstrap.lab.host import Host
@@ -26,7 +27,7 @@ from kbootstrap.lab.nspawn import container
 from kbootstrap.lab.qemu import virtual_machine
 from kbootstrap.lab.qemu.accelerator import KVM, TCG, accelerator
 from kbootstrap.lab.requirements import has_containers, require_machine, require_root
-from kbootstrap.lab.spec import Hardware, LabSpec
+from kbootstrap.lab.spec import LAB_NAME, Hardware, LabSpec
 
 _LOCK_SECONDS = 300
 _KILL_SECONDS = 30
@@ -91,6 +92,11 @@ class Lab:
 
     def __init__(self, name: str) -> None:
         _require_linux()
+        if not re.fullmatch(LAB_NAME, name):  # it is a part of the paths that `down` deletes
+            raise InvalidInput(
+                f"{name!r} is not the name of a lab",
+                hint=f"the labs on this machine are the directories in {machine.STATE}",
+            )
         self.name = name
         self.directory = machine.STATE / name
         self.user_dir = Path.home() / keys.user_dir(name)

@@ -44,7 +44,8 @@ Package = Annotated[str, Field(pattern=r"^[a-z0-9][a-z0-9+.-]+$")]
 Interface = Literal["eth0", "eth1"]
 
 # Interface names are limited to 15 characters: a port is named after its host, and the uplink is "kbl-" plus the lab.
-LabName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,10}$")]
+LAB_NAME = r"^[a-z][a-z0-9-]{0,10}$"
+LabName = Annotated[str, Field(pattern=LAB_NAME)]
 HostName = Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]{0,14}$")]
 Port = Annotated[int, Field(ge=1, le=65535)]
 

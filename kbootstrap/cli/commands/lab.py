@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kbootstrap.cli.arguments import options
+from kbootstrap.cli.arguments import options, output_kinds
+from kbootstrap.cli.arguments.new_inventory import keep_copy
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
@@ -94,12 +95,20 @@ def up(
     )
     if inventory:
         inventories.inventory(spec)  # fail early if no inventory can be generated
+        output_kinds.require_replaceable(inventory, output_kinds.LAB_INVENTORY)
     with show_progress(console, "lab up") as emit:
         lab = Lab.up(spec, emit)
     if inventory:
-        options.write(inventory, inventories.inventory(spec, emulated=lab.emulates()))
+        _write_inventory(inventory, inventories.inventory(spec, emulated=lab.emulates()), console)
     first = next(iter(spec.hosts))
     console.print(f"{pluralize(len(spec.hosts), 'host')} reached: ssh -F {lab.ssh_config} {first}", markup=False)
+
+
+def _write_inventory(path: Path, text: str, console: Output) -> None:
+    """Write the lab's inventory, and keep an earlier one that differs. Raises InvalidInput."""
+    if path.is_file() and path.read_bytes() not in (b"", text.encode()):
+        console.print(f"The earlier {path} is now {keep_copy(path)}", markup=False)
+    options.write(path, text)
 
 
 def down(name: Name = DEFAULT_NAME, yes: options.IgnoredYes = False) -> None:
