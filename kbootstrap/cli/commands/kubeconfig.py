@@ -50,11 +50,12 @@ def _require_names(*names: str) -> None:
 
 
 def _write(text: str, path: Path, *, merge: bool, is_default: bool, force: bool) -> list[Note]:
-    """Write a kubeconfig to a file, and return a note about the keys that it replaced, if any."""
+    """Write a kubeconfig to a file, and return a note about the keys and contexts that it replaced, if any."""
     from kbootstrap.operations.certificates.kubeconfig_file import write_kubeconfig
 
     copy = write_kubeconfig(text, path, current=merge, alone=is_default and not merge, force=force)
-    return [Note(f"this replaced a key in {path}; the earlier file is now {copy}", level="warning")] if copy else []
+    note = Note(f"this replaced a key or a context in {path}; the earlier file is now {copy}", level="warning")
+    return [note] if copy else []
 
 
 def _write_oidc(

@@ -44,9 +44,9 @@ def write_kubeconfig(
     """Merge a single-cluster kubeconfig into a file, creating it if needed. Only the owner can read the file.
 
     The current context changes only if the file has none or `current` is set. `alone` overwrites a file that has no
-    other cluster; `force` overwrites any file. Without `force`, a file that would lose a credential is copied first,
-    and the copy is returned. Raises InvalidInput if the file is not a kubeconfig or has a different cluster with the
-    same name.
+    other cluster; `force` overwrites any file. Without `force`, a file that would lose a credential or a context is
+    copied first, and the copy is returned. Raises InvalidInput if the file is not a kubeconfig or has a different
+    cluster with the same name.
     """
     copy = None
     try:
@@ -59,7 +59,8 @@ def write_kubeconfig(
             if existing.strip():
                 before = _parse_kubeconfig(existing, path)
                 text = merge_kubeconfig(before, text, path, current=current, alone=alone)
-                if lost := _lost_users(before, yaml.load(text, _Loader)):  # noqa: S506 - a SafeLoader subclass
+                after = yaml.load(text, _Loader)  # noqa: S506 - a SafeLoader subclass
+                if lost := _lost_users(before, after) or _lost_contexts(before, after):
                     copy = _save_copy(existing, path, lost[0])
             path.touch(MODE)
             path.chmod(MODE)
@@ -82,6 +83,12 @@ def _lost_users(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str
     ]
 
 
+def _lost_contexts(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[str]:
+    """Return the names of the contexts that are only in the first kubeconfig, except the one that each user gets."""
+    ignored = {entry["name"] for entry in (*after["contexts"], *(before.get("users") or []))}
+    return [entry["name"] for entry in before.get("contexts") or [] if entry["name"] not in ignored]
+
+
 def _is_expired(user: Mapping[str, Any]) -> bool:
     try:
         certificate = first_certificate(base64.b64decode(user["client-certificate-data"]))
@@ -90,9 +97,9 @@ def _is_expired(user: Mapping[str, Any]) -> bool:
     return certificate.not_valid_after_utc < datetime.now(UTC)
 
 
-def _save_copy(content: bytes, path: Path, user: str) -> Path:
-    """Write a new private file beside `path`, named after a user entry. It keeps the suffix, for ignore patterns."""
-    name, number = re.sub(r"[^\w-]+", "-", user.partition("@")[0])[:32], 1
+def _save_copy(content: bytes, path: Path, entry: str) -> Path:
+    """Write a new private file beside `path`, named after a lost entry. It keeps the suffix, for ignore patterns."""
+    name, number = re.sub(r"[^\w-]+", "-", entry.partition("@")[0])[:32], 1
     while True:
         copy = path.with_stem(f"{path.stem}.{name}{f'.{number}' if number > 1 else ''}")
         try:

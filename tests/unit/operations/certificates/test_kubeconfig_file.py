@@ -150,6 +150,16 @@ def test_alone_leaves_a_single_user_so_the_file_can_be_shared(config: Path) -> N
     assert names(config)["clusters"] == ["work", "demo"]
 
 
+def test_alone_keeps_a_copy_of_the_contexts_that_were_added_by_hand(tmp_path: Path) -> None:
+    path, value = tmp_path / "demo.kubeconfig", yaml.safe_load(access())
+    path.write_text(yaml.safe_dump({**value, "users": [{"name": "ada@demo", "user": {"exec": {"command": "login"}}}]}))
+    assert write_kubeconfig(access(user="grace"), path, alone=True) is None
+    value["contexts"].append({"name": "web", "context": {"cluster": "demo", "user": "ada@demo", "namespace": "web"}})
+    path.write_text(before := yaml.safe_dump(value))
+    assert write_kubeconfig(access(), path, alone=True) == tmp_path / "demo.web.kubeconfig"
+    assert (tmp_path / "demo.web.kubeconfig").read_text() == before
+
+
 def test_a_file_is_copied_only_if_it_would_lose_a_credential_that_has_not_expired(tmp_path: Path) -> None:
     path, past = tmp_path / "config", datetime.now(UTC) - timedelta(days=9)
     expired = base64.b64encode(create_ca("old", "demo", past, 1).certificate).decode()
