@@ -1,12 +1,32 @@
 #!/bin/sh
 # Installs kbootstrap from a bundle on Debian or Ubuntu, without any network:
 #   tar -xf FILE.bundle install.sh && sh install.sh FILE.bundle
-# KBOOTSTRAP_HOME is the installation directory.
+# KBOOTSTRAP_HOME is the installation directory. It is replaced, so it must hold nothing but an earlier installation.
 set -eu
 
 fail() {
   echo "$1" >&2
   exit 1
+}
+
+# Prints what this script has not installed in the directory $1. An interrupted installation counts as its own.
+foreign_files() {
+  [ -e "$1" ] || return 0
+  if [ ! -f "$1/pyvenv.cfg" ]; then
+    find -H "$1" -maxdepth 0 ! -type d
+    find -H "$1" -mindepth 1 -maxdepth 1
+    return
+  fi
+  find -H "$1" -mindepth 1 -maxdepth 1 ! -name bin ! -name include ! -name lib ! -name lib64 ! -name pyvenv.cfg \
+    ! -name .gitignore
+  find "$1/lib" -mindepth 1 -maxdepth 1 ! -name 'python3*'
+  # pip marks each package that was installed by name, and records the commands of all.
+  find "$1/lib" -path '*/site-packages/*.dist-info/REQUESTED' ! -path '*/site-packages/kbootstrap-*' \
+    ! -path '*/site-packages/pip-*' ! -path '*/site-packages/setuptools-*' -printf '%h\n'
+  find "$1/bin" -mindepth 1 -maxdepth 1 ! -lname '*python*' ! -name 'python*' ! -iname 'activate*' ! -name __pycache__ |
+    while read -r file; do
+      grep -qsF "../bin/${file##*/}," "$1"/lib/python3*/site-packages/*.dist-info/RECORD || echo "$file"
+    done
 }
 
 [ $# = 1 ] || fail "usage: sh install.sh FILE.bundle"
@@ -22,6 +42,10 @@ if [ "$(id -u)" = 0 ]; then
 else
   home=${KBOOTSTRAP_HOME:-$HOME/.local/lib/kbootstrap} commands=$HOME/.local/bin
 fi
+foreign=$(foreign_files "$home" | head -n 10)
+[ -z "$foreign" ] || fail "$home is not replaced: it has files that are not part of an installation of kbootstrap:
+$foreign
+Move them away, or set KBOOTSTRAP_HOME to a new directory."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
