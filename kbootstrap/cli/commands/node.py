@@ -142,7 +142,7 @@ def replace(
 ) -> int:
     """Replace a lost host with a fresh machine.
 
-    The host's etcd member is also replaced. Volumes on its disks stay in place. After a failure, run it again to resume.
+    The host's etcd member is also replaced. Volumes stay in place. After a failure, run it again to resume.
     """
     from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.operations.nodes.assessment import NodeRequest

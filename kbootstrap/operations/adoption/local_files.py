@@ -40,6 +40,8 @@ def replace_inventory(path: Path, text: str, files: Mapping[Path, str]) -> None:
     write_files(path.parent, files)
     former = path.with_name(f"{path.name}.before-adoption")
     try:
+        if former.exists() and former.read_bytes() != path.read_bytes():  # of an earlier adoption
+            former.rename(f"{former}.{former.stat().st_mtime_ns}")
         shutil.copy2(path, former)
     except OSError as error:
         raise InvalidInput(f"{former} cannot be written: {error.strerror}") from error

@@ -27,7 +27,8 @@ _RECORDS = "kbootstrap's records of the cluster"
 _BACKUPS = BACKUPS.directory / BACKUPS.names
 
 IS_RELEASED = Succeeds(
-    f'[ ! -d {STATE_DIR} ] || {{ {{ [ -L {STATE_DIR} ] || mountpoint -q {STATE_DIR}; }} && [ -z "$(ls -A {STATE_DIR})" ]; }}'
+    f"[ ! -d {STATE_DIR} ] || {{ {{ [ -L {STATE_DIR} ] || mountpoint -q {STATE_DIR}; }} &&"
+    f' [ -z "$(ls -A {STATE_DIR})" ]; }}'
 )
 """Whether kbootstrap's directory is gone, or is an empty mount point or link."""
 

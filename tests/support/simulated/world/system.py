@@ -146,7 +146,7 @@ def apt_get(shell, *arguments):
 def ctr(shell, *arguments):
     if not shell.host.running("containerd"):
         raise OSError("cannot access socket /run/containerd/containerd.sock")
-    file = "/var/lib/containerd/images.json"
+    file = "/var/lib/containerd/io.containerd.metadata.v1.bolt/images.json"
     images, (found, words) = json.loads(shell.disk.text(file) or "{}"), options(arguments, "namespace=", lenient=True)
     match words:
         case ["images", "label", name, *labels]:
