@@ -30,7 +30,7 @@ def reset(
         bool,
         typer.Option(
             "--keep-data",
-            help="Keep volumes and logs, and move etcd's data, keys and backups to /var/backups/kbootstrap.",
+            help="Keep the volumes, and move etcd's data, keys and backups to /var/backups/kbootstrap.",
         ),
     ] = False,
     packages: Annotated[

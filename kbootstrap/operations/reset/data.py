@@ -23,7 +23,7 @@ Disposal = Deleted | MovedAside | Keeps
 
 _VOLUME = re.compile(r"pvc-[0-9a-f-]+_(?P<namespace>[a-z0-9-]+)_(?P<claim>[a-z0-9.-]+)")
 """The name that the local-path provisioner gives the directory of a volume."""
-_RECORDS = "kbootstrap's records of the cluster"
+_RECORDS = "kbootstrap's records and saved files"
 _BACKUPS = BACKUPS.directory / BACKUPS.names
 
 IS_RELEASED = Succeeds(
