@@ -102,9 +102,9 @@ SUITES = {
     ),
     "changes": Suite(
         "A running cluster gets other addresses, roles, CAs and logins; seeded walks over edits, damage and kills",
-        230,
-        "service_ranges former_addresses changes role_change losses own_ca rotation_obstacles oidc walk damage_walk"
-        " meetings bad_settings",
+        240,
+        "service_ranges former_addresses changes role_change losses data own_ca rotation_obstacles oidc walk"
+        " damage_walk meetings bad_settings",
     ),
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
@@ -164,6 +164,7 @@ NEEDS = {
     "upgrade maintenance upgrade_away timing": Needs(versions=(NEWER,), artifacts=JOURNEY),
     "upgrade_single rotation_single load_balancers upgrade_tier": Needs(versions=(NEWER,)),
     "upgrade_path": Needs(versions=PATH),
+    "data": Needs(artifacts=("age", *VOLUMES)),
     "etcd_versions": Needs(artifacts=("age",)),
     "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended": Needs(artifacts=BACKUPS),

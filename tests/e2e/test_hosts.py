@@ -101,10 +101,8 @@ def test_preflight_sends_packets_beside_flannel_and_keepalived(testbed: Testbed)
 
 
 def test_reset_empties_a_linked_directory(testbed: Testbed) -> None:
-    testbed.ssh(
-        "w1",
-        "mkdir /srv/volume /srv/kubelet/volume; touch /srv/volume/data; mount --bind /srv/volume /srv/kubelet/volume",
-    )
+    mount = "/srv/kubelet/pods/volume"
+    testbed.ssh("w1", f"mkdir /srv/volume {mount}; touch /srv/volume/data; mount --bind /srv/volume {mount}")
     testbed.run("reset", "--yes").expect(0)
     assert (
         testbed.ssh("w1", "find /var/lib/kubelet/ /srv/volume -mindepth 1; ls /etc/sysctl.d | grep kboot || :")

@@ -160,7 +160,7 @@ def test_dry_runs_change_nothing(life: Life) -> None:
         ("node replace cp3", 5, "still part of the cluster"),
         (f"restore --identity {life.identity}", CHANGES, "will be lost"),
         ("restore --undo", 5, "nothing to undo"),
-        ("reset", CHANGES, "All its data will be lost"),
+        ("reset", CHANGES, "delete /var/lib/etcd/member"),
         (f"upgrade --to {NEWER} --force --delete-emptydir-data", CHANGES, "Drain w1, evicting"),
         ("backup prune", 0, "would be deleted"),
     )

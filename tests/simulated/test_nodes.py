@@ -32,13 +32,13 @@ def test_the_steps_are_shown_before_the_prompt():
     assert cluster.changes_since(running()) == []
 
 
-def test_the_prompt_warns_if_the_newest_backup_would_be_deleted():
+def test_the_prompt_warns_if_the_newest_backup_would_leave():
     cluster = running()
     cluster.ok("backup run --limit cp3")
-    assert "is only on cp3, and is deleted" in cluster.run("node replace cp3 --force", typed="n").text
-    assert "newest backup" not in cluster.run("node replace cp2 --force", typed="n").text
-    cluster.ok("backup run --limit cp2")
+    assert "is only on cp3, which leaves the cluster" in cluster.run("node remove cp2 cp3", typed="n").text
     assert "newest backup" not in cluster.run("node replace cp3 --force", typed="n").text
+    cluster.ok("backup run --limit cp1")
+    assert "newest backup" not in cluster.run("node remove cp2 cp3", typed="n").text
 
 
 @pytest.mark.parametrize("command", ["remove w9", "remove w9 --gone", "replace w9", "remove cp3", "drain w9"])
