@@ -46,7 +46,7 @@ def application(name: str, node: str) -> str:
             {
                 "name": name,
                 "image": lab_release().image_reference("busybox"),
-                "command": ["sleep", "100000"],
+                "command": ["sh", "-c", "sleep 100000"],
                 "volumeMounts": [{"name": "data", "mountPath": "/data"}],
             }
         ],
