@@ -201,14 +201,31 @@ def test_a_plan_shows_neither_new_nor_former_credentials(tmp_path: Path) -> None
     assert make(_user_file(tmp_path / "a", b"level: 2")).diff == MASKED
 
 
-def test_a_removed_file_is_deleted_with_its_copies(tmp_path: Path) -> None:
+def test_a_removed_file_is_deleted_with_its_copies(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
     kept = _user_file(tmp_path / "kept", b"")
     for file in (kept, *(_user_file(tmp_path / "key", b"PRIVATE KEY-----" + end) for end in (b"1", b"2"))):
         make(file)
     assert len([*tmp_path.glob(".replaced/*")]) == 1
-    step = FlagFiles(PurePosixPath(tmp_path), (kept,))
-    make(step)
+    baseline = tmp_path_factory.mktemp("state") / "baseline"
+    baseline.write_text(f"{tmp_path}/key\tf 600\n{tmp_path}/kept\tf 600\n")
+    step = FlagFiles(PurePosixPath(tmp_path), (kept,), PurePosixPath(baseline))
+    assert not make(step).effects
     assert [path.name for path in tmp_path.rglob("*") if path.is_file()] == ["kept"]
+    assert due(step) is None
+
+
+def test_a_file_that_no_run_has_recorded_is_moved_aside(tmp_path: Path) -> None:
+    directory, baseline = tmp_path / "files", tmp_path / "baseline"
+    (directory / "my notes").mkdir(parents=True)
+    for name in ("recorded", "by hand", "my notes/a"):
+        (directory / name).write_text(name)
+    baseline.write_text(f"{directory}/recorded\tf 600\n")
+    step = FlagFiles(PurePosixPath(directory), (), PurePosixPath(baseline))
+    assert [*map(str, make(step).effects)] == [
+        f"move {directory}/by hand, {directory}/my notes (not in the inventory) to {directory}/.replaced"
+    ]
+    left = {str(path.relative_to(directory)): path.read_text() for path in directory.rglob("*") if path.is_file()}
+    assert left == {".replaced/by hand": "by hand", ".replaced/my notes/a": "my notes/a"}
     assert due(step) is None
 
 

@@ -4,8 +4,8 @@ from pathlib import Path, PurePosixPath
 
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import PathState
-from kbootstrap.operations.reset.steps import delete_directories
 from kbootstrap.steps.block import Block
+from kbootstrap.steps.deletion import Deleted
 from kbootstrap.steps.file import Directory
 from tests.support.local_host import GROUP, USER, due, make, read_here
 
@@ -48,7 +48,7 @@ def test_only_small_files_are_read_through_links(tmp_path: Path) -> None:
 
 def test_reset_empties_a_linked_directory_and_keeps_the_link(tmp_path: Path) -> None:
     (tmp_path / "data/member").mkdir(parents=True)
-    step = delete_directories("delete the data", (link_to(tmp_path / "data"),))
+    step = Deleted("delete the data", (link_to(tmp_path / "data") / "member",), "etcd's data")
     make(step)
     assert due(step) is None
     assert sorted(path.name for path in tmp_path.rglob("*")) == ["data", "data link"]

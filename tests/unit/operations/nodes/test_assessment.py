@@ -105,6 +105,12 @@ def test_a_new_disk_for_etcd_leaves_the_node_as_it_is(monkeypatch: pytest.Monkey
     assert Hosts(monkeypatch, world("cp3")).assess(REPLACE).require().stale == ()
 
 
+def test_a_member_without_data_is_drained_before_its_removal(monkeypatch: pytest.MonkeyPatch) -> None:
+    hosts = Hosts(monkeypatch, world("cp3"))
+    assert hosts.assess(REMOVE).alive == ("cp3",)
+    assert hosts.drained == ["cp3"]
+
+
 def test_a_live_member_is_not_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     hosts = Hosts(monkeypatch, world())
     assert "it is still part of the cluster and has its data" in messages_of(hosts.assess(REPLACE))
@@ -122,7 +128,7 @@ def test_an_interrupted_replacement_is_resumed(monkeypatch: pytest.MonkeyPatch) 
     ("node_request", "expected"),
     [
         (NodeRequest(("w1",), removes=True), ["shop/data-db-0: its volume is only on w1"]),
-        (NodeRequest(("w1",), force=True), ["shop/data-db-0: its volume is only on w1"]),
+        (NodeRequest(("w1",), force=True), []),  # a replacement leaves the volumes in place
         (NodeRequest(("w2",), removes=True), []),
         (
             NodeRequest(("w1", "w2"), removes=True),

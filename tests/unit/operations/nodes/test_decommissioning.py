@@ -8,12 +8,13 @@ import pytest
 
 from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CheckFailed, PreflightFailed
-from kbootstrap.events import ignore
+from kbootstrap.events import Event, Note
 from kbootstrap.facts.system.paths import PathStat, PathState
 from kbootstrap.guards.catalogue import GUARDS
 from kbootstrap.guards.context import GuardContext
 from kbootstrap.operations.nodes import decommissioning
 from kbootstrap.operations.nodes.decommissioning import decommission, require_keys_elsewhere
+from kbootstrap.operations.reset.target import Purpose, ResetOptions
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.encryption import ensure_key
 from kbootstrap.pki.rotation import add_readers
@@ -32,6 +33,7 @@ class World:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, *, known: bool = True, drains: bool = True) -> None:
         self.done: list[str] = []
+        self.events: list[Event] = []
         self.drains = drains
         self.keys = {host.name: KEYS for host in CLUSTER.control_planes}
         self.stage = Stage(CLUSTER)
@@ -41,21 +43,25 @@ class World:
             decommissioning, "remove_members", lambda _cluster, _hosts, leaving, _emit: self.done.append("etcd")
         )
         monkeypatch.setattr(decommissioning, "read_facts", self.read)
-        monkeypatch.setattr(decommissioning, "plan_reset", lambda _cluster, own, *_rest: f"reset {' '.join(own)}")
+        monkeypatch.setattr(decommissioning, "plan_reset", self.plan_reset)
         monkeypatch.setattr(
             decommissioning,
             "script_stage",
             lambda plan: SimpleNamespace(plan=plan, apply=lambda *_: self.done.append(plan)),
         )
 
+    def plan_reset(self, _cluster: object, own: Sequence[str], _options: ResetOptions) -> SimpleNamespace:
+        leftovers = dict.fromkeys(own, ("/srv (volumes)",))
+        return SimpleNamespace(plan=f"reset {' '.join(own)}", read_leftovers=lambda _hosts: leftovers)
+
     def read(self, host: Connection, facts: Sequence[object]) -> dict[object, object]:
         file = PathStat("file", content=self.keys.get(host.name, KEYS).content)
         return {fact: isinstance(fact, PathState) and file for fact in facts}
 
-    def depart(self, host: str, *, graceful: bool = True) -> None:
+    def depart(self, host: str, *, graceful: bool = True, purpose: Purpose = Purpose.REMOVE) -> None:
         ctx = self.stage.ctx(host)
-        run = Run(CLUSTER, ctx.connections, Request(Kind.NODE_REMOVE), new_owner("node remove"), ignore)
-        decommission(run, ctx, graceful=graceful)
+        run = Run(CLUSTER, ctx.connections, Request(Kind.NODE_REMOVE), new_owner("node remove"), self.events.append)
+        decommission(run, ctx, ResetOptions(purpose, "run"), graceful=graceful)
 
     def guard(self, name: str) -> Callable[[GuardContext], AbstractContextManager[None]]:
         @contextmanager
@@ -73,6 +79,14 @@ def test_clients_and_pods_move_first_and_guards_are_not_undone(monkeypatch: pyte
     world = World(monkeypatch)
     world.depart("cp3")
     assert world.done == ["drained", "out-of-lvs", "vips-moved", "apiserver-stopped", "etcd", "reset cp3"]
+
+
+def test_only_a_removal_reports_what_is_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = World(monkeypatch)
+    world.depart("w1", purpose=Purpose.REPLACE)
+    assert world.events == []
+    world.depart("w1")
+    assert world.events == [Note("left on the host: /srv (volumes)", "w1")]
 
 
 def test_a_host_that_cannot_be_drained_stays(monkeypatch: pytest.MonkeyPatch) -> None:

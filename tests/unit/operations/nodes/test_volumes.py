@@ -38,5 +38,7 @@ def test_a_replacement_may_still_have_the_data(tmp_path: Path) -> None:
     (tmp_path / "full/data").mkdir(parents=True)
     volumes = [LocalVolume("shop", name, W1, path=str(tmp_path / name)) for name in ("missing", "empty", "full")]
     volumes.append(LocalVolume("shop", "csi", W1))
-    lost = lost_claims(CLUSTER, volumes, (), {"w1": LocalConnection("w1")})
-    assert [one.volume.claim for one in lost] == ["missing", "empty"]
+    lost = lost_claims(CLUSTER, volumes, W1, {"w1": LocalConnection("w1")})
+    on_host = {one.volume.claim: one.is_on_host for one in lost}
+    assert on_host == {"missing": False, "empty": False, "full": True, "csi": True}
+    assert "shop/full stays on w1" in str(lost[2])
