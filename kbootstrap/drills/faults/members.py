@@ -26,6 +26,7 @@ from kbootstrap.operations.restore.recover import Recover
 from kbootstrap.operations.restore.restore import Restore
 from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.records.restore_record import IN_PROGRESS
+from kbootstrap.steps.deletion import FUNCTIONS, words
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
 UNDRAIN_SECONDS = 90
@@ -37,7 +38,10 @@ JOINING_SECONDS = 60
 """Timeout for a wiped member to be readmitted, and again for it to catch up. An undo that exceeds UNDO_SECONDS is
 killed and cannot report the cause."""
 
-WIPE = f"systemctl kill --signal=KILL {etcd.UNIT}\nsystemctl stop {etcd.UNIT}\nrm -rf {etcd.DATA}/member"
+WIPE = f"""\
+{FUNCTIONS}systemctl kill --signal=KILL {etcd.UNIT}
+systemctl stop {etcd.UNIT}
+delete_paths {etcd.DATA}/member"""
 
 
 def rejoin_script(cluster: Cluster, member: Host) -> str:
@@ -158,9 +162,8 @@ def _rebuilding(ctx: DrillContext, drill: Drill) -> Iterator[None]:
     arm(ctx.connections, undo, mark, RESTORE_SECONDS * ctx.scale)
     with ctx.unlocked():
         yield
-    ctx.run_on(
-        [*lost], lambda name, host: host.run(f"rm -rf {lost[name] / LOST}").require("cannot remove the lost data")
-    )
+    delete = {name: f"{FUNCTIONS}delete_paths {words([data / LOST])}" for name, data in lost.items()}
+    ctx.run_on([*lost], lambda name, host: host.run(delete[name]).require("cannot remove the lost data"))
 
 
 @dataclass(slots=True)
