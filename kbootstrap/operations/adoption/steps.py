@@ -25,6 +25,7 @@ from kbootstrap.pki import paths
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.resources import plain_script
 from kbootstrap.steps.command import Command, after_change
+from kbootstrap.steps.deletion import FUNCTIONS as DELETION
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Keeps, Restarts
 from kbootstrap.steps.file import File
@@ -249,4 +250,4 @@ def undo_script(host: Host) -> str:
         etcd_owner=_ETCD_OWNER,
         is_node="yes" if host.is_node else None,
     )
-    return f"registry_files() {{\n{RegistryFiles().command}\n}}\n{undo}"
+    return f"{DELETION}registry_files() {{\n{RegistryFiles().command}\n}}\n{undo}"

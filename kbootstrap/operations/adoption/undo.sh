@@ -1,5 +1,6 @@
 # Hands a host back to kubeadm, from any point of its turn. It can be run again.
-# It follows the function `registry_files`, which lists the files of containerd's registries that kbootstrap has written.
+# It follows the function `registry_files`, which lists the files of containerd's registries that kbootstrap has written,
+# and those of steps/deletion.sh.
 # shellcheck disable=SC2086 # lists of paths without blanks
 had_etcd_pod() { [ -e "$saved$manifests/etcd.yaml" ]; }
 
@@ -36,4 +37,4 @@ elif had_etcd_pod; then
   systemctl enable --quiet --now kubelet
 fi
 mv "$adoption" "$adoption.new"
-rm -rf "$adoption.new"
+delete_paths "$adoption.new"
