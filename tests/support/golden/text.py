@@ -1,6 +1,7 @@
 """Format steps as text for review."""
 
 import re
+import shlex
 from collections.abc import Sequence
 
 import yaml
@@ -23,10 +24,12 @@ from kbootstrap.facts.system.python import ZIPAPP
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.command import Command
+from kbootstrap.steps.deletion import FUNCTIONS
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.host_files import ReleasedFiles
 from kbootstrap.steps.kubeconfig import Kubeconfig
+from kbootstrap.steps.originals import SAVE_ORIGINAL
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.sysctl import Sysctls
@@ -41,9 +44,11 @@ class _Dumper(yaml.SafeDumper):
 
 
 def host_text(components: Sequence[tuple[str, list[Step]]]) -> str:
-    """All steps of a host, in order."""
+    """All steps of a host, in order. Shell functions that many scripts share are abbreviated."""
     parts = [f"##### {name}\n" + "".join(map(step_text, steps)) for name, steps in components]
-    return "".join(parts)
+    text = "".join(parts).replace(shlex.quote(FUNCTIONS), "(the functions of steps/deletion.py)")
+    text = text.replace(FUNCTIONS, "(the functions of steps/deletion.py)\n")
+    return text.replace(SAVE_ORIGINAL, "(the function save_original)\n")
 
 
 def step_text(step: Step) -> str:
