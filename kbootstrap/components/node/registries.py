@@ -165,7 +165,7 @@ def _registry(
     except UnusableFiles:
         if (copy := ctx.installed_copy(ctx.host, path, "containerd")) is None:
             return []
-        return [Directory(path.parent), *ca, File(path, copy, 0o600, secret=True)]
+        return [Directory(path.parent), *ca, File(path, copy, 0o600, secret=True, may_be_taken=True)]
     return _hosts_toml(name, HostsToml(upstream, (*first, *mirrors)), ca)
 
 
