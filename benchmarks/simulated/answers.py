@@ -159,6 +159,8 @@ def _health(_machine: Machine, questions: str) -> bytes:
 
 def _disks(_machine: Machine, questions: str) -> bytes:
     paths = shlex.split(questions.partition("\n")[0].removeprefix("find -H ").partition(" -maxdepth")[0])
+    if "-mindepth" in paths:  # the command of DirectoryEntries begins like this script
+        return b""
     return f"{100 * GIB} {80 * GIB} 6000000 5000000 /\n".encode() * len(paths)
 
 
