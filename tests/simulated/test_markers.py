@@ -20,6 +20,7 @@ from tests.support.simulated.markers import (
 from tests.support.simulated.matrix.cells import OPERATIONS, before
 from tests.support.simulated.matrix.operator import unattended
 from tests.support.simulated.outcomes import GO, kill_points
+from tests.support.simulated.shell.programs import PROGRAMS
 
 long = pytest.mark.long
 
@@ -206,3 +207,25 @@ def test_a_mount_within_the_data_stops_a_reset_before_it_begins():
     outcome = sim.run("reset --yes --json")
     assert (outcome.code, outcome.json["error"]["problems"][0]["code"]) == (5, "reset-mounted")
     assert sim.changes_since(start) == []
+
+
+def test_data_is_copied_from_another_disk_only_if_there_is_space(monkeypatch):
+    def df(shell, *arguments, real=PROGRAMS["df"]):
+        head, *rows = real(shell, *arguments).splitlines()
+        paths = arguments[-len(rows) :]
+        rows = [row + "var/lib/etcd" * path.startswith("/var/lib/etcd") for row, path in zip(rows, paths, strict=True)]
+        return "\n".join((head, *rows, ""))
+
+    sim = with_volumes()
+    monkeypatch.setitem(PROGRAMS, "df", df)
+    sim["cp2"].free_bytes = 2**20
+    assert "MiB in /var/backups/kbootstrap, and 1 MiB are free" in check(sim, KEEP_DATA, codes=(5,)).text
+    sim["cp2"].free_bytes = 2**30
+    check(sim, KEEP_DATA)
+    assert not sim["cp2"].disk.find("/var/lib/etcd/member")
+
+
+def test_a_node_without_volumes_claims_to_keep_none():
+    sim = running()
+    sim.inventory += "addons: {local-path: {}}\n"
+    assert VOLUMES not in sim.ok("reset --yes").text

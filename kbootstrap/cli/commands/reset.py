@@ -81,6 +81,9 @@ def _print_outcome(done: "ResetSummary", changes: int, console: Output) -> None:
     if done.untouched:
         console.print(f"Nothing to remove on {', '.join(done.untouched)}.", markup=False)
     console.print(f"{pluralize(changes, 'change')}.")
-    for leftovers, hosts in grouped(done.leftovers, lambda host: done.leftovers[host]).items():
-        if leftovers:
-            console.print("\n  ".join((f"Left on {', '.join(hosts)}:", *leftovers)), markup=False)
+    hosts_of: dict[str, list[str]] = {}
+    for host, leftovers in done.leftovers.items():
+        for leftover in leftovers:
+            hosts_of.setdefault(leftover, []).append(host)
+    for hosts, same in grouped(hosts_of, lambda leftover: ", ".join(hosts_of[leftover])).items():
+        console.print("\n  ".join((f"Left on {hosts}:", *same)), markup=False)

@@ -66,7 +66,7 @@ class ResetOptions:
 
 
 def _is_local(directory: PurePosixPath) -> Succeeds:
-    return Succeeds(f"df --local {quote(directory)}")
+    return Succeeds(f"[ ! -e {quote(directory)} ] || df --local {quote(directory)}")
 
 
 def _own_volumes(cluster: Cluster, host: Host) -> PurePosixPath | None:

@@ -70,6 +70,8 @@ def flock(shell, *arguments):
 @program()
 def df(shell, *arguments):
     found, names = options(arguments, "P k local block-size= output=")
+    for name in names:
+        shell.entry(name)
     unit, free = int(found.get("block-size", 1024)), shell.host.free_bytes
     values = {"size": 100 * 2**30 // unit, "avail": free // unit, "itotal": 6000000, "iavail": 5000000, "target": "/"}
     columns = found.get("output", "source,size,used,avail,pcent,target").split(",")
