@@ -27,7 +27,7 @@ CONSEQUENCES = {
     "node remove w1": "shop/web",
     "node replace w1 --force": "shop/web",
     "rotate ca": "Replaces",
-    "reset": "All its data will be lost",
+    "reset": "delete /var/lib/etcd/member",
     f"restore --identity {KEY_FILE}": "All writes since the backup will be lost",
 }
 
