@@ -113,7 +113,7 @@ done
 sync --file-system {new}
 mv {new} {ADOPTION}"""
     save = _quiet(f"copy kubeadm's files to {ADOPTION}", script, f"[ -d {ADOPTION} ]")
-    kept = Keeps((paths.KUBERNETES,), "kubeadm's files, with the units and commands that are replaced", _FILES)
+    kept = Keeps((paths.KUBERNETES,), "a copy of kubeadm's files, units and commands", _FILES)
     return [replace(save, effects=frozenset({kept}))]
 
 
