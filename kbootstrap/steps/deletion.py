@@ -55,6 +55,8 @@ class Deleted:
     title: str
     paths: tuple[PurePosixPath | Pattern, ...]
     holds: str | None
+    named_as: PurePosixPath | None = None
+    """The directory of the paths, if they are too many to name."""
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (_exists(self.paths),)
@@ -62,13 +64,14 @@ class Deleted:
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if not facts[_exists(self.paths)]:
             return None
+        named = (self.named_as,) if self.named_as else self.paths
         return Change(
             self.title,
             f"{FUNCTIONS}delete_paths {words(self.paths)}",
             fingerprint("deleted", *self.paths),
             diff="\n".join(map(str, self.paths)),
             effects=frozenset(() if self.holds is None else {Deletes(self.holds)}),
-            losses=() if self.holds is None else (deletion_loss(self.paths, self.holds),),
+            losses=() if self.holds is None else (deletion_loss(named, self.holds),),
             extra_seconds=EXTRA_SECONDS,
         )
 

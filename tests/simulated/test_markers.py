@@ -8,6 +8,7 @@ from tests.support.simulated.clusters import HOSTS, address, bare, running
 from tests.support.simulated.markers import (
     AUDIT_LOG,
     BACKUP,
+    BESIDE_BINARIES,
     OTHER_CONTAINERD,
     TEMPORARY,
     USERS,
@@ -51,7 +52,7 @@ def check(sim, command, codes=(0,)):
     assert not [marker for marker in start if marker[1] in USERS and marker[1] not in now.get(marker, ())]
     paths = {path for _, path in lost}
     if command == KEEP_DATA:
-        assert paths <= {*TEMPORARY}
+        assert paths <= {*TEMPORARY, BESIDE_BINARIES}
     if command.startswith("node"):
         assert paths.isdisjoint((VOLUME, BACKUP, AUDIT_LOG))
     return outcome
@@ -85,6 +86,7 @@ def test_after_an_interruption(operation):
 def test_an_interrupted_restore_leaves_the_only_data_to_a_reset_that_keeps_it():
     sim = with_volumes()
     sim.run(unattended("restore"), kill="aside@cp3")
+    assert "/backups from an etcd host to this machine" in sim.copy().ok(f"{KEEP_DATA} --yes").text
     check(sim, KEEP_DATA)
     for host in HOSTS[:3]:
         [path] = markers(sim)[host, "/var/lib/etcd/member/marker"]

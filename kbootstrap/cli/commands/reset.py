@@ -43,8 +43,8 @@ def reset(
 ) -> int:
     """Remove the cluster and all its data from the hosts.
 
-    Lists the data that it deletes, asks for confirmation, and reports what is left. Files that are not kbootstrap's
-    and volumes on a shared file system stay.
+    Lists the data that it deletes, asks for confirmation, and reports what is left. Your own files beside
+    that data, and volumes on a shared file system, stay.
     """
     from kbootstrap.operations.reset.reset import Reset
 
@@ -72,7 +72,7 @@ def _warnings(operation: "Reset", proposal: "Proposal[ResetSummary]") -> Iterato
     touched = [name for name in operation.names if name not in proposal.summary.untouched]
     yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(', '.join(touched))}."
     if not operation.keep_data:
-        yield "With --keep-data, it deletes only the images and the pods' temporary data."
+        yield "With --keep-data, it keeps etcd's data, the keys, the backups and the volumes."
     if not operation.is_whole:
         yield "The rest of the cluster will still list these hosts as nodes and etcd members."
 
@@ -87,3 +87,9 @@ def _print_outcome(done: "ResetSummary", changes: int, console: Output) -> None:
             hosts_of.setdefault(leftover, []).append(host)
     for hosts, same in grouped(hosts_of, lambda leftover: ", ".join(hosts_of[leftover])).items():
         console.print("\n  ".join((f"Left on {hosts}:", *same)), markup=False)
+    if done.backups:
+        console.print(
+            f"`backup list` no longer shows the hosts' backups. To restore one, copy {done.backups} from an etcd host"
+            " to this machine, and run `kbootstrap restore --from DIRECTORY --identity KEY_FILE`.",
+            markup=False,
+        )

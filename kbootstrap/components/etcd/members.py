@@ -28,7 +28,7 @@ STATUS = etcd.STATUS
 HASH = EtcdHash(STATUS.etcdctl)
 MEMBER_LIST = EtcdMembers(STATUS.etcdctl)
 HAS_DATA = Succeeds(f"[ -d {etcd.DATA}/member ]")
-INSTALLED = Succeeds(f"[ -d {ETCD.current.parent} ]")
+INSTALLED = Succeeds(f'set -- {ETCD.current.parent}/[0-9]*; [ -d "$1" ]')
 """Whether kbootstrap's etcd is on the host: its binaries are installed first and removed last."""
 MEMBER_FACTS: tuple[Fact[Any], ...] = (STATUS, MEMBER_LIST, HAS_DATA, INSTALLED)
 """The facts that give the state of a host's member. A host without the etcd role may still have one."""

@@ -16,7 +16,7 @@ from kbootstrap.pki.recover import KEY_FILES, PkiScan, recover_pki
 REMNANTS = (
     "/var/lib/etcd/member",
     "/var/lib/etcd/*/member",
-    "/var/lib/kubelet/pki/*",
+    "/var/lib/kubelet/pki/kubelet*",
     *(f"/etc/kubernetes/{name}.*conf*" for name in ("*admin", "*controller-manager", "*scheduler", "kube*", "flannel")),
     "/etc/kubernetes/pki/apiserver*.crt",
     "/etc/kubernetes/pki/kubelet*.crt",

@@ -357,7 +357,8 @@ def _volume_problems(
             yield Problem(
                 f"{volume.namespace}/{volume.claim}: its volume is only on {', '.join(sorted(volume.nodes))}",
                 hint="save its data, then have it deleted with the pod:"
-                f" `kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`",
+                f" `kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`. To keep its files on the"
+                f" host, first set the `persistentVolumeReclaimPolicy` of the PersistentVolume {volume.name} to Retain",
             )
 
 

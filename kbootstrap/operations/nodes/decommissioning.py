@@ -47,7 +47,7 @@ def decommission(run: Run, ctx: GuardContext, options: ResetOptions, *, graceful
         script_stage(planned.plan).apply(run, planned.plan)
         if options.purpose == Purpose.REMOVE:
             for name, leftovers in planned.read_leftovers(run.connections).items():
-                run.emit(Note(f"left on the host: {'; '.join(leftovers)}", name))
+                run.emit(Note("\n  ".join(("left on the host:", *leftovers)), name))
         raise _SkipCleanup
 
 

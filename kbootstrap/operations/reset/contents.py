@@ -70,7 +70,7 @@ def _whole(path: PurePosixPath, owner: Owner = Owner.ANY, worth: Worth = Worth.R
 
 _PARTIAL = ".*.kbootstrap"
 """What an interrupted write or move leaves."""
-_RUN = "[0-9]*-[0-9]*-????"
+RUN_ID = "[0-9]*-[0-9]*-????"
 _LOGS = PurePosixPath("/var/log")
 _KEYS, _CONFIGURATION = "the cluster's keys and certificates", "the configuration of the daemons"
 _CONTAINERD = disks.CONTAINERD.path
@@ -80,7 +80,7 @@ BACKUPS = _whole(backup.DIRECTORY, Owner.ANY, Worth.UNIQUE, "the encrypted backu
 DATA = (
     Content(etcd.DATA, "member lost", Owner.MEMBER, Worth.SHARED, "etcd's data"),
     Content(etcd.DATA, "removed-[0-9]*T[0-9]*Z", Owner.ANY, Worth.SHARED, "etcd's data"),
-    Content(etcd.DATA, f"before-{_RUN}", Owner.ANY, Worth.SHARED, "etcd's data from before a restore"),
+    Content(etcd.DATA, f"before-{RUN_ID}", Owner.ANY, Worth.SHARED, "etcd's data from before a restore"),
     _whole(snapshot.DIRECTORY, Owner.ANY, Worth.SHARED, "the unencrypted snapshots of etcd"),
     BACKUPS,
     # On hosts that kubespray has installed, `pki` is a link to `ssl`.
@@ -92,18 +92,20 @@ DATA = (
     Content(edge.LOGS, f"{edge.LOG.name}*", Owner.ANY, Worth.UNIQUE, "the access log"),
     Content(kubelet.DIRECTORY, "pods plugins", Owner.NODE, Worth.TEMPORARY, "the pods' emptyDir data and CSI files"),
     Content(_LOGS / "pods", "*_*_*", Owner.NODE, Worth.TEMPORARY, "the pods' logs"),
-    Content(_CONTAINERD, "io.containerd.* damaged.????", Owner.RUNTIME, Worth.TEMPORARY, "images and containers"),
+    Content(_CONTAINERD, "io.containerd.* damaged.*", Owner.RUNTIME, Worth.TEMPORARY, "images and containers"),
 )
 """What cannot be made again."""
 
-_KUBELET_STATE = """config.yaml pki *_state device-plugins pod-resources plugins_registry image_manager
+_KUBELET_STATE = """config.yaml *_state device-plugins pod-resources plugins_registry image_manager
     kubeadm-flags.env instance-config.yaml"""
+_KUBELET_CERTIFICATES = "kubelet.crt kubelet.key kubelet-client* kubelet-server-* .replaced"
 _IN_MEMORY = (endpoint.DIRECTORY, endpoint.NODE_DIRECTORY, fitness.DIRECTORY, UNPACKED)
 
 STATE = (
     Content(etcd.DATA, f".restoring filled-by-a-drill {_PARTIAL}"),
     Content(REGISTRY_STORAGE.parent, f"known .cache .config .local {_PARTIAL}"),
     Content(kubelet.DIRECTORY, f"{_KUBELET_STATE} {_PARTIAL}", Owner.NODE),
+    Content(kubelet.SERVING.parent, f"{_KUBELET_CERTIFICATES} {_PARTIAL}", Owner.NODE),
     Content(kube_proxy.DIRECTORY, f"config.yaml {_PARTIAL}", Owner.NODE),
     Content(_CONTAINERD, "tmpmounts", Owner.RUNTIME),
     Content(PurePosixPath("/var/lib/cni"), "networks results flannel", Owner.NODE),
@@ -122,10 +124,16 @@ _SETTINGS = """kube-*.json etcd-defrag.json volume-backup.json volume-backup.con
 PROGRAMS = (
     Content(KUBERNETES, " ".join((*(f"{name}.conf" for name in _KUBECONFIGS), "resolv.conf", _PARTIAL))),
     Content(CONFIG_DIR, f"{_SETTINGS} {_PARTIAL}"),
-    Content(binaries.OPT, " ".join((*(one.component for one in _COMPONENTS), binaries.LIBEXEC.name))),
 )
-"""The credentials and settings that `up` issues again, and the binaries."""
+"""The credentials and settings that `up` issues again."""
+
+BINARIES = Content(
+    binaries.OPT,
+    " ".join((*(one.component for one in _COMPONENTS), binaries.LIBEXEC.name)),
+    holds="kbootstrap's subdirectories of binaries and scripts",
+)
+"""Named in the plan, since an operator may have put a script or a patched binary beside them."""
 
 CACHE = Content(PurePosixPath("/var/cache/kbootstrap"), "incoming kubectl packages relay updates")
 
-CONTENTS = (*DATA, *STATE, *PROGRAMS, CACHE)
+CONTENTS = (*DATA, *STATE, *PROGRAMS, BINARIES, CACHE)

@@ -11,7 +11,7 @@ from kbootstrap.grouping import grouped
 from kbootstrap.layouts.setup import ARCHIVE
 from kbootstrap.model.cluster import volumes_dir
 from kbootstrap.model.validation.directory_checks import user_directories
-from kbootstrap.operations.reset.contents import BACKUPS, DATA, Content, Worth
+from kbootstrap.operations.reset.contents import BACKUPS, CONTENTS, DATA, Content, Worth
 from kbootstrap.operations.reset.target import Purpose, ResetOptions, Target
 from kbootstrap.records.record import RECORD
 from kbootstrap.steps.deletion import FUNCTIONS, Deleted, MovedAside, deletion_loss, words
@@ -57,7 +57,7 @@ def _disposal(target: Target, contents: Sequence[Content]) -> Disposal | None:
 
 
 def _may_delete(options: ResetOptions, worth: Worth, holds: str) -> bool:
-    if options.confirmed is not None and holds not in options.confirmed:
+    if not options.allows(holds):
         return False
     if worth == Worth.SHARED:
         return options.purpose != Purpose.KEEP_DATA
@@ -70,8 +70,9 @@ def _users_files(target: Target) -> Iterator[Disposal]:
     for _, path, holds in user_directories(target.cluster):
         if target.is_own(path):
             yield MovedAside((path,), holds, kept / path.parent.relative_to("/"))
-    for directory in target.mounted_disks:
-        if paths := tuple(path for path in target.entries(directory) if not target.is_own(path)):
+    listed = {content.directory for content in CONTENTS}
+    for directory in (one for one in sorted(listed) if any(map(one.is_relative_to, target.mounted_disks))):
+        if paths := tuple(path for path in target.entries(directory) if not (target.is_own(path) or path in listed)):
             yield MovedAside(paths, "files that are not kbootstrap's", kept / directory.relative_to("/"))
 
 

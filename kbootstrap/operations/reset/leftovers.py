@@ -1,5 +1,6 @@
 """Report what is left on a host after its reset."""
 
+from fnmatch import fnmatchcase
 from math import ceil
 from pathlib import PurePosixPath
 
@@ -9,7 +10,7 @@ from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.directories import DirectoryEntries, DiskUsage
 from kbootstrap.model.cluster import volumes_dir
-from kbootstrap.operations.reset.contents import DATA
+from kbootstrap.operations.reset.contents import DATA, RUN_ID
 from kbootstrap.operations.reset.steps import own_directories
 from kbootstrap.operations.reset.target import KEPT_DATA, Purpose, Target
 from kbootstrap.steps.package import INSTALLED
@@ -29,7 +30,7 @@ def read_leftovers(target: Target, connection: Connection) -> tuple[str, ...]:
     directories, volumes = own_directories(target), target.local_volumes
     listed = (*directories, KEPT_DATA, *filter(None, [volumes]))
     facts = read_facts(connection, (*map(DirectoryEntries, listed), *_OTHERS.values()))
-    runs = [KEPT_DATA / run for run in facts[DirectoryEntries(KEPT_DATA)]]
+    runs = [KEPT_DATA / run for run in facts[DirectoryEntries(KEPT_DATA)] if fnmatchcase(run, RUN_ID)]
     data = {run: f"the data that {'this' if run == target.options.kept else 'an earlier'} run has kept" for run in runs}
     if volumes and {*facts[DirectoryEntries(volumes)]} - {"lost+found"}:
         data[volumes] = "not volumes of this cluster" if target.options.purpose == Purpose.RESET else "volumes"

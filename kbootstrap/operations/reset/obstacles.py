@@ -8,7 +8,7 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.directories import DiskUsage, MountsIn
 from kbootstrap.facts.system.disks import DiskSpace
-from kbootstrap.operations.reset.contents import CACHE, PROGRAMS
+from kbootstrap.operations.reset.contents import BINARIES, CACHE, PROGRAMS
 from kbootstrap.operations.reset.data import disposals
 from kbootstrap.operations.reset.target import KEPT_DATA, Target
 from kbootstrap.steps.deletion import Deleted, MovedAside
@@ -20,7 +20,7 @@ def _mounts(target: Target) -> MountsIn:
     """Leaves out the temporary data of pods, which is named by patterns: the reset unmounts their volumes itself."""
     steps = (step for step in disposals(target) if isinstance(step, Deleted | MovedAside))
     data = (path for step in steps for path in step.paths if isinstance(path, PurePosixPath))
-    return MountsIn((*data, *(path for content in (*PROGRAMS, CACHE) for path in target.found(content))))
+    return MountsIn((*data, *(path for content in (*PROGRAMS, BINARIES, CACHE) for path in target.found(content))))
 
 
 def _moved(target: Target) -> list[PurePosixPath]:

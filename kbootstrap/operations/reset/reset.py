@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from kbootstrap.engine.plan import HostSteps, Plan, Task, host_steps, make_plan, needed_facts
@@ -14,6 +15,7 @@ from kbootstrap.grouping import named
 from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.reset.contents import BACKUPS
 from kbootstrap.operations.reset.data import IS_RELEASED, release
 from kbootstrap.operations.reset.leftovers import read_leftovers
 from kbootstrap.operations.reset.obstacles import obstacle_facts, obstacles
@@ -37,6 +39,8 @@ class ResetSummary:
 
     untouched: tuple[str, ...]
     """The hosts on which kbootstrap has installed nothing."""
+    backups: PurePosixPath | None = None
+    """Where the hosts' backups are moved to, if they are."""
     leftovers: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """What remains afterward, by host."""
 
@@ -69,7 +73,11 @@ class Reset:
         options = ResetOptions(Purpose.KEEP_DATA if self.keep_data else Purpose.RESET, run.owner.run, self.packages)
         planned = plan_reset(run.cluster, run.targets, options)
         stage = script_stage(planned.plan)
-        summary = ResetSummary(tuple(name for name in run.targets if name not in planned.targets))
+        keeps_backups = self.keep_data and any(target.found(BACKUPS) for target in planned.targets.values())
+        summary = ResetSummary(
+            tuple(name for name in run.targets if name not in planned.targets),
+            options.kept / BACKUPS.names if keeps_backups else None,
+        )
 
         def apply(run: Run, plan: Plan) -> None:
             stage.apply(run, plan)

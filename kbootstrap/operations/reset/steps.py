@@ -41,7 +41,7 @@ from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
 from kbootstrap.operations.reset.adopted import RESTORE_FORMER_FILES
-from kbootstrap.operations.reset.contents import CACHE, CONTENTS, PROGRAMS, STATE, Content, Owner
+from kbootstrap.operations.reset.contents import BINARIES, CACHE, CONTENTS, PROGRAMS, STATE, Content, Owner
 from kbootstrap.operations.reset.data import disposals
 from kbootstrap.operations.reset.target import Purpose, Target, own_units
 from kbootstrap.steps.command import Command
@@ -224,6 +224,7 @@ def programs(target: Target) -> list[Step]:
         f" {cni_plugins.LIST_COPIES}"
     )
     files = f"{containerd.LIST_OWN_FILES}; ls -d {_joined(_plain_files(target))} 2>/dev/null"
+    binaries = Deleted("delete the binaries", BINARIES.patterns, BINARIES.holds, named_as=BINARIES.directory)
     return [
         _run_if_found(
             "remove the units",
@@ -236,7 +237,8 @@ def programs(target: Target) -> list[Step]:
         ),
         PruneRegistries(()),
         _run_if_found("remove the configuration", f"rm -f $(set +e; {files})", files),
-        _delete("delete the credentials and binaries", PROGRAMS),
+        _delete("delete the credentials", PROGRAMS),
+        *([binaries] if target.options.allows(BINARIES.holds) else ()),
     ]
 
 

@@ -59,6 +59,10 @@ class ResetOptions:
     confirmed: frozenset[str] | None = None
     """For a plan that is made after the prompt: the `holds` of the deletions that the prompt has listed."""
 
+    def allows(self, holds: str) -> bool:
+        """Whether the plan may delete this data: it is the one to be confirmed, or that has listed it."""
+        return self.confirmed is None or holds in self.confirmed
+
     @property
     def kept(self) -> PurePosixPath:
         """The directory for the data that the run moves aside."""

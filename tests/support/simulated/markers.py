@@ -11,7 +11,11 @@ USERS = (
     *(SCRIPT, "/var/lib/etcd/manual.db", "/var/lib/kubelet/seccomp/own.json", "/var/lib/containerd/own/marker"),
     *("/etc/kubernetes/cloud.conf", "/etc/kubernetes/manifests/own.json", "/etc/kbootstrap/backup.key"),
     *("/opt/kbootstrap/notes", "/var/log/kubernetes/own.log", "/etc/containerd/certs.d/own.example/hosts.toml"),
-    *(f"{VOLUMES}/exports/marker", "/var/backups/kbootstrap/20260101-000000-abcd/member/marker"),
+    *(
+        "/var/lib/kubelet/pki/own.key",
+        f"{VOLUMES}/exports/marker",
+        "/var/backups/kbootstrap/20260101-000000-abcd/member/marker",
+    ),
 )
 """What an operator has put on any host. No command may delete it, or move it."""
 OTHER_CONTAINERD = (
@@ -21,6 +25,7 @@ OTHER_CONTAINERD = (
 )
 """The user's own containerd, on a host that is no node."""
 TEMPORARY = ("/var/lib/kubelet/pods/1/volumes/marker", "/var/log/pods/shop_web_1/marker", OTHER_CONTAINERD[0])
+BESIDE_BINARIES = "/opt/kbootstrap/etcd/marker"
 BACKUP, AUDIT_LOG = "/var/lib/kbootstrap/backups/marker", "/var/log/kubernetes/audit/marker"
 _OF_MEMBERS = (
     *("/var/lib/etcd/member/marker", "/var/lib/etcd/before-20260101-000000-abcd/marker", BACKUP),
@@ -39,7 +44,7 @@ def _content(path):
 def mark(sim):
     """Put markers on the hosts that run. cpN and wN are nodes; cpN and etcdN have etcd."""
     for name, host in sim.world.hosts.items():
-        paths = [*USERS, *((VOLUME, *TEMPORARY) if name.startswith(("cp", "w")) else OTHER_CONTAINERD)]
+        paths = [*USERS, BESIDE_BINARIES, *((VOLUME, *TEMPORARY) if name.startswith(("cp", "w")) else OTHER_CONTAINERD)]
         if host.disk.find("/var/lib/etcd/member"):
             paths += _OF_MEMBERS
         if name.startswith("cp") and host.disk.find("/etc/kubernetes/pki"):

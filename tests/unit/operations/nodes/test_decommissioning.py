@@ -86,7 +86,7 @@ def test_only_a_removal_reports_what_is_left(monkeypatch: pytest.MonkeyPatch) ->
     world.depart("w1", purpose=Purpose.REPLACE)
     assert world.events == []
     world.depart("w1")
-    assert world.events == [Note("left on the host: /srv (volumes)", "w1")]
+    assert world.events == [Note("left on the host:\n  /srv (volumes)", "w1")]
 
 
 def test_a_host_that_cannot_be_drained_stays(monkeypatch: pytest.MonkeyPatch) -> None:
