@@ -96,7 +96,7 @@ DATA = (
 )
 """What cannot be made again."""
 
-_KUBELET_STATE = """config.yaml *_state device-plugins pod-resources plugins_registry image_manager
+_KUBELET_STATE = """config.yaml *_state device-plugins pod-resources pods-api plugins_registry image_manager
     kubeadm-flags.env instance-config.yaml"""
 _KUBELET_CERTIFICATES = "kubelet.crt kubelet.key kubelet-client* kubelet-server-* .replaced"
 _IN_MEMORY = (endpoint.DIRECTORY, endpoint.NODE_DIRECTORY, fitness.DIRECTORY, UNPACKED)
