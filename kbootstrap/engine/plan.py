@@ -58,6 +58,11 @@ class Plan:
         return sum(len(task.changes) for task in self.tasks)
 
     @property
+    def withheld(self) -> tuple[str, ...]:
+        """What the plan leaves out until the user agrees to it."""
+        return self.skipped_losses
+
+    @property
     def losses(self) -> tuple[str, ...]:
         """The irreversible data losses that the changes cause."""
         changes = (change for task in self.tasks for change in task.changes if not change.deletes)

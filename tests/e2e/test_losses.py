@@ -69,7 +69,7 @@ def test_a_namespace_is_deleted_only_when_confirmed(testbed: Testbed) -> None:
     testbed.run("up").expect(3, "no Kubernetes objects")
     testbed.write({})
     assert json.loads(testbed.run("plan", "--json").expect(CHANGES).out)["losses"] == [LOSS]
-    testbed.run("up", "--yes").expect(0, "Skipped to avoid data loss", LOSS)
+    testbed.run("up", "--yes").expect(CHANGES, "Skipped to avoid data loss", LOSS)
     assert testbed.kubectl("-n shop get configmap web by-hand --ignore-not-found --output=name") == "configmap/by-hand"
     testbed.run("plan", "--out", "plan.json").expect(CHANGES, LOSS)
     testbed.run("up", "--plan", "plan.json", "--allow-data-loss").expect(0, "Applied, as confirmed", LOSS)
@@ -91,7 +91,7 @@ def test_the_owner_of_a_stateful_set_with_claims_is_deleted_only_when_confirmed(
 
     testbed.write({})
     assert json.loads(testbed.run("plan", "--json").expect(CHANGES).out)["losses"] == [loss]
-    testbed.run("up", "--yes").expect(0, "Skipped to avoid data loss", loss)
+    testbed.run("up", "--yes").expect(CHANGES, "Skipped to avoid data loss", loss)
     assert not testbed.kubectl("get configmap/operator statefulset/db pvc/data-db-0 -o jsonpath={..deletionTimestamp}")
     testbed.run("up", "--allow-data-loss").expect(0, "Applied, as confirmed", loss)
     wait_until(lambda: not testbed.kubectl("get pvc data-db-0 --ignore-not-found"), seconds=60, what="the claim goes")
@@ -109,7 +109,7 @@ def test_a_placeholder_replaces_a_live_password_only_when_confirmed(testbed: Tes
     for _ in range(2):  # the second run finds the manifest on record
         plan = testbed.run("plan", "--json").expect(CHANGES)
         assert loss in json.loads(plan.out)["losses"]
-        skipped = testbed.run("up", "--yes").expect(0, "Skipped to avoid data loss", loss)
+        skipped = testbed.run("up", "--yes").expect(CHANGES, "Skipped to avoid data loss", loss)
         assert password() == "live-password"
         for value in ("live-password", base64.b64encode(b"live-password").decode()):
             assert value not in plan.text + skipped.text

@@ -134,8 +134,10 @@ def test_data_is_lost_only_if_that_is_confirmed(small, monkeypatch):
     assert [small.run(f"up --yes {flag}").code for flag in ("--dry-run", "")] == [5, 5]
     change = replace(change, required=False)
     assert [small.run(f"up --json {flag}").json["withheld"] for flag in ("--dry-run", "")] == [["the claim"]] * 2
+    skipped = small.run("up --yes")
+    assert (skipped.code, "is ready" in skipped.text) == (2, False)
     assert not small["w1"].disk.find("/lost")
-    small.ok("up --allow-data-loss")
+    assert "is ready" in small.ok("up --allow-data-loss").text
     assert small["w1"].disk.find("/lost")
 
 

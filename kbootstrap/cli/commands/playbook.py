@@ -67,6 +67,6 @@ def run(
     allowed = AllowedLosses(force, delete_emptydir_data)
     operation = Converge(Request(Kind.PLAYBOOK, f"playbook run {file}"), request)
     title = f"playbook run {file} on {cluster.name}"
-    return screen.report(
-        screen.operate(title, cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed)
-    )
+    outcome = screen.operate(title, cluster, operation, yes=yes, allow_data_loss=allow_data_loss, allowed=allowed)
+    code = screen.report(outcome)
+    return CHANGES_PENDING if outcome.plan.withheld else code

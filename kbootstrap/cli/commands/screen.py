@@ -181,7 +181,7 @@ class Screen:
     def show_preview(self, plan: "Plan | None", evictions: "Evictions", **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""
         if self.json_:
-            planned = {**plan_value(plan), "withheld": plan.skipped_losses} if plan else {}
+            planned = {**plan_value(plan), "withheld": plan.withheld} if plan else {}
             typer.echo(json.dumps({**planned, "summary": self._summary, "drains": evictions, **details}))
         else:
             show_evictions(evictions, self.console)
@@ -189,7 +189,7 @@ class Screen:
                 show_plan(plan, self.console, diffs=True)
                 show_losses(SKIPPED, plan.skipped_losses, self.console)
             self.console.print("Dry run: nothing was changed.")
-        return CHANGES_PENDING if plan is None or plan.changes or plan.skipped_losses else 0
+        return CHANGES_PENDING if plan is None or plan.changes or plan.withheld else 0
 
     def loss_confirmation(self, *, allowed: bool, yes: bool) -> "Confirm":
         """Return the callback that confirms data loss. Where the real run would prompt, a dry run assumes a yes."""
@@ -231,13 +231,13 @@ def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output
     """Print the result and timings of a run."""
     if json_:
         finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
-        typer.echo(json.dumps({**finished, "losses": done.losses, "kept": done.kept, "withheld": done.skipped_losses}))
+        typer.echo(json.dumps({**finished, "losses": done.losses, "kept": done.kept, "withheld": done.withheld}))
         return
     if done.changes:
         Output(aside=True).print(timings.table())
         console.print(f"{pluralize(done.changes, 'change')} in {seconds:.1f} s.")
     else:
-        console.print(f"{'Nothing changed' if done.skipped_losses else 'Nothing to change'} ({seconds:.1f} s).")
+        console.print(f"{'Nothing changed' if done.withheld else 'Nothing to change'} ({seconds:.1f} s).")
     show_losses("Applied, as confirmed:", _object_losses(done), console)
     show_losses(SKIPPED, done.skipped_losses, console)
 

@@ -116,6 +116,8 @@ def up(
         smoke_test=not no_smoke_test,
     )
     code = screen.report(outcome)
+    if outcome.plan.withheld:
+        return CHANGES_PENDING
     if not (dry_run or limit):
         screen.print(f"Cluster [bold]{escape(cluster.name)}[/] is ready.")
         if first and not json_:
