@@ -217,12 +217,13 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
     with probing(shop.probe(shop.other)) as probe:
         testbed.ssh("cp1", f"kubectl delete namespace/{shop.name} crd/catalogs.{shop.name}.test", timeout=180)
         wait_for_backup(cluster)
-        too_late = cluster.run("restore", "--namespace", shop.name, "--yes", "--json")
+        too_late = cluster.run("restore", "--namespace", shop.name, "--namespace", shop.other, "--yes", "--json")
         assert too_late.code == 3, too_late.text
         assert f"the namespace {shop.name} was deleted at" in too_late.out
         moment = too_late.out.partition("pass --to ")[2].partition('"')[0]
-        command = ("restore", "--namespace", shop.name, "--to", moment)
-        assert cluster.run(*command, "--dry-run").code == 2
+        command = ("restore", "--namespace", shop.name)
+        revision = f"(revision {moment.removeprefix('rev:')}"
+        cluster.run(*command, "--dry-run").expect(2, revision, "the last moment before the namespace")
         testbed.kill_after((*command, "--yes", "--identity", str(cluster.identity)), "create ReplicaSet")
         restored = cluster.run(*command, "--yes").expect()
         wait_for_pods(cluster, shop.name)

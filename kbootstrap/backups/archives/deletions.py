@@ -49,6 +49,19 @@ class Deletion:
     namespace: Write
     application: Write | None
 
+    @property
+    def last_revision(self) -> int:
+        """The last revision at which the namespace was whole."""
+        return (self.application or self.namespace).revision - 1
+
+    def describe(self) -> str:
+        """Say what follows `last_revision`."""
+        if self.application is None:
+            return "the last moment before the namespace was deleted, when it had no workloads"
+        if self.application == self.namespace:
+            return "the last moment before the namespace was deleted"
+        return "the last moment before the namespace's application was removed"
+
 
 def find_deletion(
     cluster: Cluster, selection: BackupSelection, revision: int, emit: Sink, namespace: str

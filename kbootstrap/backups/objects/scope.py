@@ -20,6 +20,14 @@ Deletions = Callable[[str], Deletion | None]
 _EARLIER = "if it was deleted before, choose an earlier moment with --to, or a backup from `kbootstrap backup list`"
 
 
+class DeletedEarlier(InvalidInput):
+    """A namespace was deleted before the selected moment. The recorded changes show its `deletion`."""
+
+    def __init__(self, message: str, deletion: Deletion) -> None:
+        super().__init__(message, hint=_advise_moment(deletion))
+        self.deletion = deletion
+
+
 @dataclass(frozen=True, slots=True)
 class Scope:
     """Whole `namespaces`, or only the `objects` (KIND/NAME) in them. Without namespaces, all are searched."""
@@ -76,17 +84,16 @@ def require_namespaces(names: Iterable[str], objects: Mapping[Key, Object], dele
         namespace = objects.get(Key(*NAMESPACE, "", name))
         if namespace and not is_terminating(namespace):
             continue
+        deleted = f"the namespace {name} was deleted at {{}}, before the selected moment"
         if deletion := deletions(name):
-            at, hint = deletion.namespace.at, _advise_moment(deletion)
-        elif namespace:
-            at = datetime.fromisoformat(namespace["metadata"]["deletionTimestamp"])
-            moment = describe_time(at - timedelta(seconds=1))
-            hint = f"for its last state, pass --to {moment}, or an earlier backup from `kbootstrap backup list`"
-        else:
+            raise DeletedEarlier(deleted.format(describe_time(deletion.namespace.at)), deletion)
+        if namespace is None:
             known = [key.name for key in objects if key.group_kind == NAMESPACE]
             raise InvalidInput(f"there is no namespace {name} at the selected moment", hint=_suggest(name, known))
-        message = f"the namespace {name} was deleted at {describe_time(at)}, before the selected moment"
-        raise InvalidInput(message, hint=hint)
+        at = datetime.fromisoformat(namespace["metadata"]["deletionTimestamp"])
+        moment = describe_time(at - timedelta(seconds=1))
+        hint = f"for its last state, pass --to {moment}, or an earlier backup from `kbootstrap backup list`"
+        raise InvalidInput(deleted.format(describe_time(at)), hint=hint)
 
 
 def _advise_moment(deletion: Deletion) -> str:
@@ -100,7 +107,7 @@ def _advise_moment(deletion: Deletion) -> str:
         return f"for its last state, name no backup and pass --to {REVISION}{last}"
     return (
         f"its application was removed first, at {describe_time(application.at)}, so its last state (revision {last})"
-        f" is incomplete; for the state before that, name no backup and pass --to {REVISION}{application.revision - 1}"
+        f" is incomplete; for the state before that, name no backup and pass --to {REVISION}{deletion.last_revision}"
     )
 
 

@@ -8,8 +8,10 @@ from functools import partial
 
 from kbootstrap.backups.archives.deletions import find_deletion
 from kbootstrap.backups.archives.finding import BackupSelection
-from kbootstrap.backups.archives.opening import open_backup
+from kbootstrap.backups.archives.moments import REVISION
+from kbootstrap.backups.archives.opening import OpenBackup, open_backup
 from kbootstrap.backups.archives.pinning import pinned
+from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.objects.api import Key, Listing, ObjectApi, cluster_api
 from kbootstrap.backups.objects.apply import PHASE, RETRY_SECONDS, apply_steps
@@ -17,7 +19,7 @@ from kbootstrap.backups.objects.backup import describe_unreadable, read_backup
 from kbootstrap.backups.objects.kinds import VOLUME
 from kbootstrap.backups.objects.plan import DELETION_SECONDS, ObjectStep, plan_objects
 from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
-from kbootstrap.backups.objects.scope import Scope, object_arguments, select_for_restore
+from kbootstrap.backups.objects.scope import DeletedEarlier, Scope, object_arguments, select_for_restore
 from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restores
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, KbootstrapError, Problem, Unhealthy
@@ -29,6 +31,9 @@ from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
+
+_MOMENT = "moment"
+"""The key of the run's memory with the `--to` that was chosen for a deleted namespace."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +63,27 @@ class ObjectRestore:
         return Needs(optional=names, including=names)
 
     def propose(self, run: Run) -> Proposal["RestoredObjects"]:
-        """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable."""
-        cluster, emit, volumes = run.cluster, run.emit, list[VolumeRestore]()
-        api = run.resources.enter_context(cluster_api(cluster, run.connections))
+        """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable.
+
+        Unless the user has named a backup or a moment, a deleted namespace comes from before its deletion.
+        """
+        if _MOMENT in run.memory and run.resumed:
+            return self._at(run.memory[_MOMENT])._propose(run)
+        try:
+            return self._propose(run.forgetting([_MOMENT]))
+        except DeletedEarlier as error:
+            # For several namespaces, the moment of one would bring back an older state of the others.
+            if self.selection.backup_id != LATEST or self.selection.to or len(self.scope.namespaces) != 1:
+                raise
+            to = f"{REVISION}{error.deletion.last_revision}"
+            return self._at(to)._propose(run.remembering(_MOMENT, to), error.deletion.describe())
+
+    def _at(self, to: str) -> "ObjectRestore":
+        return replace(self, selection=replace(self.selection, to=to))
+
+    def _read(self, run: Run) -> tuple[OpenBackup, Listing, set[Key]]:
+        """Return the selected backup, its objects, and those of them that are in the scope."""
+        cluster, emit = run.cluster, run.emit
         selection = pinned(self.selection, run.resumed.target if run.resumed else "")
         with (
             target_sources(cluster, emit) as targets,
@@ -70,7 +93,13 @@ class ObjectRestore:
             for problem in describe_unreadable(listing, "the backup"):
                 emit(Note(problem, level="warning"))
             deletions = partial(find_deletion, cluster, replace(selection, targets=targets), backup.revision, emit)
-            selected = select_for_restore(self.scope, listing, deletions)
+            return backup, listing, select_for_restore(self.scope, listing, deletions)
+
+    def _propose(self, run: Run, why: str = "") -> Proposal["RestoredObjects"]:
+        """Plan the restore of the selected moment. `why` explains a moment that the user has not named."""
+        cluster, emit, volumes = run.cluster, run.emit, list[VolumeRestore]()
+        api = run.resources.enter_context(cluster_api(cluster, run.connections))
+        backup, listing, selected = self._read(run)
 
         def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
             volumes[:] = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
@@ -89,7 +118,8 @@ class ObjectRestore:
                 suspend_cronjobs=self.suspend_cronjobs,
             )
         on_request = object_arguments([step.key for step in steps if step.on_request], listing)
-        objects = RestoredObjects(self.scope, backup.describe(), steps, volumes, on_request)
+        moment = ", ".join(filter(None, (backup.describe(), why)))
+        objects = RestoredObjects(self.scope, moment, steps, volumes, on_request)
         target = backup.archive.manifest.id + (f" --to {backup.revision}" if backup.changes else "")
         return Proposal(
             replace(run, request=replace(run.request, title=f"{run.request.title} {target}", target=target)),
