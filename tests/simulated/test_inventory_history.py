@@ -162,6 +162,25 @@ def test_a_schedule_is_written_only_after_the_checks():
     simulation.ok("plan")
 
 
+def test_a_schedule_leaves_the_other_edits_to_up():
+    simulation = clusters.running()
+    simulation.world.add_host("w3", clusters.address("w3"))
+    simulation.inventory = clusters.inventory((*clusters.HOSTS, "w3")).replace(
+        "backup:\n", "backup:\n  bandwidth: 1M\n"
+    )
+    simulation.inventory += "host: {packages: [jq]}\n"
+    before = simulation.copy()
+    simulation.ok("backup schedule '0 3 * * *'")
+    changed = [name for name in simulation.changes_since(before) if ":/etc/" in name or name.startswith("w3")]
+    assert changed
+    assert [name for name in changed if "etcd-backup" not in name] == []
+    assert "0 3 * * *" in stored(simulation)
+    assert "jq" not in stored(simulation)
+    assert "etcd-backup.timer" not in simulation.run("plan --limit etcd").text
+    simulation.ok("up")
+    assert stored(simulation) == simulation.inventory.strip()
+
+
 @pytest.mark.parametrize("component", ["etcd-defrag", "volume-backup"])
 def test_a_setting_that_a_copy_of_up_cannot_apply_is_named(component):
     simulation = clusters.running()

@@ -258,7 +258,7 @@ def schedule(
 ) -> None:
     """Show or change the backup schedule.
 
-    A change is written to the inventory and applied to the hosts.
+    A change is written to the inventory and applied to the hosts. The inventory's other edits wait for `up`.
     """
     from kbootstrap.backups.listing import next_backup_times
     from kbootstrap.operations.backup.schedule import ScheduleBackups

@@ -7,6 +7,8 @@ from pathlib import Path
 from kbootstrap.backups.hosts import require_configured
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import ignore
+from kbootstrap.facts.installed.inventory import INVENTORY
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.load import load_document
@@ -19,6 +21,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.timers import calendar_expression
 from kbootstrap.operations.up import Converge
 from kbootstrap.planning.playbooks import builtin_playbook
+from kbootstrap.private import private_dir
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
@@ -46,12 +49,37 @@ class ScheduleBackups:
         next_run = "" if self.schedule is None else _next_run(next(iter(run.connections.values())), self.schedule)
         edits = []
         if text := with_schedule(self.file, self.schedule):
-            document = parse_document(text.removeprefix(BYTE_ORDER_MARK).replace("\r\n", "\n"), self.file)
-            edited = load_document(document, environ=os.environ, known=None, local=False, emit=ignore, files=False)
+            edits.append(action("inventory", f"edit {self.file}", lambda _run: replace_text(self.file, text)))
+        if applied := self._applied_with_schedule(run):
+            run = run.of(applied)
+        elif text:
+            edited = self._load(text)
             settings = run.cluster.settings.model_copy(update={"backup": edited.settings.backup})
             run = replace(run, cluster=replace(run.cluster, settings=settings, inventory=edited.inventory))
-            edits.append(action("inventory", f"edit {self.file}", lambda _run: replace_text(self.file, text)))
         return Proposal(run, [*edits, *self._installation(run.cluster).propose(run).stages], summary=next_run)
+
+    def _applied_with_schedule(self, run: Run) -> Cluster | None:
+        """Return the cluster as its hosts have it, with the schedule. The file's other edits wait for `up`.
+
+        None if the file is what there is to apply: `up` does not manage the hosts, or has installed no backups.
+        """
+        cluster = run.cluster
+        copies = (facts[PathState(INVENTORY)].content for facts in run.records.values())
+        if not layout_of(cluster).supports("up") or not (stored := next(filter(None, copies), None)):
+            return None
+        if not self._load(stored.decode()).settings.backup.on:
+            return None
+        with private_dir() as directory:
+            (copy := directory / self.file.name).write_bytes(stored)
+            applied = self._load(with_schedule(copy, self.schedule) or stored.decode())
+        hosts = tuple(host for host in applied.hosts if any(host.name == listed.name for listed in cluster.hosts))
+        return replace(
+            cluster, hosts=hosts, kubernetes=applied.kubernetes, settings=applied.settings, inventory=applied.inventory
+        )
+
+    def _load(self, text: str) -> Cluster:
+        document = parse_document(text.removeprefix(BYTE_ORDER_MARK).replace("\r\n", "\n"), self.file)
+        return load_document(document, environ=os.environ, known=None, local=False, emit=ignore, files=False)
 
     def _installation(self, cluster: Cluster) -> Operation[None]:
         if not layout_of(cluster).supports("up"):
