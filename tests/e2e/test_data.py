@@ -3,6 +3,7 @@
 import base64
 import io
 import json
+import re
 import signal
 import tarfile
 import time
@@ -13,6 +14,7 @@ import pytest
 
 from kbootstrap.errors import Interrupted
 from kbootstrap.lab.spec import standard
+from kbootstrap.resources import directory
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.lifecycle import Life, bare_hosts
 from tests.support.e2e.observe import installed_state
@@ -110,6 +112,21 @@ def test_pods_find_their_data_after_a_replacement_at_another_address(testbed: Te
     done.expect(0, "(the volume of the claim default/data-files-0)", "on cp3: delete /var/lib/etcd/member")
     testbed.note(done.timing)
     assert in_pod(testbed, "files", "cat /data/marker") == "files"
+
+
+def test_a_volume_moves_to_another_node_by_the_manual(testbed: Testbed) -> None:
+    section = (directory("docs") / "how-to/nodes.md").read_text().partition("### Move a volume to another node")[2]
+    _, _, recreate = re.findall(r"```sh\n(.*?)```", section.partition("\n### ")[0], re.DOTALL)
+    testbed.ssh("cp1", "kubectl create --filename=-", stdin=application("moved", "w1"))
+    in_pod(testbed, "moved", "echo moved >/data/marker")
+    testbed.kubectl("delete statefulset moved --cascade=foreground")
+    volume = testbed.kubectl("get pvc data-moved-0 --output=jsonpath={.spec.volumeName}")
+    archive = testbed.ssh("w1", f"tar --create --absolute-names {VOLUMES}/{volume}_* | base64")
+    testbed.ssh("cp2", "base64 --decode | tar --extract --absolute-names", stdin=archive)
+    testbed.ssh("cp1", f"set -e; volume={volume}\n{recreate.replace('w2', 'cp2')}")
+    testbed.ssh("cp1", "kubectl create --filename=-", stdin=application("moved", "cp2"))
+    assert in_pod(testbed, "moved", "cat /data/marker") == "moved"
+    assert testbed.ssh("w1", f"cat {VOLUMES}/{volume}_*/marker") == "moved"
 
 
 def test_a_removed_host_keeps_a_retained_volume_and_the_users_files(testbed: Testbed) -> None:

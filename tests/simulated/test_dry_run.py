@@ -56,6 +56,14 @@ def test_a_dry_run_only_reads_and_shows_the_consequences(command, drifted):
     assert drifted.changes_since(_drifted()) == []
 
 
+def test_the_dry_run_of_a_restore_ends_with_what_is_lost(drifted):
+    command = f"restore --identity {KEY_FILE} --dry-run"
+    outcome = drifted.run(command)
+    assert (outcome.code, "All writes since the backup will be lost" in outcome.stdout) == (2, True)
+    assert len(outcome.stdout.splitlines()) < 10
+    assert "fence the apiserver" in drifted.run(f"{command} --verbose").stdout
+
+
 @pytest.mark.parametrize("command", [*CONSEQUENCES, "restore --undo", "resume"])
 def test_a_locked_cluster_is_refused(command, drifted):
     owner = json.dumps(to_value(new_owner("upgrade")))

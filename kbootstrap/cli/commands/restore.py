@@ -23,7 +23,7 @@ from kbootstrap.cli.commands.backup_objects import (
     workloads_value,
 )
 from kbootstrap.cli.commands.backup_recovery import ExportedKeys, Identity, Origin, To, require_identity
-from kbootstrap.cli.commands.screen import Screen
+from kbootstrap.cli.commands.screen import Screen, describe_size
 from kbootstrap.cli.commands.upgrade import write_version
 from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.output import Output
@@ -199,6 +199,13 @@ class RestoreScreen(Screen):
 
         return self.operate(operation.request.kind.command, cluster, operation, yes=yes, show=review)
 
+    def report(self, outcome: "Outcome[object]", **details: object) -> int:
+        """Like `Screen.report`. A dry run lists its changes only with --verbose: they would hide what is lost."""
+        if not self.dry_run or self.verbose or self.json_ or not outcome.plan.changes:
+            return super().report(outcome, **details)
+        self.print(f"{describe_size(outcome.plan)}; --verbose lists them.")
+        return self.show_preview(None, outcome.evictions)
+
     def warn(self, text: str) -> None:
         """Print a warning in the summary, and with --json also as an event."""
         self.print(f"[yellow]{escape(text)}[/]")
@@ -243,6 +250,7 @@ def _show(restore: "RestoreSummary", without: tuple[str, ...], screen: RestoreSc
             screen.print("To finish that one and keep the writes since, run `kbootstrap resume` instead.")
     if data.is_bare:
         screen.print("The hosts have no etcd data: they will be set up with the keys from the backup.")
+        screen.print("[bold red]The writes since the backup do not come back.[/]")
     elif lost.revisions is not None:
         screen.print(f"[bold red]All writes since the backup will be lost: {lost.revisions} revisions[/] of etcd.")
     else:

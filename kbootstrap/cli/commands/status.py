@@ -359,15 +359,18 @@ def _backups(status: "Status") -> Iterator[str]:
     for host, last in status.backups.runs.items():
         if not last.ok:
             yield f"{BAD} {escape(host):<10} the last backup failed"
-    if runs := status.backups.volumes.values():
-        volumes = [volume for run in runs for volume in run.volumes]
+    runs = status.backups.volumes.values()
+    volumes = [volume for run in runs for volume in run.volumes]
+    if volumes or any(run.failures for run in runs):
         mark, good = BAD if any(run.failures for run in runs) else GOOD, sum(not volume.error for volume in volumes)
         yield f"{mark} {good} of {len(volumes)} volumes backed up in the nodes' last runs"
     if status.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
         since = min(
             window.since for window in status.backups.windows if window.until >= status.backups.windows[0].since
         )
-        yield f"{GOOD} any moment from {describe_period(since, status.backups.windows[0].until)}"
+        yield f"{GOOD} etcd at any moment from {describe_period(since, status.backups.windows[0].until)}"
+    if (behind := status.backups.volumes_behind) is not None:
+        yield f"  a restore of volumes loses up to {format_duration(behind.total_seconds())} of their writes"
     yield from describe_recorders(status.backups)
 
 

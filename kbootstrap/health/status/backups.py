@@ -155,6 +155,18 @@ class Overview:
             replaced.update(stored.valid)
         return damaged
 
+    def volume_backup_age(self, name: str) -> timedelta | None:
+        """Return the age of the last good backup of the PersistentVolume `name`; None if no host knows of one."""
+        volumes = (volume for run in self.volumes.values() for volume in run.volumes)
+        times = [datetime.fromisoformat(one.last_good) for one in volumes if one.name == name and one.last_good]
+        return timedelta(seconds=max(0, round((self.seen_at - max(times)).total_seconds()))) if times else None
+
+    @property
+    def volumes_behind(self) -> timedelta | None:
+        """The age of the oldest among the volumes' last good backups; None without any."""
+        times = [volume.last_good for run in self.volumes.values() for volume in run.volumes if volume.last_good]
+        return self.seen_at - min(map(datetime.fromisoformat, times)) if times else None
+
     @property
     def overdue(self) -> bool:
         """Whether the schedule should have produced a newer valid backup."""

@@ -14,7 +14,7 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume, LocalVolumes
 from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
 from kbootstrap.guards.drain_checks import Drains, drain_blockers
 from kbootstrap.health.rules.diagnosis import degraded
-from kbootstrap.health.status.backups import StoredBackup
+from kbootstrap.health.status.backups import Overview, StoredBackup
 from kbootstrap.health.status.status import Status, read_basic_status
 from kbootstrap.hosts.lost import is_removable, lacks_apiservers, lost_host_advice
 from kbootstrap.hosts.remaining import cluster_without, with_stacked_etcd
@@ -181,7 +181,7 @@ def assess_request(run: Run, request: NodeRequest, *, recovering: bool = False) 
         *_corruption_problems(corrupt, request),
         *(problem for problem in unhealthy if needs_health or problem.where == "etcd"),
         *drain_blockers(cluster, connections, Drains([{name} for name in drained], request.allowed), ignore),
-        *_volume_problems(cluster, serving, drained if request.removes else ()),
+        *_volume_problems(cluster, serving, drained if request.removes else (), status.backups),
     ]
     # A host without kubelet files cannot have registered the existing Node.
     registered = {name for name, facts in host_facts.items() if any("kubelet" in path for path in facts[_REMAINS])}
@@ -341,7 +341,7 @@ def _lost_claims(
 
 
 def _volume_problems(
-    cluster: Cluster, connections: Mapping[str, Connection], drained: Collection[str]
+    cluster: Cluster, connections: Mapping[str, Connection], drained: Collection[str], backups: Overview | None
 ) -> Iterator[Problem]:
     """Report claims whose volumes would leave with their nodes. A pod that uses one would wait forever."""
     if not drained:
@@ -354,11 +354,13 @@ def _volume_problems(
         )
     for volume in volumes or ():
         if volume.nodes <= {*drained}:
+            age = backups.volume_backup_age(volume.name) if backups else None
+            saved = "No backup of it is known" if age is None else f"Its last backup is {age} old"
             yield Problem(
                 f"{volume.namespace}/{volume.claim}: its volume is only on {', '.join(sorted(volume.nodes))}",
-                hint="save its data, then have it deleted with the pod:"
-                f" `kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`. To keep its files on the"
-                f" host, first set the `persistentVolumeReclaimPolicy` of the PersistentVolume {volume.name} to Retain",
+                hint="stop its pods, copy it to another node and point its PersistentVolume there, which deletes"
+                f" nothing: see `kbootstrap manual nodes move-a-volume-to-another-node`. {saved}. To delete it with"
+                f" its data instead: `kubectl -n {volume.namespace} delete pvc {volume.claim} --wait=false`",
             )
 
 

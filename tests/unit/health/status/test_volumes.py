@@ -3,6 +3,7 @@
 from dataclasses import replace
 from datetime import timedelta
 
+from kbootstrap.cli.commands import status as command
 from kbootstrap.facts.installed.volume_backups import VolumeResult, VolumeRun
 from kbootstrap.facts.kubernetes.volumes import ClaimsToBackUp
 from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volume_backups
@@ -21,7 +22,8 @@ def claim(name: str, provisioner: str = "rancher.io/local-path", backup: str = "
 
 def backed_up(days_ago: int) -> Status:
     found = status()
-    run = VolumeRun(found.seen_at - timedelta(days_ago), "", (VolumeResult("saved", "shop", "saved", "", "then"),))
+    at = found.seen_at - timedelta(days_ago)
+    run = VolumeRun(at, "", (VolumeResult("saved", "shop", "saved", "", f"{at:%Y-%m-%dT%H:%M:%SZ}"),))
     return replace(found, backups=Overview(found.seen_at, (), {}, {}, None, volumes={"w1": run}))
 
 
@@ -37,3 +39,16 @@ def test_claims_without_a_backup_are_only_weak_points() -> None:
 
 def test_the_default_schedule_can_be_overdue() -> None:
     assert [one.code for one in diagnose_volume_backups(backed_up(4), SETTINGS)] == ["volume-backup-overdue"]
+
+
+def test_the_age_of_the_volumes_backups_is_known_and_shown() -> None:
+    found = backed_up(3)
+    assert found.backups.volume_backup_age("saved").days == 3
+    assert found.backups.volume_backup_age("new") is None
+    assert "a restore of volumes loses up to 3 d of their writes" in "\n".join(command._backups(found))
+
+
+def test_runs_without_volumes_are_not_shown_as_a_success() -> None:
+    found = status()
+    empty = Overview(found.seen_at, (), {}, {}, None, volumes={"w1": VolumeRun(found.seen_at, "", ())})
+    assert "volumes" not in "\n".join(command._backups(replace(found, backups=empty)))
