@@ -24,6 +24,14 @@ class VolumeResult:
     """The time of its oldest backup in an intact repository; empty if none is known."""
     warning: str = ""
 
+    @property
+    def saved_at(self) -> datetime | None:
+        """`last_good` as a time; None if it is empty, or a power cut has damaged its file."""
+        try:
+            return datetime.fromisoformat(self.last_good)
+        except ValueError:
+            return None
+
 
 @dataclass(frozen=True, slots=True)
 class VolumeRun:

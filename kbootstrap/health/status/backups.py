@@ -158,14 +158,14 @@ class Overview:
     def volume_backup_age(self, name: str) -> timedelta | None:
         """Return the age of the last good backup of the PersistentVolume `name`; None if no host knows of one."""
         volumes = (volume for run in self.volumes.values() for volume in run.volumes)
-        times = [datetime.fromisoformat(one.last_good) for one in volumes if one.name == name and one.last_good]
+        times = [volume.saved_at for volume in volumes if volume.name == name and volume.saved_at]
         return timedelta(seconds=max(0, round((self.seen_at - max(times)).total_seconds()))) if times else None
 
     @property
     def volumes_behind(self) -> timedelta | None:
         """The age of the oldest among the volumes' last good backups; None without any."""
-        times = [volume.last_good for run in self.volumes.values() for volume in run.volumes if volume.last_good]
-        return self.seen_at - min(map(datetime.fromisoformat, times)) if times else None
+        times = [volume.saved_at for run in self.volumes.values() for volume in run.volumes if volume.saved_at]
+        return self.seen_at - min(times) if times else None
 
     @property
     def overdue(self) -> bool:

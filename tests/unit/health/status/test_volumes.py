@@ -45,6 +45,7 @@ def test_the_age_of_the_volumes_backups_is_known_and_shown() -> None:
     found = backed_up(3)
     assert found.backups.volume_backup_age("saved").days == 3
     assert found.backups.volume_backup_age("new") is None
+    assert VolumeResult("saved", "shop", "saved", "", "\0\0").saved_at is None
     assert "a restore of volumes loses up to 3 d of their writes" in "\n".join(command._backups(found))
 
 
