@@ -214,7 +214,7 @@ phases:
   - phase: volume-backup        # of local-path volumes, if enabled in the inventory
     hosts: node
     components: [volume-backup]
-    after: [packages, nodes]
+    after: [packages, nodes, backup] # which installs age and rclone too
 
   - phase: cluster              # cluster objects: RBAC, DNS
     hosts: first-control-plane

@@ -25,7 +25,7 @@ class ArtifactFile:
         return (DeliveredState(self.path),)
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
-        if facts[DeliveredState(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
+        if self.path in touched or facts[DeliveredState(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
             return None
         temporary, path = quote(self.path.with_name(f".{self.path.name}.kbootstrap")), quote(self.path)
         note = quote(checksum_path(self.path))

@@ -7,6 +7,7 @@ from kbootstrap.artifacts.artifact import Artifact, ArtifactRef
 from kbootstrap.artifacts.server import ArtifactServer
 from kbootstrap.engine.script import fetch_over_http
 from tests.support.deliveries import CONTENT, SHA256, delivery, pushed
+from tests.support.golden.bare import bare
 from tests.support.local_host import due, make, shell
 
 
@@ -17,6 +18,12 @@ def test_a_delivered_file_is_intact_executable_and_converged(tmp_path: Path) -> 
     assert tool.read_bytes() == CONTENT
     assert tool.stat().st_mode & 0o777 == 0o755
     assert due(delivery(tool)) is None
+
+
+def test_a_plan_delivers_a_file_once(tmp_path: Path) -> None:
+    step = delivery(tmp_path / "tool")
+    assert step.diff(bare([step]), set()) is not None
+    assert step.diff(bare([step]), {step.path}) is None
 
 
 def test_a_damaged_artifact_never_gets_its_final_name(tmp_path: Path) -> None:
