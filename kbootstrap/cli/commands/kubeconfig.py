@@ -3,9 +3,11 @@
 import os
 import re
 import shlex
+import sys
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -16,6 +18,9 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note
+
+if TYPE_CHECKING:
+    from kbootstrap.model.cluster import Cluster
 
 ADMIN_TTL, TENANT_TTL, BREAK_GLASS_TTL, BREAK_GLASS_MAX_TTL = "365d", "30d", "8h", "24h"
 SERVICE_ACCOUNT_PREFIX = "system:serviceaccount:"
@@ -49,13 +54,34 @@ def _require_names(*names: str) -> None:
             raise typer.BadParameter(f"{name!r} is not a name: it is empty, or has outer spaces or control characters")
 
 
-def _write(text: str, path: Path, *, merge: bool, is_default: bool, force: bool) -> list[Note]:
-    """Write a kubeconfig to a file, and return a note about the keys and contexts that it replaced, if any."""
-    from kbootstrap.operations.certificates.kubeconfig_file import write_kubeconfig
+def _writer(
+    cluster: "Cluster", name: str | None, path: Path, *, merge: bool, is_default: bool, force: bool
+) -> Callable[[str], list[Note]]:
+    """Return a function that writes a kubeconfig to a file, and returns a note about what it replaced, if anything.
 
-    copy = write_kubeconfig(text, path, current=merge, alone=is_default and not merge, force=force)
-    note = Note(f"this replaced a key or a context in {path}; the earlier file is now {copy}", level="warning")
-    return [note] if copy else []
+    If the file has the cluster at another server, this asks first. Raises Abort, or OtherServer without a terminal.
+    """
+    from kbootstrap.operations.certificates import kubeconfig_file as file
+    from kbootstrap.operations.certificates.kubeconfig import server_url
+
+    repoint = force
+    if not (force or path == options.STDIO):
+        try:
+            file.require_same_server(path, name or cluster.name, server_url(cluster))
+        except file.OtherServer as error:
+            if not (sys.stdin and sys.stdin.isatty()):
+                raise
+            question = f"{error.message}.\nWith --name NAME, the file keeps both. Replace that entry instead?"
+            repoint = typer.confirm(question, abort=True, err=True)
+
+    def write(text: str) -> list[Note]:
+        whole = force and not (merge and file.is_kubeconfig_file(path))
+        alone = is_default and not merge
+        copy = file.write_kubeconfig(text, path, current=merge, alone=alone, force=whole, repoint=repoint)
+        note = Note(f"this replaced a key or a context in {path}; the earlier file is now {copy}", level="warning")
+        return [note] if copy else []
+
+    return write
 
 
 def _write_oidc(
@@ -82,7 +108,7 @@ def _write_oidc(
         typer.echo(text, nl=False)
         return
     path = output or Path(f"{cluster.name}-{team}oidc.kubeconfig")
-    for note in _write(text, path, merge=merge, is_default=output is None, force=force):
+    for note in _writer(cluster, name, path, merge=merge, is_default=output is None, force=force)(text):
         options.print_note(note)
     command = shlex.join(["kubectl", f"--kubeconfig={path}", f"--context={user}@{name}", "auth", "whoami"])
     Output().print(f"Wrote {path}. It needs kubelogin (kubectl krew install oidc-login). Try: {command}", markup=False)
@@ -148,7 +174,12 @@ def kubeconfig(
     ] = False,
     name: Annotated[str | None, typer.Option(help="Cluster name in the file. [default: as in the inventory]")] = None,
     force: Annotated[
-        bool, typer.Option("--overwrite", "--force", help="Replace the file, regardless of its contents.")
+        bool,
+        typer.Option(
+            "--overwrite",
+            "--force",
+            help="Replace the file, regardless of its contents. With --merge, only this cluster's entry.",
+        ),
     ] = False,
 ) -> None:
     """Create a kubeconfig for yourself or another user.
@@ -187,12 +218,13 @@ def kubeconfig(
     label = f"{user_name}-break-glass" if break_glass else user_name  # so that the user's everyday entry stays
     wanted = KubeconfigOptions(user_name, member.groups, lifetime, name, member.namespaces, admin, revocable, label)
     path = output or Path(f"{cluster.name}{f'-{tenant}' if tenant else ''}.kubeconfig")
+    write = _writer(cluster, name, path, merge=merge, is_default=output is None, force=force)
     notes: list[Note] = []
     wanted_end = datetime.now(UTC).replace(microsecond=0) + lifetime
 
     def deliver(text: str) -> None:
         if output != options.STDIO:
-            notes.extend(_write(text, path, merge=merge, is_default=output is None, force=force))
+            notes.extend(write(text))
 
     text, record = change_access("kubeconfig", cluster, IssueKubeconfig(wanted, deliver))
     if not revocable:

@@ -132,6 +132,11 @@ def _why_not_direct(cluster: Cluster, records: Records, user: str) -> str | None
     return None
 
 
+def server_url(cluster: Cluster) -> str:
+    """Return the address of the API in a user's kubeconfig."""
+    return f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}"
+
+
 def make_kubeconfig(
     cluster: Cluster, ca: CA, options: KubeconfigOptions, *, direct: bool
 ) -> tuple[str, IssuedKubeconfig]:
@@ -158,7 +163,7 @@ def make_kubeconfig(
     spec = CertificateSpec(record.identity, record.certificate_groups, client=True)
     certificate, key = issue_certificate(ca, spec, datetime.now(UTC), options.lifetime / timedelta(days=1))
     text = kubeconfig_text(
-        server_url=f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
+        server_url=server_url(cluster),
         cluster_name=name,
         user=label,
         entry=f"{label}@{name}",

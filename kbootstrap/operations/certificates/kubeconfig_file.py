@@ -4,7 +4,7 @@ import base64
 import re
 import sys
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -38,15 +38,26 @@ _Loader.yaml_implicit_resolvers = {
 }
 
 
+class OtherServer(InvalidInput):
+    """A kubeconfig file has a cluster of the same name at another server."""
+
+
+def require_same_server(path: Path, name: str, server: str) -> None:
+    """Raise OtherServer if writing this cluster to a kubeconfig file would point its contexts to another server."""
+    with suppress(OSError):  # writing reports it
+        if path.is_file() and (existing := path.read_bytes()).strip():
+            _require_server(_parse_kubeconfig(existing, path), path, name, server)
+
+
 def write_kubeconfig(
-    text: str, path: Path, *, current: bool = False, alone: bool = False, force: bool = False
+    text: str, path: Path, *, current: bool = False, alone: bool = False, force: bool = False, repoint: bool = False
 ) -> Path | None:
     """Merge a single-cluster kubeconfig into a file, creating it if needed. Only the owner can read the file.
 
     The current context changes only if the file has none or `current` is set. `alone` overwrites a file that has no
     other cluster; `force` overwrites any file. Without `force`, a file that would lose a credential or a context is
-    copied first, and the copy is returned. Raises InvalidInput if the file is not a kubeconfig or has a different
-    cluster with the same name.
+    copied first, and the copy is returned. Raises InvalidInput if the file is not a kubeconfig, and without `repoint`,
+    OtherServer if it has a cluster of the same name at another server.
     """
     copy = None
     try:
@@ -58,7 +69,10 @@ def write_kubeconfig(
             existing = path.read_bytes() if path.exists() and not force else b""
             if existing.strip():
                 before = _parse_kubeconfig(existing, path)
-                text = merge_kubeconfig(before, text, path, current=current, alone=alone)
+                if not repoint:
+                    [cluster] = yaml.safe_load(text)["clusters"]
+                    _require_server(before, path, cluster["name"], cluster["cluster"]["server"])
+                text = merge_kubeconfig(before, text, current=current, alone=alone)
                 after = yaml.load(text, _Loader)  # noqa: S506 - a SafeLoader subclass
                 if lost := _lost_users(before, after) or _lost_contexts(before, after):
                     copy = _save_copy(existing, path, lost[0])
@@ -111,20 +125,13 @@ def _save_copy(content: bytes, path: Path, entry: str) -> Path:
             return copy
 
 
-def merge_kubeconfig(
-    existing: dict[str, Any], added: str, path: Path, *, current: bool = False, alone: bool = False
-) -> str:
+def merge_kubeconfig(existing: dict[str, Any], added: str, *, current: bool = False, alone: bool = False) -> str:
     """Merge the cluster, user and contexts of `added` into an existing kubeconfig and return the text."""
     new = yaml.safe_load(added)
     [cluster], [context, *_] = new["clusters"], new["contexts"]
     if alone and all(entry["name"] == cluster["name"] for entry in existing.get("clusters") or []):
         return added
     known = {section: {entry["name"]: entry for entry in existing.get(section) or []} for section in SECTIONS}
-    if _is_different_cluster(known["clusters"].get(cluster["name"]), cluster):
-        raise InvalidInput(
-            f"{path} has a different cluster named {cluster['name']}",
-            hint="pass --name NAME to add the new cluster under another name",
-        )
     replaced = known["contexts"].get(context["name"])
     for section in SECTIONS:
         for entry in new[section]:
@@ -136,13 +143,21 @@ def merge_kubeconfig(
     return yaml.safe_dump(config, sort_keys=False, allow_unicode=True, width=sys.maxsize)
 
 
-def _is_different_cluster(known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> bool:
-    """Whether two kubeconfig cluster entries differ in both server and CA.
+def _require_server(existing: Mapping[str, Any], path: Path, name: str, server: str) -> None:
+    """The CA does not tell clusters apart: a restored copy has the original's, and a recreated cluster a new one."""
+    for entry in existing.get("clusters") or []:
+        if entry["name"] == name and (known := (entry.get("cluster") or {}).get("server")) not in (None, server):
+            raise OtherServer(
+                f"{path} has a cluster named {name} at {known}, but this one is at {server}",
+                hint="to keep both, pass --name NAME or another --output; to replace that entry, --merge --overwrite",
+            )
 
-    One difference is not enough: a recreated cluster changes only its CA, a moved one only its address.
-    """
-    was, now = (known or new).get("cluster") or {}, new["cluster"]
-    return all(was.get(key) != now[key] for key in ("server", "certificate-authority-data"))
+
+def is_kubeconfig_file(path: Path) -> bool:
+    """Whether a path is a file that a kubeconfig can be merged into."""
+    with suppress(OSError, InvalidInput):
+        return path.is_file() and bool(_parse_kubeconfig(path.read_bytes(), path))
+    return False
 
 
 def _merge_entry(section: str, known: Mapping[str, Any] | None, new: Mapping[str, Any]) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.local_files import read_file
 from kbootstrap.model.sections.authentication import Issuer
 from kbootstrap.model.validation.server_certificates import certificates_only
-from kbootstrap.operations.certificates.kubeconfig import find_ca
+from kbootstrap.operations.certificates.kubeconfig import find_ca, server_url
 from kbootstrap.pki.kubeconfig import kubeconfig_text
 from kbootstrap.planning.local_files import require_files
 from kbootstrap.records.access.listing import connect_control_planes
@@ -32,7 +32,7 @@ def oidc_kubeconfig(cluster: Cluster, issuer: str, user: str, name: str, namespa
     with connect_control_planes(cluster) as connections:
         ca = find_ca(connections).certificate
     text = kubeconfig_text(
-        server_url=f"https://{cluster.endpoint_host}:{cluster.settings.endpoint.port}",
+        server_url=server_url(cluster),
         cluster_name=name,
         user=user,
         entry=f"{user}@{name}",

@@ -14,6 +14,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.certificates import kubeconfig as workflow
 from kbootstrap.operations.runner import runner
 from kbootstrap.pki.issue import create_ca
+from tests.support.terminal import Terminal
 
 NOW = datetime.now(UTC)
 CA = create_ca("kubernetes-ca", "demo", NOW, 400)
@@ -159,3 +160,44 @@ def test_options_select_the_kind_of_kubeconfig(
 )
 def test_contradictory_options_and_invalid_names_are_rejected(inventory: str, arguments: str) -> None:
     assert run(["kubeconfig", "--inventory", inventory, *arguments.split(",")]) == USAGE
+
+
+def production(inventory: str, path: str) -> str:
+    """Write a kubeconfig whose cluster has the inventory's name and CA, but another server. Return its text."""
+    assert run(["kubeconfig", "--inventory", inventory, "--output", path]) == 0
+    config = yaml.safe_load(Path(path).read_text())
+    config["clusters"][0]["cluster"]["server"] = "https://production:6443"
+    Path(path).write_text(text := yaml.safe_dump(config))
+    return text
+
+
+@pytest.mark.parametrize("arguments", ["", "--merge", "--output demo.kubeconfig"])
+def test_another_server_is_refused_without_a_terminal_before_anything_is_issued(
+    inventory: str, made: list[object], arguments: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    before = production(inventory, "demo.kubeconfig")
+    assert run(["kubeconfig", "--inventory", inventory, *arguments.split()]) == InvalidInput.exit_code
+    assert "--overwrite" in capsys.readouterr().err
+    assert (Path("demo.kubeconfig").read_text(), len(made)) == (before, 1)
+    assert run(["kubeconfig", "--inventory", inventory, "--name", "copy", *arguments.split()]) == 0
+    assert contexts("demo.kubeconfig") == ["kubernetes-admin@demo", "kubernetes-admin@copy"]
+
+
+@pytest.mark.parametrize("answer", ["y", "n", ""])
+def test_another_server_is_replaced_only_if_confirmed(
+    inventory: str, answer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    production(inventory, "demo.kubeconfig")
+    monkeypatch.setattr("sys.stdin", Terminal(f"{answer}\n"))
+    assert (run(["kubeconfig", "--inventory", inventory]) == 0) == (answer == "y")
+    assert ("production" in Path("demo.kubeconfig").read_text()) == (answer != "y")
+
+
+def test_merge_with_overwrite_keeps_the_other_clusters(inventory: str) -> None:
+    production(inventory, "config")
+    for more in (["--name", "other"], ["--merge", "--overwrite"]):
+        assert run(["kubeconfig", "--inventory", inventory, "--output", "config", *more]) == 0
+    assert contexts("config") == ["kubernetes-admin@demo", "kubernetes-admin@other"]
+    assert "production" not in Path("config").read_text()
+    Path("config").write_text("not a kubeconfig")
+    assert run(["kubeconfig", "--inventory", inventory, "--output", "config", "--merge", "--overwrite"]) == 0

@@ -107,7 +107,7 @@ def test_existing_cluster_entry_is_updated_and_keeps_user_settings(config: Path)
     mine["contexts"][1]["context"] |= {"namespace": "web"}
     mine["users"][1]["user"] = {"token": "old"}
     config.write_text(yaml.safe_dump(mine))
-    write_kubeconfig(access(), config)
+    write_kubeconfig(access(), config, repoint=True)
     renewed = has(config)
     assert [len(renewed[section]) for section in ("clusters", "users", "contexts")] == [2, 2, 2]
     assert renewed["clusters"][1]["cluster"]["proxy-url"] == "socks5://here"
@@ -122,11 +122,12 @@ def test_recreated_cluster_counts_as_the_same(config: Path) -> None:
     assert names(config)["clusters"] == ["work", "demo"]
 
 
-def test_another_cluster_of_the_same_name_is_not_replaced(config: Path) -> None:
+@pytest.mark.parametrize("ca", ["ca", "other"])
+def test_another_cluster_of_the_same_name_is_not_replaced(config: Path, ca: str) -> None:
     write_kubeconfig(access(), config)
     before = config.read_text()
-    with pytest.raises(InvalidInput, match="a different cluster named demo") as caught:
-        write_kubeconfig(access(server="https://other:6443", ca="other"), config)
+    with pytest.raises(InvalidInput, match="a cluster named demo at https://demo:6443, but") as caught:
+        write_kubeconfig(access(server="https://other:6443", ca=ca), config)
     assert "--name" in str(caught.value.hint)
     assert config.read_text() == before
 
