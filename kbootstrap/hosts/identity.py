@@ -2,16 +2,18 @@
 
 import uuid
 from collections.abc import Collection, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import holder_lines
 from kbootstrap.facts.installed.membership import Membership
 from kbootstrap.grouping import NAMED, grouped, named
+from kbootstrap.hosts.lineage import agreed_lineage, describe_line, is_of_line
 from kbootstrap.hosts.lost import is_removable, lost_host_advice
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.forks import Lineage
 
 WRONG_HOST = "wrong-host"
 _DERIVED = "5"
@@ -26,6 +28,8 @@ class ClusterIdentity:
     id: str = ""
     name: str = ""
     former_names: tuple[str, ...] = ()
+    forks: Lineage | None = None
+    """None if no control-plane or etcd host that was read belongs to the cluster yet."""
 
     @property
     def is_derived(self) -> bool:
@@ -66,10 +70,16 @@ def identify(cluster: Cluster, facts: Mapping[str, Facts], renamed_from: str = "
             mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
         elif name not in (membership.host_names or [name]):
             mismatches[name] = _other_host(cluster, name, membership.host_names[0])
+    forks = agreed_lineage(cluster, {name: hosts[name] for name in candidates if name not in mismatches})
+    for name, membership in candidates.items():
+        if name not in mismatches and not is_of_line(cluster.host(name), membership, forks):
+            theirs = membership.stored.forks if membership.stored else ()
+            message = f"belongs to {describe_line(theirs)}, and the other hosts to {describe_line(forks or ())}"
+            mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
     own = [hosts[name] for name in dict.fromkeys((*references, *candidates)) if name not in mismatches]
     deciding = installed.keys() & holders.keys()
     is_other = bool(deciding) and deciding <= mismatches.keys()
-    return Identification(_identity(cluster.name, own, renamed_from), mismatches, is_other)
+    return Identification(replace(_identity(cluster.name, own, renamed_from), forks=forks), mismatches, is_other)
 
 
 def agreement(host: Membership, other: Membership, holders: Collection[str] = ()) -> float:

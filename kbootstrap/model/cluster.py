@@ -10,6 +10,7 @@ from itertools import islice
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.errors import Problem
+from kbootstrap.model.forks import Lineage
 from kbootstrap.model.overrides import Override, merge
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.applications import Application, IngressController
@@ -183,6 +184,8 @@ class Cluster:
     """While versions are mixed: each host's, by component. `kubernetes` is then that of the oldest apiserver."""
     former_names: tuple[str, ...] = field(default=(), compare=False)
     """The cluster's earlier names, the latest first, once a run has read them from the hosts."""
+    forks: Lineage | None = field(default=None, compare=False)
+    """The restores onto other hosts that have led to this cluster; None unless its hosts have told."""
     unusable: tuple[tuple[Path | None, Problem], ...] = field(default=(), compare=False)
     """The problems of the local files and variables that cannot be used, each after its file if it has a single one."""
     groups: Mapping[str, frozenset[str]] = field(default_factory=dict, repr=False, compare=False)

@@ -99,6 +99,12 @@ def load_document(
     raise InvalidInput(f"{path} is not a valid inventory", problems)
 
 
+def resolve_leniently(document: Document) -> Cluster | None:
+    """Resolve the well-formed part of an inventory, which may be of another release, without validating it."""
+    inventory, _, _ = _validate_schema(document)
+    return inventory and resolve(inventory, PathResolver(document.path.parent, Path("/")))
+
+
 def _validate_schema(document: Document) -> tuple[Inventory | None, list[Problem], set[str]]:
     """Return an inventory's well-formed part, the problems with the rest, and the top-level keys that are malformed."""
     value = document.value

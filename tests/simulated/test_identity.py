@@ -127,7 +127,9 @@ def test_a_restore_gives_bare_hosts_the_id_of_the_backup():
     simulation.swap(*HOSTS)
     copy_backups(earlier, simulation)
     simulation.ok(RESTORE)
-    assert identities(simulation) == identities(earlier)
+    restored = identities(simulation)
+    assert {name: own | {"forks": []} for name, own in restored.items()} == identities(earlier)
+    assert len({fork["id"] for own in restored.values() for fork in own["forks"]}) == 1
 
 
 def test_the_backup_of_another_cluster_of_the_same_name_is_refused():

@@ -1,5 +1,6 @@
 """Restores and recoveries that are interrupted, lose a host, or meet another operation."""
 
+import json
 import shlex
 from functools import cache
 from unittest.mock import Mock
@@ -304,7 +305,9 @@ def test_new_hosts_take_the_identity_of_the_backup(sim, tmp_path, other_cluster)
         return
     sim.run(f"{RESTORE} --from {tmp_path}", kill="unfence")
     sim.ok("resume -y")
-    assert (sim["cp2"].sh(identity), secrets(sim)) == (before, {"saved"})
+    after = json.loads(sim["cp2"].sh(identity))
+    assert (after | {"forks": []}, len(after["forks"]), secrets(sim)) == (json.loads(before), 1, {"saved"})
+    assert after["forks"][0]["parent_hosts"].keys() == {*HOSTS}
 
 
 def test_the_restored_leases_are_deleted_before_a_controller_can_lead(sim, tmp_path):

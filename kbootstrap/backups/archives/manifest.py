@@ -8,6 +8,7 @@ from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, ValidationErro
 
 from kbootstrap.agent.backup.config import KIND
 from kbootstrap.backups.archives.errors import BackupDamaged, WrongVersion
+from kbootstrap.model.forks import Lineage
 
 Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 Size = Annotated[int, Field(ge=0)]
@@ -54,6 +55,7 @@ class Manifest(_LenientModel):
     """etcd's ID, which a restore changes."""
     cluster_uid: str = ""
     """The ID in the hosts' identity; empty if the host had none yet."""
+    forks: Lineage = ()
     host: str
     made: AwareDatetime
     revision: int

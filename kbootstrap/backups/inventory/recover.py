@@ -9,19 +9,21 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from kbootstrap.backups.archives.age import decrypt
-from kbootstrap.backups.archives.archive import INVENTORY, MANIFEST
+from kbootstrap.backups.archives.archive import INVENTORY, MANIFEST, Archive
 from kbootstrap.backups.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
 from kbootstrap.backups.archives.export import METADATA
 from kbootstrap.backups.inventory.login import log_in
 from kbootstrap.components.etcd.backup import DIRECTORY
 from kbootstrap.components.host.hosts_file import HOSTS_FILE
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.inventory import INVENTORY_HOSTS, InventoryCopy, StoredInventory
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.grouping import named
-from kbootstrap.model.cluster import Ssh
+from kbootstrap.model.cluster import Cluster, Ssh
+from kbootstrap.model.load import resolve_leniently
+from kbootstrap.model.yaml.document import read_document
 from kbootstrap.private import private_dir
 from kbootstrap.records.generations import HISTORY, parse_history
 from kbootstrap.transport.connection import Connection
@@ -70,6 +72,14 @@ def from_backup(path: Path, identity: Path, emit: Sink) -> InventoryCopy:
         except BackupDamaged as error:
             emit(Note(f"{error.message}; trying an older one", level="warning"))
     return _read_archive(oldest, identity)
+
+
+def cluster_in(archive: Archive) -> Cluster | None:
+    """Return the cluster as the inventory in a backup describes it; None if that cannot be read."""
+    try:
+        return resolve_leniently(read_document(archive.inventory))
+    except InvalidInput:
+        return None
 
 
 def _newest_first(directory: Path) -> list[Path]:

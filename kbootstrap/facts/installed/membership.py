@@ -15,6 +15,7 @@ from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY, INVENTORY_HOSTS
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
+from kbootstrap.model.forks import Lineage
 from kbootstrap.pki import paths
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.kubeconfig import parse_credentials
@@ -53,6 +54,7 @@ class StoredIdentity(BaseModel):
     host: _Name
     former_names: tuple[_Name, ...] = ()
     """The cluster's earlier names, the latest first."""
+    forks: Lineage = ()
 
 
 @dataclass(frozen=True)

@@ -29,6 +29,7 @@ from kbootstrap.operations.restore.claims import plan_volumes, volume_stage
 from kbootstrap.operations.restore.database import served
 from kbootstrap.operations.restore.decision import Action, RestoreWanted, next_action
 from kbootstrap.operations.restore.earlier import Earlier, succeeding
+from kbootstrap.operations.restore.fork import with_fork
 from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.own import apply_playbook
 from kbootstrap.operations.restore.snapshots import open_snapshot
@@ -130,6 +131,7 @@ class Restore:
     def _propose_restore(self, run: Run, backup: OpenBackup, earlier: Earlier | None) -> Proposal[RestoreSummary]:
         installation, archive = installation_of(run.cluster), backup.archive
         run = with_backup_identity(run, archive.manifest.cluster_uid, archive.keys)
+        run = run if self.snapshot else with_fork(run, backup, self._record(run, backup).arguments)
         version = archive.manifest.kubernetes if self.snapshot else version_for(run, archive.manifest)
         run, facts = installation.gather(run, goes_back=True, version=version)
         manifest = _compatible_manifest(run, archive.manifest)

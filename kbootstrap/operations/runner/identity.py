@@ -41,7 +41,7 @@ def identify_hosts(run: Run, required: Collection[str]) -> Run:
     identity = replace(identified.identity, id=identified.identity.id or str(uuid.uuid4()))
     run = replace(
         run.with_unreachable({name: as_failure(problem) for name, problem in identified.mismatches.items()}),
-        cluster=replace(run.cluster, former_names=identity.former_names),
+        cluster=replace(run.cluster, former_names=identity.former_names, forks=identity.forks),
         records={name: facts for name, facts in run.records.items() if name not in identified.mismatches},
         identity=identity,
     )
@@ -73,10 +73,15 @@ def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) 
     """Return shell code that stores the identity on a host; empty if its `facts` show that it has it."""
     if not identity.id:
         return ""
-    wanted = StoredIdentity(id=identity.id, cluster=identity.name, host=host.name, former_names=identity.former_names)
-    if facts is not None and Membership.of(facts).stored == wanted:
-        return ""
-    return write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
+    stored = None if facts is None else Membership.of(facts).stored
+    wanted = StoredIdentity(
+        id=identity.id,
+        cluster=identity.name,
+        host=host.name,
+        former_names=identity.former_names,
+        forks=stored.forks if stored and identity.forks is None else identity.forks or (),
+    )
+    return "" if stored == wanted else write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
 
 
 def require_current_inventory(run: Run) -> Run:
