@@ -13,3 +13,7 @@ phases:
   - phase: volume-backup
     hosts: node
     components: [volume-backup]
+
+  - phase: backup-test
+    hosts: etcd
+    components: [backup-test]

@@ -289,3 +289,7 @@ phases:
     checks: [addons-ready, registry-replicating]
     always: true
     after_all: [ready, registry-images]
+
+  - phase: backup-test          # of the backup's unit, if that has changed. Last, so that a failure holds up nothing
+    hosts: etcd
+    components: [backup-test]

@@ -30,6 +30,7 @@ from kbootstrap.components.endpoint.nginx import nginx
 from kbootstrap.components.endpoint.upstreams import apiserver_upstreams
 from kbootstrap.components.etcd.alarms import disarm_alarms
 from kbootstrap.components.etcd.backup import backup
+from kbootstrap.components.etcd.backup_sandbox import backup_test
 from kbootstrap.components.etcd.defrag import scheduled_defrag
 from kbootstrap.components.etcd.joining import member
 from kbootstrap.components.etcd.leaving import failed_member, former_member
@@ -100,6 +101,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "former-etcd-member": Component(former_member),
         "snapshot": Component(snapshot),
         "backup": Component(backup, settings=("backup.recipients",)),
+        "backup-test": Component(backup_test),
         "volume-backup": Component(volume_backup, settings=("backup.volumes",)),
         "control-plane-binaries": Component(control_plane_binaries),
         "admin": Component(admin),

@@ -9,7 +9,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.masking.text import mask
 from kbootstrap.steps.effects import Effect
-from kbootstrap.steps.step import Change, Paths, fingerprint
+from kbootstrap.steps.step import FIX_THE_CAUSE, Change, Paths, fingerprint
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,6 +25,7 @@ class Command:
     effects: frozenset[Effect] = frozenset()
     failure: str = ""
     """See `Change.failure`."""
+    hint: str = FIX_THE_CAUSE
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (Succeeds(self.unless),)
@@ -33,7 +34,9 @@ class Command:
         if facts[Succeeds(self.unless)] and not any(path in touched for path in self.inputs):
             return None
         shown, digest = mask(self.script) if self.shown else "", fingerprint("command", self.script)
-        return Change(self.title, self.script, digest, diff=shown, effects=self.effects, failure=self.failure)
+        return Change(
+            self.title, self.script, digest, diff=shown, effects=self.effects, failure=self.failure, hint=self.hint
+        )
 
 
 def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:

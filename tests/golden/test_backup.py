@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.components.etcd import backup
+from kbootstrap.components.etcd.backup_sandbox import backup_test
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File
@@ -92,6 +93,23 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
         place(tmp_path, UNIT_DIRECTORY / f"{target}.target", b"[Unit]\nDescription=there\n")
     names = [unit.path.name for unit in units]
     assert run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", *names) == ""
+
+
+@needs("systemd-analyze")
+def test_the_self_test_has_the_sandbox_but_not_the_commands_of_the_unit(tmp_path: Path) -> None:
+    cluster = contexts.cluster(contexts.TOPOLOGIES["local"].hosts, {"backup": SECTION})
+    [test], unit = backup_test(contexts.ctx(cluster, "cp2")), files(SECTION)[backup.SERVICE].content.decode()
+    (tmp_path / "cat").write_text(f"{unit}[Service]\nExecStartPost=/bin/ping\nProtectHome=yes\n")
+    systemctl = f'systemctl() {{ case $1 in cat) cat cat ;; start) cp "$2" started.service ;; esac; }}; cd {tmp_path}\n'
+    script = test.script.partition("\nmkdir")[0].replace("/run/systemd/system/", "")
+    assert shell(systemctl + script, "-eu").ok
+    lines = (tmp_path / "started.service").read_text().splitlines()
+    assert [line for line in lines if line.startswith(("Exec", "On"))] == [f"ExecStart={backup.SCRIPT} self-test"]
+    assert {"Type=oneshot", "RestrictSUIDSGID=yes", "ProtectHome=yes"} <= {*lines}
+    place(tmp_path, UNIT_DIRECTORY / "test.service", "\n".join(lines).encode())
+    place(tmp_path, backup.SCRIPT, b"#!/bin/sh\n", 0o755)
+    place(tmp_path, UNIT_DIRECTORY / "sysinit.target", b"[Unit]\nDescription=there\n")
+    assert run("systemd-analyze", "verify", "--man=no", f"--root={tmp_path}", "test.service") == ""
 
 
 @pytest.mark.parametrize("schedule", [None, "daily"])

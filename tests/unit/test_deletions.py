@@ -19,6 +19,7 @@ ALLOWED = {
     "kbootstrap/steps/deletion.sh": {'"$@"': "the shared function"},
     "addons/local-path/local-path.yaml.j2": {'"$VOL_DIR"': "the reclaim policy of a volume whose claim was deleted"},
     "kbootstrap/agent/backup/main.py": {"leftover": SCRATCH, "work": SCRATCH},
+    "kbootstrap/agent/backup/self_test.py": {"work": SCRATCH},
     "kbootstrap/agent/backup/recorder.py": {
         "work": SCRATCH,
         "queue": "the uploads that wait for a target which has left the inventory",

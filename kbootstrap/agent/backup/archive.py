@@ -10,9 +10,10 @@ from pathlib import Path
 from kbootstrap.agent.backup.config import COPY_SECONDS, KIND, Config
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
+from kbootstrap.agent.backup.tar import tar_stream
 from kbootstrap.agent.batch import explained
 from kbootstrap.agent.files import Json, chunks, digest, json_line, parse_object, publish, timestamp
-from kbootstrap.agent.programs import call, stream
+from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.names import cluster_uid
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import Failure
@@ -63,7 +64,7 @@ def seal(config: Config, work: Path, manifest: Json) -> Json:
     with explained("the backup could not be encrypted"):
         manifest = {**manifest, "files": {name: _measure(work / name) for name in _MEMBERS}}
         (work / "manifest.json").write_bytes(json_line(manifest))
-        tar = stream(("tar", "--create", "--file=-", f"--directory={work}", "manifest.json", *_MEMBERS), COPY_SECONDS)
+        tar = tar_stream(work, ("manifest.json", *_MEMBERS))
         call(("age", "--encrypt", "--recipients-file", work / "recipients", "--output", archive), COPY_SECONDS, tar)
     (work / "etcd.db").unlink()
     listing = {**manifest, "file": {"name": archive.name, **_measure(archive)}}

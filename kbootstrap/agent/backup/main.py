@@ -20,6 +20,7 @@ from kbootstrap.agent.backup.outcome import BackupOutcome, record_killed_run
 from kbootstrap.agent.backup.prune import prune
 from kbootstrap.agent.backup.recorder import record_changes, show_changes
 from kbootstrap.agent.backup.run import BackupRun
+from kbootstrap.agent.backup.self_test import self_test
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.batch import BUSY_EXIT_CODE, ERRORS, USAGE_EXIT_CODE, Exit, batch_job, explained, lock
 from kbootstrap.agent.files import content, parse_object, timestamp
@@ -40,6 +41,7 @@ etcd-backup record-changes          record etcd's changes and copy them to the t
 etcd-backup show-changes            print the state of that recorder, and the chains of changes
 etcd-backup resend                  repeat the failed uploads of the last backup (for that recorder)
 etcd-backup mounts [record]         print the local targets that are not mounted; record: remember the others' mounts
+etcd-backup self-test               run the programs of a backup without taking one
 etcd-backup failed                  record a killed run (for systemd)
 PLACE is `local` or a target's name."""
 
@@ -54,6 +56,8 @@ def main(config: Config, arguments: list[str]) -> None:
             record_changes(source)
         elif command == "show-changes":
             show_changes(config)
+        elif command == "self-test":
+            self_test(source)
         elif command == "mounts":
             check_mounts(config.targets, records=len(arguments) > 1)
         else:
@@ -68,7 +72,7 @@ def _validate(config: Config, arguments: list[str]) -> None:
     syntax = (
         rf"run(?: unattended)?|refresh(?: {target})?|verify {place}(?: (\S+))?|prune {place}(?: plan)?|resend|failed"
         rf"|fetch (\S+) {target}|fetch-images {target}|note (\S+) (?:rehearsed|verified)|record-changes|show-changes"
-        r"|mounts(?: record)?"
+        r"|mounts(?: record)?|self-test"
     )
     match = re.fullmatch(syntax, " ".join(arguments))
     if match is None or match[0].split() != arguments:

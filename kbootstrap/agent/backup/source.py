@@ -8,9 +8,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from kbootstrap.agent.backup.config import COPY_SECONDS, Config
+from kbootstrap.agent.backup.config import Config
+from kbootstrap.agent.backup.tar import tar_stream
 from kbootstrap.agent.files import content, digest, lines
-from kbootstrap.agent.programs import ProgramError, call, stream
+from kbootstrap.agent.programs import ProgramError, stream
 from kbootstrap.agent.storage.clock import Clock
 from kbootstrap.agent.storage.names import cluster_uid
 from kbootstrap.agent.system import read
@@ -43,7 +44,7 @@ class Source:
     def collect_keys(self, archive: Path) -> None:
         """Write the keys to a tar archive. Raises Failure or OSError."""
         files = [path for path in self.config.keys if Path("/", path).exists()]
-        call(("tar", "--create", "--dereference", f"--file={archive}", "--directory=/", *files), COPY_SECONDS)
+        archive.write_bytes(b"".join(tar_stream(Path("/"), files)))
 
     def unsettled_keys(self) -> str:
         """Say how the key files differ from those in use; empty if they do not, or the host has none."""

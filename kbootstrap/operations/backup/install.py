@@ -14,6 +14,7 @@ from kbootstrap.backups.serving.serve import APISERVER
 from kbootstrap.components.binaries import backup_binaries
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.etcd.backup import SCRIPT, backup
+from kbootstrap.components.etcd.backup_sandbox import backup_test
 from kbootstrap.components.etcd.etcd_tools import FALLBACK, etcd_tools
 from kbootstrap.components.host.packages import backup_packages
 from kbootstrap.distros.catalogue import distro_of
@@ -88,7 +89,9 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -
             emit(Note(f"{NO_PYTHON}, so its backups keep their program and settings; {REINSTALL}", name, "warning"))
             return []
         tools = Packages(packages[name], fetched.packages.get(name), {}, environment, ctx.distro)
-        return [*etcd_tools(ctx), tools, *backup(ctx)]
+        # A member that is down would fail the test, and so prevent the backup of the others.
+        test = backup_test(ctx) if ctx.facts[layout_of(cluster).etcd_status] else []
+        return [*etcd_tools(ctx), tools, *backup(ctx), *test]
 
     return plan_foreign(cluster, connections, facts, fetched, PLAYBOOK, steps)
 

@@ -12,10 +12,11 @@ from kbootstrap.components import disks
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver
+from kbootstrap.components.etcd import backup_sandbox
 from kbootstrap.components.node.markers import MARKERS, markers_of
 from kbootstrap.components.service import unit_path
 from kbootstrap.engine.plan import Plan
-from kbootstrap.engine.playbook import Playbook
+from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.errors import Advice, ArtifactError, CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.fact import Facts
@@ -233,14 +234,27 @@ systemctl daemon-reload"""
 def apply_playbook(run: Run, name: str) -> Plan:
     """Run a playbook. The control plane is stopped, so it goes on without charts or manifests that are unavailable."""
     cluster, connections = run.cluster, run.connections
-    facts, playbook = facts_of(gather_initial_facts(cluster, connections)), builtin_playbook(name)
+    facts, playbook = facts_of(gather_initial_facts(cluster, connections)), _without_backup_test(builtin_playbook(name))
+    scope = Scope(cluster, connections, facts, playbook, run.emit, extra_steps=_skip_backup_test)
     try:
-        plan_ctx = build_plan(Scope(cluster, connections, facts, playbook, run.emit))
+        plan_ctx = build_plan(scope)
     except (ArtifactError, CommandFailed, InvalidInput) as error:
         reduced = host_phases(playbook, cluster).model_copy(update={"name": f"{name}-hosts"})
-        plan_ctx = build_plan(Scope(cluster, connections, facts, reduced, run.emit))
+        plan_ctx = build_plan(replace(scope, playbook=reduced))
         run.emit(applications_skipped(error))
     return apply_late_plan(run, cluster, plan_ctx)
+
+
+def _without_backup_test(playbook: Playbook) -> Playbook:
+    phases = (
+        phase.model_copy(update={"components": ()}) if phase.phase == backup_sandbox.PHASE else phase
+        for phase in playbook.phases
+    )
+    return playbook.model_copy(update={"phases": tuple(phases)})
+
+
+def _skip_backup_test(phase: Phase, ctx: HostContext) -> list[Step]:
+    return backup_sandbox.skip_test(ctx) if phase.phase == backup_sandbox.PHASE else []
 
 
 def _start_apiservers(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink, *, leading: bool) -> None:

@@ -24,7 +24,7 @@ from kbootstrap.pki.supplied import replacement_cas
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.transport.parallel import on_all
 
-_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network", "node-disks")
+_SKIPPED_PHASES = ("addons", "registry-images", "pods", "own-network", "node-disks", "backup-test")
 """The phases of `up` that use no key. An unhealthy application or a blocked drain must not hold up a rotation."""
 
 

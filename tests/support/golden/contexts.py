@@ -359,6 +359,7 @@ def steps(of: Cluster, name: str) -> list[tuple[str, list[Step]]]:
         "inventory-objects": member == of.control_planes[0] and any(enabled_addons(of.settings.addons)),
         **dict.fromkeys(("charts", "custom-objects", "pod-network"), False),  # nothing but what a plan finds due
         "vip-cleanup": member.is_control_plane and bool(of.load_balancers),
+        "backup-test": False,  # leaves only a stamp on a host
         "backup": False,  # compared in test_backup.py
         "volume-backup": False,  # compared in test_volume_backup.py
         "etcd-defrag": False,  # compared in test_defrag.py

@@ -14,6 +14,10 @@ from tests.support.simulated.shell.programs import program
 from tests.support.simulated.shell.syntax import Unsupported
 from tests.support.simulated.world import etcd
 from tests.support.simulated.world.apiserver import timestamp
+from tests.support.simulated.world.systemd import setting
+
+NEEDS_OPENAT2 = "/etc/needs-openat2"
+"""On a host with this file, a program of the backups fails in a unit with RestrictSUIDSGID."""
 
 
 @program("agent-backup")
@@ -21,6 +25,8 @@ def etcd_backup(shell, verb, *arguments):
     settings = json.loads(shell.read(str(JOB.config)))["config"]
     if verb == "run":
         return _back_up(shell, settings)
+    if verb == "self-test":
+        return _self_test(shell)
     if verb == "note":
         if shell.disk.find(f"{settings['directory']}/{arguments[0]}.json"):
             shell.write(f"{settings['directory']}/{'.'.join(arguments)}.json", shell.read())
@@ -33,6 +39,13 @@ def etcd_backup(shell, verb, *arguments):
 def etcd_defrag(shell, _verb):
     """It needs all members."""
     return shell.call("etcdctl", "endpoint", "health", "--cluster")
+
+
+def _self_test(shell):
+    restrictions = setting(shell.host, shell.variables.get("UNIT", ""), "RestrictSUIDSGID")
+    if shell.disk.find(NEEDS_OPENAT2) and restrictions[-1:] == ["yes"]:
+        raise OSError("Function not implemented")
+    return 0
 
 
 def _measure(text):

@@ -63,8 +63,9 @@ def start(host, unit):
             run_commands(host, unit, key)
     except OSError as error:
         crash(host, unit, str(error))
-    if setting(host, unit, "Type") == ["oneshot"] and not setting(host, unit, "RemainAfterExit"):
-        del host.units[unit]
+    ends = setting(host, unit, "Type") == ["oneshot"] and not setting(host, unit, "RemainAfterExit")
+    if ends and (failure := host.units.pop(unit)):
+        raise OSError(f"Job for {unit} failed: {failure}")
 
 
 def crash(host, unit, error):
@@ -147,7 +148,8 @@ def systemctl(shell, *arguments):
             shell.print("" if "q" in found else joined(states))
             return verb[3:] in states
         case "cat":
-            return for_each(shell, units, lambda unit: shell.read(_file(host, unit)))
+            files = (path for unit in units for path in (_file(host, unit), *_drop_ins(host, unit)))
+            return for_each(shell, [*files], shell.read)
         case "reboot":
             return host.boot()
         case "daemon-reload" | "reset-failed" | "status" | "mask" | "unmask" | "set-property" | "list-units":

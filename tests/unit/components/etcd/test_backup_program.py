@@ -53,6 +53,29 @@ def test_a_backup_has_metadata(world: World) -> None:
     assert 'kbootstrap_backup_copy_ok{target="offsite"} 1\n' in metrics
 
 
+def test_a_backup_needs_no_tar(world: World) -> None:
+    """That of Ubuntu 26.04 fails like this in the unit's sandbox."""
+    (world.root / "bin/tar").write_text("#!/bin/sh\necho 'Cannot open: Function not implemented' >&2; exit 2\n")
+    (world.root / "bin/tar").chmod(0o755)
+    plain = (world.directory / f"{world.made()}.tar.age").read_bytes().partition(b"\n")[2]
+    subprocess.run(["tar", "--extract", f"--directory={world.root}/cp1"], input=plain, check=True)
+    keys = subprocess.run(["tar", "-xOf", world.root / "cp1/keys.tar"], capture_output=True, check=True)
+    assert ((world.root / "cp1/etcd.db").read_text(), keys.stdout) == ("a database\n", b"inventory.yml\n")
+
+
+@pytest.mark.parametrize("broken", ["", "age", "rclone", "etcdctl", "etcdutl"])
+def test_the_self_test_runs_every_program_and_leaves_nothing(world: World, broken: str) -> None:
+    if broken:
+        (world.root / "bin" / broken).write_text("#!/bin/sh\necho 'Function not implemented' >&2; exit 2\n")
+    world.directory.mkdir()
+    with (world.directory / ".lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        code, _, errors = world.run("self-test")
+    assert (code, "Function not implemented" in errors) == (bool(broken), bool(broken))
+    assert [path.name for path in world.directory.iterdir()] == [".lock"]
+    assert not [*world.root.glob("remote-*"), *world.root.glob("metrics/*")]
+
+
 def test_retention_applies_to_every_location(world: World) -> None:
     made = [world.made() for _ in range(4)]
     for place in (None, world.remote("offsite"), world.remote("vault")):
