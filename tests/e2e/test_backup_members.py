@@ -1,6 +1,7 @@
 """Backups with three etcd members: which host takes them, when, and whether the members' data is consistent."""
 
 import json
+import re
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -129,12 +130,16 @@ def test_a_member_that_differs_from_the_majority_takes_no_backup(testbed: Testbe
 
 
 def test_members_that_are_down_are_left_out(testbed: Testbed) -> None:
-    """A backup succeeds without a quorum, when this host's data is most valuable."""
+    """Without a quorum, the run fails, but keeps and copies the data, which is then most valuable."""
     host, *others = testbed.control_planes
     for number, other in enumerate(others, 1):
         testbed.ssh(other, "systemctl stop etcd")
         try:
-            (backup,) = made(testbed, host).values()
+            if other == others[-1]:
+                failed = testbed.run("backup", "run", "--limit", host).expect(1, "had no quorum")
+                backup = re.findall(rf"(\S+) is on {host}, but", failed.text)[0]
+            else:
+                (backup,) = made(testbed, host).values()
             assert set(hashed(testbed, host, backup)) == {host, *others[number:]}
             assert "offsite" in copies(testbed)[backup]
         finally:

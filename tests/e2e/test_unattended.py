@@ -111,7 +111,7 @@ def test_the_backup_of_a_member_that_is_cut_off_is_used_only_if_it_is_all_that_i
     wait_until(lambda: "Opaque" in testbed.ssh("cp1", create, check=False), seconds=90, what="a write succeeds")
     [good] = json.loads(testbed.run("backup", "run", "--limit", "etcd1", "--json").expect().out).values()
     for _ in range(2):
-        testbed.run("backup", "run", "--limit", "etcd3").expect(0, "had no quorum")
+        testbed.run("backup", "run", "--limit", "etcd3").expect(1, "is on etcd3, but", "had no quorum")
     [stale] = (file.stem for file in cluster.directory.glob("*-etcd3.json"))
     assert ("etcd3", "backup-failed") in problems(testbed)
     testbed.note(testbed.run("backup", "list").expect(0, "stale", f"Recovery point now: {good}").out)

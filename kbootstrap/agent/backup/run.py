@@ -1,4 +1,4 @@
-"""One backup, from the snapshot to pruning. It prints `begin STAGE`, `failed WHY` or `warning WHY`, then the ID."""
+"""One backup, from the snapshot to pruning. It prints `begin STAGE` or `failed WHY`, then the ID."""
 
 from __future__ import annotations
 
@@ -28,10 +28,6 @@ from kbootstrap.agent.system import Failure, log
 _MAX_STALE_COPIES = 3
 
 
-class _OnlyStale(Failure):
-    """A backup has reached all locations, but its etcd member had no quorum."""
-
-
 class BackupRun:
     """A run under the host's lock, with `work` as its private directory. Its methods raise Failure or OSError."""
 
@@ -40,15 +36,7 @@ class BackupRun:
         self._state, self._outcome = State(source.config), BackupOutcome(source.config)
 
     def back_up(self, *, unattended: bool) -> None:
-        """Create a backup, copy it to the targets, and prune. A stale one is recorded as a failure."""
-        try:
-            self._back_up(unattended=unattended)
-        except _OnlyStale as error:
-            if unattended:
-                raise
-            log(f"warning {error}\n{self._outcome.manifest['id']}")  # it is what someone wants before a recovery
-
-    def _back_up(self, *, unattended: bool) -> None:
+        """Create a backup, copy it to the targets, and prune. A stale one is kept and copied, but is a failure."""
         source, config, state = self._source, self._config, self._state
         with self._outcome.recorded():
             with suppress(OSError):
@@ -175,8 +163,7 @@ class BackupRun:
                 with collected([] if copies.get(location.name) else problems):
                     prune(self._source, location)
         if problems:
-            kind = _OnlyStale if manifest["problem"] == NO_QUORUM and len(problems) == 1 else Failure
-            raise kind(f"{manifest['id']} is on {config.host}, but {'; '.join(dict.fromkeys(problems))}")
+            raise Failure(f"{manifest['id']} is on {config.host}, but {'; '.join(dict.fromkeys(problems))}")
         log(manifest["id"])
 
     def _copy(self, target: Target) -> str:

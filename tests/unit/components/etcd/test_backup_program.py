@@ -233,10 +233,10 @@ def test_a_member_without_quorum_is_backed_up_once_and_reported(world: World) ->
     world.configure(keep={"last": 1}, upload="one")
     world.fault("no-quorum")
     world.fault("cp1/leader", "0")
-    for arguments, wanted in ((["unattended"], 1), ([], 0)):
+    for arguments in (["unattended"], []):
         run = world.start("run", *arguments)
         assert f"{NO_QUORUM}, and nothing was pruned" in "".join(run.communicate(timeout=60))
-        assert (run.returncode, world.last()["ok"], world.metrics()["last_run_ok"]) == (wanted, False, 0)
+        assert (run.returncode, world.last()["ok"], world.metrics()["last_run_ok"]) == (1, False, 0)
     assert world.backups() == world.backups(world.remote("offsite")) == [good, world.last()["id"]]
 
 
