@@ -21,6 +21,7 @@ from kbootstrap.components.etcd.backup import DIRECTORY, SCRIPT
 from kbootstrap.errors import Advice, CommandFailed, KbootstrapError
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.installed.backups import BackupCopy, Location
+from kbootstrap.facts.system.paths import KEPT_DATA
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.model.cluster import Cluster
@@ -231,7 +232,8 @@ def choose_backup(cluster: str, wanted: str, sources: Sequence[Source], emit: Si
     raise BackupMissing(
         f"there is no backup {'of this cluster' if wanted == LATEST else wanted}",
         output=f"looked in: {searched}\nfound: {available}",
-        hint=Advice("--from takes a directory, a host or a target; {} shows the available backups", "backup list"),
+        hint=Advice("--from takes a directory, a host or a target; {} shows the available backups", "backup list")
+        + f". Those that a reset has kept are in {KEPT_DATA}/RUN/backups on the hosts: copy that directory here",
     )
 
 

@@ -11,6 +11,8 @@ from kbootstrap.facts.system import tar
 
 STATE_DIR = PurePosixPath("/var/lib/kbootstrap")
 """Where kbootstrap keeps its state on a host."""
+KEPT_DATA = PurePosixPath("/var/backups/kbootstrap")
+"""Has a directory for each run that has moved data out of kbootstrap's own directories."""
 
 Kind = Literal["absent", "file", "directory", "link", "other"]
 

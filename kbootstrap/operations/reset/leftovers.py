@@ -9,10 +9,11 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.directories import DirectoryEntries, DiskUsage
+from kbootstrap.facts.system.paths import KEPT_DATA
 from kbootstrap.model.cluster import volumes_dir
 from kbootstrap.operations.reset.contents import DATA, RUN_ID
 from kbootstrap.operations.reset.steps import own_directories
-from kbootstrap.operations.reset.target import KEPT_DATA, Purpose, Target
+from kbootstrap.operations.reset.target import Purpose, Target
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.transport.connection import Connection
 

@@ -8,9 +8,10 @@ from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.directories import DiskUsage, MountsIn
 from kbootstrap.facts.system.disks import DiskSpace
+from kbootstrap.facts.system.paths import KEPT_DATA
 from kbootstrap.operations.reset.contents import BINARIES, CACHE, PROGRAMS
 from kbootstrap.operations.reset.data import disposals
-from kbootstrap.operations.reset.target import KEPT_DATA, Target
+from kbootstrap.operations.reset.target import Target
 from kbootstrap.steps.deletion import Deleted, MovedAside
 
 _SPACE = DiskSpace(KEPT_DATA)

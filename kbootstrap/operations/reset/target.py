@@ -15,14 +15,11 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.directories import DirectoryEntries
-from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.facts.system.paths import KEPT_DATA, STATE_DIR
 from kbootstrap.model.cluster import Cluster, Host, volumes_are_shared, volumes_dir
 from kbootstrap.operations.reset.contents import CONTENTS, Content, Owner
 from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import quote
-
-KEPT_DATA = PurePosixPath("/var/backups/kbootstrap")
-"""Has a directory for each run that has moved data out of kbootstrap's own directories."""
 
 
 def own_units(*units: str) -> str:
