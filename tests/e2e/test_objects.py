@@ -202,7 +202,7 @@ def test_a_changed_secret_is_shown_masked_and_overwritten(shop: Shop) -> None:
     assert original["password"] not in diff.text
     scope = ("-n", shop.name, "--object", "secret/login")
     overwrite = ("restore", *scope, "--to", shop.intact, "--overwrite", "--yes")
-    cluster.run(*overwrite).expect(0, "Skipped to avoid data loss", f"{shop.name}/login: password")
+    cluster.run(*overwrite).expect(2, "Skipped to avoid data loss", f"{shop.name}/login: password")
     assert shop.get("secret/login")["data"] != original
     restored = cluster.run(*overwrite, "--allow-data-loss", "--json").expect()
     assert [json.loads(line) for line in restored.out.splitlines()][-1]["changes"] == 1
@@ -310,7 +310,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     kubectl("scale statefulset/cache --replicas=2")
     kubectl("rollout status statefulset/cache --timeout=120s")
     overwrite = (*command, *binding, "--object", "statefulset/cache", "--overwrite")
-    testbed.note(continuous.run(*overwrite).expect(0, "Skipped to avoid data loss", "claims of cache-1", "2/2").text)
+    testbed.note(continuous.run(*overwrite).expect(2, "Skipped to avoid data loss", "claims of cache-1", "2/2").text)
     kubectl(f"get clusterrolebinding/{bank} pvc/data-cache-1")
     continuous.run(*overwrite, "--allow-data-loss").expect(0, "1/1")
     kubectl("wait pvc/data-cache-1 --for=delete --timeout=60s")

@@ -15,8 +15,8 @@ from kbootstrap.cli.commands.screen import DIFF_STYLES, LOSES_DATA, Screen, show
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
-from kbootstrap.errors import KbootstrapError
-from kbootstrap.grouping import grouped
+from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Column, Table
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ def restore_objects(
         )
     except KbootstrapError:  # damaged files are reported last
         for restore in shown:
-            show_workloads(restore.workloads, screen)
+            show_workloads(restore.workloads or (), screen)
         raise
     plan, restore = outcome.plan, outcome.summary
     value = object_plan_value(restore) | {"losses": plan.losses, "withheld": plan.skipped_losses}
@@ -146,14 +146,33 @@ def restore_objects(
         return CHANGES_PENDING if restore.changes else 0
     if screen.json_:
         event = {"event": "Restored", "cluster": cluster.name, "seconds": round(screen.seconds, 2)}
-        typer.echo(json.dumps({**event, **value, "workloads": workloads_value(restore.workloads)}))
+        typer.echo(json.dumps({**event, **value, "workloads": workloads_value(restore.workloads or ())}))
+    else:
+        if restore.changes:
+            Output(aside=True).print(screen.timings.table())
+            screen.print(f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s.")
+        show_losses("Skipped to avoid data loss; to apply, add --allow-data-loss:", plan.skipped_losses, screen.console)
+        show_workloads(restore.workloads or (), screen)
+    code = judge_workloads(restore.workloads, screen) if operation.wait else 0
+    return code or (CHANGES_PENDING if plan.skipped_losses else 0)
+
+
+def judge_workloads(workloads: Sequence["Workload"] | None, screen: Screen) -> int:
+    """Return the exit code for the workloads after a restore (None: they could not be read), and explain a failure."""
+    missed = [workload for workload in workloads or () if workload.is_missed]
+    if workloads is None:
+        problem = "the state of the workloads is unknown. Check them with `kubectl get pods --all-namespaces`"
+    elif missed:
+        is_known = missed[0].was_ready is not None
+        problem = (
+            f"{pluralize(len(missed), 'workload')} {'that the backup has as ready ' * is_known}did not become ready:"
+            f" {named([str(workload.key) for workload in missed])}."
+            f" Look for the cause with `kubectl -n {missed[0].key.namespace} get events` and in the pods' logs"
+        )
+    else:
         return 0
-    if restore.changes:
-        Output(aside=True).print(screen.timings.table())
-        screen.print(f"Restored {pluralize(restore.changes, 'object')} in {screen.seconds:.1f} s.")
-    show_losses("Skipped to avoid data loss; to apply, add --allow-data-loss:", plan.skipped_losses, screen.console)
-    show_workloads(restore.workloads, screen)
-    return 0
+    screen.print(f"[bold red]The data is restored, but {escape(problem)}.[/] Do not repeat the restore for this.")
+    return CheckFailed.exit_code
 
 
 def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
@@ -162,10 +181,12 @@ def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
         return
     table = Table("workload", "ready", Column("note", prose=True))
     for workload in sorted(workloads, key=lambda workload: bool(workload.reason)):
+        is_as_before = bool(workload.reason) and not workload.is_missed
+        color = "yellow" if is_as_before else "red" if workload.reason else "green"
         table.row(
             str(workload.key),
-            (f"{workload.ready}/{workload.wanted}", "red" if workload.reason else "green"),
-            workload.reason,
+            (f"{workload.ready}/{workload.wanted}", color),
+            workload.reason + ("; not ready in the backup either" if is_as_before else ""),
         )
     screen.console.print(table)
     screen.print(
@@ -177,6 +198,7 @@ def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
     """Return the state of workloads as a JSON value."""
     return [
         {**_key_value(workload.key), "ready": workload.ready, "wanted": workload.wanted, "reason": workload.reason}
+        | {"was_ready": workload.was_ready}
         for workload in workloads
     ]
 

@@ -18,6 +18,7 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_objects import (
     Namespaces,
     Objects,
+    judge_workloads,
     restore_objects,
     show_workloads,
     workloads_value,
@@ -100,7 +101,8 @@ def restore(
     """Restore the cluster, namespaces or objects from a backup.
 
     Works on the original hosts or on new ones. Runs all checks and asks for confirmation first. With --namespace or
-    --object, recreates only those objects, in the running cluster.
+    --object, recreates only those objects, in the running cluster. Exits with 7 if the data is restored, but a
+    workload that was ready in the backup does not become ready.
     """
     from kbootstrap.backups.archives.finding import BackupSelection
     from kbootstrap.backups.objects.scope import Scope
@@ -153,7 +155,7 @@ def restore(
 
 def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
-    from kbootstrap.operations.restore.workloads import restored_workloads
+    from kbootstrap.operations.restore.workloads import has_opened_backup, restored_workloads
 
     if screen.dry_run:
         return screen.report(outcome)
@@ -172,12 +174,15 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, 
         code = verify_repair(cluster, outcome.run, json_=screen.json_)
     try:  # only now: at first, the workloads' status is the backup's
         with screen.progress("workloads") as emit:
-            workloads = restored_workloads(cluster, emit)
+            workloads = restored_workloads(outcome.run, emit)
     except KbootstrapError as error:
         screen.warn(f"The state of the workloads is unknown: {error}")
+        workloads = None
     else:
         show_workloads(workloads, screen)
         screen.show_result("Workloads", cluster, "", workloads=workloads_value(workloads))
+    if has_opened_backup(outcome.run):
+        code = judge_workloads(workloads, screen) or code
     typer.echo(report.getvalue(), nl=False)
     return code
 

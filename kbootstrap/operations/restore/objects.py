@@ -1,7 +1,7 @@
 """`restore --namespace` and `--object`: recreate objects of a backup in the running cluster."""
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -18,7 +18,7 @@ from kbootstrap.backups.objects.apply import PHASE, RETRY_SECONDS, apply_steps
 from kbootstrap.backups.objects.backup import describe_unreadable, read_backup
 from kbootstrap.backups.objects.kinds import VOLUME
 from kbootstrap.backups.objects.plan import DELETION_SECONDS, ObjectStep, plan_objects
-from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
+from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads, unready_among
 from kbootstrap.backups.objects.scope import DeletedEarlier, Scope, object_arguments, select_for_restore
 from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restores
 from kbootstrap.engine.plan import Plan
@@ -100,6 +100,7 @@ class ObjectRestore:
         cluster, emit, volumes = run.cluster, run.emit, list[VolumeRestore]()
         api = run.resources.enter_context(cluster_api(cluster, run.connections))
         backup, listing, selected = self._read(run)
+        unready = unready_among(listing.objects.values())
 
         def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
             volumes[:] = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
@@ -129,7 +130,7 @@ class ObjectRestore:
             ],
             Prompt.CLUSTER_NAME if objects.changes else Prompt.NONE,
             summary=objects,
-            around=partial(objects.awaiting_workloads, api, wait=self.wait),
+            around=partial(objects.awaiting_workloads, api, unready, wait=self.wait),
         )
 
 
@@ -144,8 +145,8 @@ class RestoredObjects:
     volumes: Sequence[VolumeRestore]
     on_request: str
     """The options that select the missing objects that are restored only if they are named."""
-    workloads: Sequence[Workload] = ()
-    """The state of the selected workloads after the run."""
+    workloads: Sequence[Workload] | None = ()
+    """The state of the selected workloads after the run; None if it could not be read."""
     _volume_error: KbootstrapError | None = None
 
     @property
@@ -194,14 +195,15 @@ class RestoredObjects:
         return held
 
     @contextmanager
-    def awaiting_workloads(self, api: ObjectApi, run: Run, *, wait: bool) -> Iterator[None]:
+    def awaiting_workloads(self, api: ObjectApi, unready: Collection[Key], run: Run, *, wait: bool) -> Iterator[None]:
         """Wait for the workloads once the operation's record is closed: resuming would not make them ready."""
         yield
-        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if wait and self.changes else 0
+        seconds = run.cluster.settings.timeouts.scaled(READY_SECONDS) if wait else 0
         try:
             with reported_phase(run.emit, "workloads"):
-                self.workloads = await_workloads(api, {step.key for step in self.steps}, seconds)
+                self.workloads = await_workloads(api, {step.key for step in self.steps}, seconds, unready)
         except KbootstrapError as error:
+            self.workloads = None
             run.emit(Note(f"the state of the workloads is unknown: {error.message}", level="warning"))
 
     def apply(self, backup: Listing, api: ObjectApi, run: Run, confirmed: Plan) -> None:

@@ -53,7 +53,7 @@ from kbootstrap.operations.restore.validation import (
     revision_bump,
 )
 from kbootstrap.operations.restore.versions import delivery_stage, require_compatible, version_for
-from kbootstrap.operations.restore.workloads import plan_cronjobs
+from kbootstrap.operations.restore.workloads import plan_cronjobs, remembering_unready
 from kbootstrap.operations.runner.identity import with_backup_identity
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action, in_order
 from kbootstrap.operations.runner.run import Run
@@ -144,6 +144,7 @@ class Restore:
                 plan_volumes(run, database, backup.at, self.selection, serving) if database else ((), ())
             )
             suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
+            run = remembering_unready(run, api)
         bump = revision_bump(database.revision if database else backup.revision, facts, run.cluster)
         record = succeeding(earlier, self._record(run, backup).model_copy(update={"kubernetes": version, "bump": bump}))
         manifest = manifest.model_copy(update={"revision": backup.revision, "made": backup.at, "db_bytes": size})

@@ -1,21 +1,26 @@
 """The applications in a restore of the cluster: the CronJobs that run again, and the workloads that become ready."""
 
+import json
 from collections.abc import Mapping
+from contextlib import suppress
 from datetime import UTC, datetime
 
-from kbootstrap.backups.objects.api import ObjectApi, cluster_api
+from kbootstrap.backups.objects.api import Key, ObjectApi, cluster_api
 from kbootstrap.backups.objects.cronjobs import CRONJOBS, due_cronjobs
-from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads
+from kbootstrap.backups.objects.readiness import READY_SECONDS, Workload, await_workloads, read_workloads, unready_among
 from kbootstrap.backups.serving.serve import ScratchEtcd
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.hosts.connect import connect_reachable
-from kbootstrap.kube.client import Client
+from kbootstrap.kube.client import ApiError, Client
 from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind
+
+_UNREADY = "unready-workloads"
+"""The key in a run's memory."""
 
 
 def plan_cronjobs(
@@ -51,11 +56,26 @@ def _put(run: Run, values: Mapping[str, bytes]) -> None:
         host.run(put, stdin=value).require(f"cannot write {key}")
 
 
-def restored_workloads(cluster: Cluster, emit: Sink) -> list[Workload]:
-    """Wait for all workloads to become ready, and return their state. Raises Unreachable or ApiError."""
+def remembering_unready(run: Run, server: Client | None) -> Run:
+    """Record which workloads were not ready in the backup, also for a resumed run, which does not open it."""
+    unready = None
+    with suppress(ApiError):
+        unready = sorted(unready_among(read_workloads(ObjectApi.of(server.access), None))) if server else None
+    return run.remembering(_UNREADY, json.dumps(unready))
+
+
+def has_opened_backup(run: Run) -> bool:
+    """Whether the run's record has a backup to compare the workloads with. An undo has none."""
+    return run.request.kind == Kind.RESTORE and _UNREADY in run.memory
+
+
+def restored_workloads(run: Run, emit: Sink) -> list[Workload]:
+    """Wait for the workloads after a finished run, and return their state. Raises Unreachable or ApiError."""
+    cluster, recorded = run.cluster, json.loads(run.memory[_UNREADY]) if has_opened_backup(run) else None
+    unready = None if recorded is None else {Key(*key) for key in recorded}
     with (
         reported_phase(emit, "workloads"),
         connect_reachable(cluster, cluster.control_planes) as (connections, _),
         cluster_api(cluster, connections) as api,
     ):
-        return await_workloads(api, None, cluster.settings.timeouts.scaled(READY_SECONDS))
+        return await_workloads(api, None, cluster.settings.timeouts.scaled(READY_SECONDS), unready)
