@@ -45,7 +45,7 @@ JSON_FIELDS = {
     "facts.installed.health.HealthResult": "code seconds error",
     "facts.installed.maintenance.Maintenance": "host who since resuming",
     "facts.installed.maintenance.MaintenanceRecord": "serial hosts",
-    "facts.installed.volume_backups.VolumeResult": "name namespace claim error last_good since warning",
+    "facts.installed.volume_backups.VolumeResult": "name namespace claim error last_good since warning live",
     "facts.installed.volume_backups.VolumeRun": "at error volumes",
     "facts.kubernetes.nodes.ApiService": "name service message",
     "facts.kubernetes.nodes.ApiView": "nodes leases dead_services=unavailable_services dns",

@@ -64,7 +64,7 @@ class Rehearsal:
     replayed: int = 0
     replay_compared: bool = False
     volumes: tuple[dict[str, Any], ...] = ()
-    """For each claimed volume: `claim`, `detail`, and `ok`, which is None if it was not checked."""
+    """For each claimed volume: `claim`, `detail`, `ok` (None if it was not checked), and `instant` (no live copy)."""
 
     @property
     def uncompared(self) -> list[str]:
@@ -143,7 +143,7 @@ def _restore_and_read(
         "objects": objects,
         "replayed": backup.revision - backup.archive.manifest.revision,
         "replay_compared": compared,
-        "volumes": tuple({"claim": claim, "ok": ok, "detail": detail} for claim, ok, detail in results),
+        "volumes": tuple(dict(zip(("claim", "ok", "detail", "instant"), result, strict=True)) for result in results),
     }
 
 

@@ -59,6 +59,7 @@ def test_a_volume_comes_back_with_only_the_age_key(world: World) -> None:
     assert moved.backup is not None
     assert datetime.fromisoformat(world.last_run().volumes[0].since) == moved.backup.time
     assert "taken on w1, from disk to cp1" in moved.describe()
+    assert "live copy" not in moved.describe()
     assert "w1" not in json.dumps(moved.persistent_volume["spec"]["nodeAffinity"])
 
     (repository / "config").rename(world.root / "config")
@@ -85,7 +86,7 @@ def use_remote_target(world: World) -> None:
 
 def rehearse(world: World, key: str = "key") -> list[bool | None]:
     volumes, selection = [*map(parse_volume, world.objects["PersistentVolume"])], BackupSelection(world.root / key)
-    return [ok for _, ok, _ in rehearse_volumes(world.cluster, volumes, datetime.now(UTC), selection, ignore)]
+    return [ok for _, ok, *_ in rehearse_volumes(world.cluster, volumes, datetime.now(UTC), selection, ignore)]
 
 
 def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -> None:
@@ -147,8 +148,9 @@ def test_a_backup_of_an_earlier_release_restores_also_after_a_rename(world: Worl
     shutil.rmtree(directory)
     world.repositories.parent.rename(world.root / "target/former")
     world.cluster = replace(world.cluster, former_names=("former",))
-    world.restore(world.plan())
+    world.restore(plan := world.plan())
     assert (directory / "table").read_text() == "old"
+    assert "a live copy" in plan[0].describe()
 
 
 def test_nodes_only_add_to_an_append_only_bucket_and_this_machine_prunes_it(world: World) -> None:

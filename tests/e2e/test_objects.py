@@ -243,7 +243,7 @@ def test_a_deleted_namespace_comes_back_and_another_application_notices_nothing(
 
 @pytest.fixture
 def bank(continuous: Continuous) -> Iterator[str]:
-    """The namespace of a Helm release with the documented PostgreSQL, a cache, and cluster-scoped objects."""
+    """The namespace of a Helm release with PostgreSQL, a cache, and cluster-scoped objects."""
     testbed, name = continuous.testbed, f"bank-{secrets.token_hex(3)}"
 
     def send(host: str, command: str, content: bytes) -> None:
@@ -255,7 +255,7 @@ def bank(continuous: Continuous) -> Iterator[str]:
     files = {
         "helm": program("helm").read_bytes(),
         "chart/Chart.yaml": b"{apiVersion: v2, name: bank, version: 1.0.0}",
-        "chart/templates/postgres.yaml": postgresql.documented_manifest().encode(),
+        "chart/templates/postgres.yaml": postgresql.MANIFEST.encode(),
         "chart/templates/others.yaml": RELEASE.replace("NAME", name).replace("IMAGE", postgresql.IMAGE).encode(),
     }
     install = f"{name}/{HELM} install bank {name}/chart -n {name} --create-namespace --wait"

@@ -24,6 +24,7 @@ ALLOWED = {
         "work": SCRATCH,
         "queue": "the uploads that wait for a target which has left the inventory",
     },
+    "kbootstrap/agent/volumes/instants.py": {"directory": SCRATCH},
     "kbootstrap/agent/volumes/restore.py": {"staging": SCRATCH, "staging -mindepth 1": SCRATCH},
     "kbootstrap/agent/volumes/target.py": {"view": SCRATCH},
     "kbootstrap/backups/serving/etcd.py": {"data": SCRATCH},

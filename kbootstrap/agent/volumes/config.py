@@ -15,6 +15,10 @@ LOCAL_PATH = "rancher.io/local-path"
 """The provisioner whose volumes are backed up."""
 REPOSITORY_NAME = r"^[a-z0-9][a-z0-9.-]*\.[0-9a-f]{12}$"
 """The name of the PersistentVolume, and the beginning of the password's SHA-256."""
+COPIES = ".backup-copies-"
+"""Beside the volumes, a directory with this name and the host's holds their copies during a backup."""
+FORMER_RELEASE = "an earlier release took it"
+"""Why a backup without a record of its kind is a live copy."""
 DAMAGED_EXIT_CODE = 65
 """A volume was restored except for its damaged files (EX_DATAERR)."""
 
@@ -50,10 +54,21 @@ class Config(NamedTuple):
     lock_seconds: int = 1800
     shares: int = 28
     """A repository is read back in this many parts, one a day."""
+    freeze_seconds: float = 5
+    idle_seconds: float = 60
+    """A volume that has not changed for this long is read in place."""
+    spare_percent: int = 20
+    """The part of a disk that copies leave free. At 15%, the kubelet evicts pods."""
+    cgroups: str = "/sys/fs/cgroup"
 
     def path(self, *names: str) -> Path:
         """Return a path in the job's state directory."""
         return Path(self.state, *names)
+
+
+def describe_live_copy(reason: str = "") -> str:
+    """Say that a backup is not of one instant."""
+    return "a live copy, in which a database may be corrupt" + (f": {reason}" if reason else "")
 
 
 def report(message: object) -> None:

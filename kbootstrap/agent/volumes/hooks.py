@@ -25,25 +25,35 @@ class Hooks:
     def __init__(self, config: Config) -> None:
         self._config, self._pending = config, config.path("pending-hooks")
         self._left: dict[str, float] = defaultdict(lambda: config.hook_budget)
+        self._errors: dict[tuple[str, str], list[str]] = {}
+        """The outcome of the pre hook in each container, until the post hooks run."""
 
     def run_pre(self, hooks: Iterable[Hook]) -> None:
-        """Run pre hooks. Raises Failure at the first that fails."""
+        """Run the pre hooks that have not yet run for another volume. Raises Failure at the first that has failed."""
         for hook in hooks:
-            # Recorded first: the post hook must also run if the pre hook fails halfway, or this process is killed.
-            with explained(f"{self._pending} cannot be written"), self._pending.open("ab") as file:
-                file.write(json_line(hook._asdict()))
-            if hook.pre and self._left[hook.namespace] <= 0:
-                raise Failure(f"the hooks of its namespace have used up their {self._config.hook_budget} s")
-            self._run(hook, "pre", hook.pre)
+            if (container := (hook.uid, hook.container)) not in self._errors:
+                with collected(self._errors.setdefault(container, [])):
+                    self._begin(hook)
+            if self._errors[container]:
+                raise Failure(self._errors[container][0])
 
     def run_post(self) -> list[str]:
         """Run all pending post hooks, in reverse order. Return their errors."""
         problems: list[str] = []
+        self._errors.clear()
         for record in filter(None, map(parse_object, reversed(content(self._pending).splitlines()))):
             with collected(problems):
                 self._run(Hook(**record), "post", record["post"])
         self._pending.unlink(missing_ok=True)
         return problems
+
+    def _begin(self, hook: Hook) -> None:
+        # Recorded first: the post hook must also run if the pre hook fails halfway, or this process is killed.
+        with explained(f"{self._pending} cannot be written"), self._pending.open("ab") as file:
+            file.write(json_line(hook._asdict()))
+        if hook.pre and self._left[hook.namespace] <= 0:
+            raise Failure(f"the hooks of its namespace have used up their {self._config.hook_budget} s")
+        self._run(hook, "pre", hook.pre)
 
     def _run(self, hook: Hook, when: str, command: Sequence[str]) -> None:
         began, seconds = time.monotonic(), int(hook.seconds)

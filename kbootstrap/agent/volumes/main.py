@@ -28,7 +28,7 @@ _USAGE = """usage:
 volume-backup run [--scheduled]    back up this host's volumes to all targets, read a share back, and prune
 volume-backup verify [--all]       read back the current repositories, or all that this host has written
 volume-backup prune [--dry-run]    apply the retention policy
-volume-backup finish               after a killed run: run its remaining post hooks, and record the failure
+volume-backup finish               after a killed run: run its post hooks, record the failure, and delete its copies
 volume-backup mounts [record]      print the local targets that are not mounted; record: remember the others' mounts
 volume-backup restore TARGET REPOSITORY SNAPSHOT DIRECTORY [CLUSTER]    with the repository's password on stdin"""
 _OPTIONS = {"run": "--scheduled", "verify": "--all", "prune": "--dry-run"}

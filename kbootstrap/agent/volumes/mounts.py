@@ -36,9 +36,9 @@ def is_mount_point(path: Path) -> bool:
 
 
 @contextmanager
-def without_symlinks(config: Config, directory: Path, mode: str) -> Iterator[Path]:
-    """Mount a directory `ro` or `rw`, and yield its new path. Raises Failure."""
-    view = config.path("mount")
+def without_symlinks(config: Config, directory: Path, mode: str, name: str = "mount") -> Iterator[Path]:
+    """Mount a directory with options such as `ro` or `rw`, and yield its new path. Raises Failure."""
+    view = config.path(name)
     with explained(f"{directory} cannot be mounted"):
         view.mkdir(parents=True, exist_ok=True)
         call(("mount", "--no-mtab", "--bind", "--options", f"{mode},nosymfollow", directory, view), _SECONDS)

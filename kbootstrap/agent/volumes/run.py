@@ -12,12 +12,13 @@ from kbootstrap.agent.batch import ERRORS, collected
 from kbootstrap.agent.files import Json, json_line, store, timestamp
 from kbootstrap.agent.storage.metrics import write_metrics
 from kbootstrap.agent.system import Failure, read
-from kbootstrap.agent.volumes.backup import LAST_GOOD, back_up
+from kbootstrap.agent.volumes.backup import back_up, last_good
 from kbootstrap.agent.volumes.checks import check_share
-from kbootstrap.agent.volumes.config import METRICS, Config, report
+from kbootstrap.agent.volumes.config import METRICS, Config, describe_live_copy, report
 from kbootstrap.agent.volumes.hooks import Hooks
+from kbootstrap.agent.volumes.instants import delete_copies
 from kbootstrap.agent.volumes.prune import prune
-from kbootstrap.agent.volumes.selection import Volume, read_cluster, select_volumes
+from kbootstrap.agent.volumes.selection import Volume, group_by_pods, read_cluster, select_volumes
 from kbootstrap.agent.volumes.target import Target
 
 RUNNING = "running"
@@ -43,7 +44,7 @@ class VolumeBackupRun:
         return not error and not any(result["error"] for result in self._results.values())
 
     def finish(self, error: str) -> None:
-        """Run the remaining post hooks, and record the result."""
+        """Run the remaining post hooks, record the result, and delete the remaining copies."""
         config, results = self._config, [result for _, result in sorted(self._results.items())]
         problems: list[str] = []
         with collected(problems):
@@ -56,20 +57,25 @@ class VolumeBackupRun:
             samples['ok{{namespace="{namespace}",claim="{claim}"}}'.format_map(result)] = not result["error"]
         with collected(problems):
             write_metrics(Path(config.metrics, METRICS), "kbootstrap_volume_backup_", samples)
+        with collected(problems):
+            delete_copies(config)
         for problem in problems:
             report(problem)
 
     def _work(self, targets: Sequence[Target], started: str) -> str:
-        for problem in self._hooks.run_post():
+        left = self._hooks.run_post()
+        with collected(left):
+            delete_copies(self._config)
+        for problem in left:
             report(f"left by a killed run: {problem}")
         objects, last_error = read_cluster(self._config), ""
         volumes = [*select_volumes(self._config, objects)]
-        for volume in volumes:
-            problems = back_up(self._config, volume, targets, self._hooks, started)
-            if problems and self._was_deleted(volume):
-                report(f"{volume.namespace}/{volume.claim}: it was deleted during the run")
-            else:
-                self._report(volume, "; ".join(problems))
+        for group in group_by_pods(volumes):
+            for volume, problems in zip(group, back_up(self._config, group, targets, self._hooks, started)):
+                if problems and self._was_deleted(volume):
+                    report(f"{volume.namespace}/{volume.claim}: it was deleted during the run")
+                else:
+                    self._report(volume, "; ".join(problems))
         for target in targets:
             for volume in (volume for volume in volumes if volume.name in self._results):
                 try:
@@ -93,13 +99,16 @@ class VolumeBackupRun:
 
     def _report(self, volume: Volume, error: str) -> None:
         earlier = self._results.get(volume.name, {}).get("error")
+        at, live = last_good(self._config, volume)
         self._results[volume.name] = {
             **{key: getattr(volume, key) for key in ("name", "namespace", "claim", "warning")},
             "error": "; ".join(filter(None, (earlier, error))),
-            "last_good": read(str(self._config.path("volumes", volume.name, LAST_GOOD))),
+            "last_good": at,
+            "live": live,
         }
         line = f"{volume.namespace}/{volume.claim}: {error or 'backed up'}"
-        report(f"warning: {line}; {volume.warning}" if volume.warning else line)
+        warnings = [*filter(None, (volume.warning, "" if error or not live else describe_live_copy(live)))]
+        report("; ".join((f"warning: {line}", *warnings)) if warnings else line)
 
 
 def record_run(config: Config, run: Json) -> None:

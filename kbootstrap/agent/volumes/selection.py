@@ -1,11 +1,12 @@
-"""Which volumes a host backs up, and the hooks of their pods."""
+"""Which volumes a host backs up, the pods that write them, and their hooks."""
 
 from __future__ import annotations
 
 import json
+import math
 import re
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -16,7 +17,10 @@ from kbootstrap.agent.volumes.config import LOCAL_PATH, Config
 
 Objects = Mapping[str, Sequence[Json]]
 """The API's objects, by resource."""
+FREEZE_ANNOTATION = "kbootstrap.io/backup-freeze"
 _REQUEST_SECONDS = 60
+_RESPONSE_SECONDS = 0.5
+"""The time that a thawed container gets to respond to its liveness probe."""
 
 
 class Hook(NamedTuple):
@@ -33,6 +37,16 @@ class Hook(NamedTuple):
     problem: str
 
 
+class Writer(NamedTuple):
+    """A pod that can write to a volume. `tolerance` is the longest freeze that its liveness probes allow."""
+
+    pod: str
+    uid: str
+    node: str
+    may_freeze: bool
+    tolerance: float
+
+
 class Volume(NamedTuple):
     """A PersistentVolume. `problem` says why it cannot be backed up."""
 
@@ -41,6 +55,7 @@ class Volume(NamedTuple):
     claim: str
     path: str
     hooks: Sequence[Hook]
+    writers: Sequence[Writer]
     warning: str
     problem: str
 
@@ -74,7 +89,10 @@ def select_volumes(config: Config, objects: Objects) -> Iterator[Volume]:
     responsible = caretaker(config, objects)
     claims = {claim["metadata"]["uid"]: claim["metadata"] for claim in objects["persistentvolumeclaims"]}
     hooks_of: dict[tuple[str, str], list[Hook]] = {}
+    writers_of: dict[tuple[str, str], list[Writer]] = {}
     for pod in objects["pods"]:
+        for name in _written_claims(pod):
+            writers_of.setdefault((pod["metadata"]["namespace"], name), []).append(_writer(pod))
         for name, hook in _hooks(pod):
             hooks_of.setdefault((hook.namespace, name), []).append(hook)
     for volume in objects["persistentvolumes"]:
@@ -90,11 +108,50 @@ def select_volumes(config: Config, objects: Objects) -> Iterator[Volume]:
                 claim=claim["name"],
                 path=(spec.get("local") or spec.get("hostPath", {})).get("path", ""),
                 hooks=hooks,
+                writers=writers_of.get((claim["namespace"], claim["name"]), []),
                 warning="the claim is being deleted, and ends with its last pod"
                 if "deletionTimestamp" in claim
                 else "",
                 problem=stranded or next((hook.problem for hook in hooks if hook.problem), ""),
             )
+
+
+def group_by_pods(volumes: Iterable[Volume]) -> list[list[Volume]]:
+    """Group the volumes that must be of the same instant, because a pod writes to several."""
+    groups: list[list[Volume]] = []
+    for volume in volumes:
+        pods = set(volume.writers)
+        related = [group for group in groups if any(pods.intersection(other.writers) for other in group)]
+        groups = [group for group in groups if group not in related]
+        groups.append([*(other for group in related for other in group), volume])
+    return groups
+
+
+def _written_claims(pod: Json) -> Iterator[str]:
+    spec = pod["spec"]
+    if spec.get("nodeName") and pod["status"].get("phase") not in ("Succeeded", "Failed"):
+        containers = (*spec["containers"], *spec.get("initContainers", ()), *spec.get("ephemeralContainers", ()))
+        mounts = (mount for container in containers for mount in container.get("volumeMounts", ()))
+        writable = {mount["name"] for mount in mounts if not mount.get("readOnly")}
+        for entry in spec.get("volumes", ()):
+            if (
+                (claim := entry.get("persistentVolumeClaim"))
+                and entry["name"] in writable
+                and not claim.get("readOnly")
+            ):
+                yield claim["claimName"]
+
+
+def _writer(pod: Json) -> Writer:
+    metadata, spec = pod["metadata"], pod["spec"]
+    probes = (container.get("livenessProbe") for container in (*spec["containers"], *spec.get("initContainers", ())))
+    # A container is restarted when the last of the probes in a row has timed out.
+    tolerances = (
+        (probe["failureThreshold"] - 1) * probe["periodSeconds"] + probe["timeoutSeconds"] - _RESPONSE_SECONDS
+        for probe in filter(None, probes)
+    )
+    may_freeze = metadata.get("annotations", {}).get(FREEZE_ANNOTATION) != "false"
+    return Writer(metadata["name"], metadata["uid"], spec["nodeName"], may_freeze, min(tolerances, default=math.inf))
 
 
 def _annotation(metadata: Json, name: str, default: str = "") -> str:

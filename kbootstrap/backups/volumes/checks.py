@@ -33,27 +33,29 @@ def verify_volumes(cluster: Cluster, emit: Sink, *, everything: bool) -> list[tu
 
 def rehearse_volumes(
     cluster: Cluster, volumes: Sequence[LocalVolume], at: datetime, selection: BackupSelection, emit: Sink
-) -> list[tuple[str, bool | None, str]]:
+) -> list[tuple[str, bool | None, str, bool]]:
     """Read the backups that a restore would choose, with only the targets and the private key.
 
-    Return each claim, whether all its data was read (None without a backup that this machine can reach), and details.
+    Return each claim, whether all its data was read (None without a backup that this machine can reach), details, and
+    whether that data is of one instant.
     """
     restic = cache(lambda: local_binary(cluster, release_of(cluster).ref("restic"), emit))
 
-    def rehearse(volume: LocalVolume) -> tuple[bool | None, str]:
+    def rehearse(volume: LocalVolume) -> tuple[bool | None, str, bool]:
         if not (volume.path and cluster.settings.backup.volumes):
-            return None, "no backup: " + ("`backup.volumes` is not set" if volume.path else "not a local-path volume")
+            reason = "`backup.volumes` is not set" if volume.path else "not a local-path volume"
+            return None, f"no backup: {reason}", False
         try:
             backup, remark = finder.choose(volume.name, None)
             if backup is None:
-                return None, f"no backup: {remark}"
+                return None, f"no backup: {remark}", False
             target = finder.remotes[backup.target].of_cluster(backup.cluster)
             _read_snapshot(restic(), target, backup, selection.identity)
         except (ArtifactError, CommandFailed) as error:
-            return None, f"not checked: {error.message}"
+            return None, f"not checked: {error.message}", False
         except BackupUnusable as error:
-            return False, error.message
-        return True, backup.describe() + (f" ({remark})" if remark else "")
+            return False, error.message, False
+        return True, backup.describe() + (f" ({remark})" if remark else ""), backup.snapshot.instant
 
     if not volumes:
         return []

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
+from kbootstrap.agent.volumes.config import describe_live_copy
 from kbootstrap.backups.archives.errors import BackupUnusable
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.moments import parse_moment
@@ -40,7 +41,8 @@ class VolumeBackup:
     def describe(self) -> str:
         """Say in a few words what it is, and where."""
         host = self.repository.indexes[0].host
-        return f"{self.snapshot.size} as of {self.time:%Y-%m-%d %H:%M:%S} UTC, taken on {host}, from {self.target}"
+        size = self.snapshot.size if self.snapshot.instant else f"{self.snapshot.size} ({describe_live_copy()})"
+        return f"{size} as of {self.time:%Y-%m-%d %H:%M:%S} UTC, taken on {host}, from {self.target}"
 
 
 def fitting_backups(

@@ -22,6 +22,8 @@ class Snapshot(BaseModel, frozen=True):
     size: Annotated[str, Field(pattern=r"^[\w. ]*$")]
     run: AwareDatetime | None = None
     """When the host's run started. Earlier releases did not record it."""
+    instant: bool = False
+    """Whether all its files are of one instant. Otherwise it is a live copy, like all of earlier releases."""
 
 
 class RepositoryIndex(BaseModel, frozen=True):

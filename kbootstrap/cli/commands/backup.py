@@ -284,10 +284,12 @@ def schedule(
 
 def show_volumes(overview: "Overview", console: Output, *, wide: bool) -> None:
     """Print a table of the volumes in each host's last volume backup, and the warnings and failures."""
+    from kbootstrap.health.rules.backups import live_copies
+
     table = Table("", "volume of claim", Column("host", drop=1), "restorable from", "last good backup", wide=wide)
     volumes = [(host, volume) for host, run in overview.volumes.items() for volume in run.volumes]
     for host, volume in volumes:
-        mark = ("✗", "red") if volume.error else ("✓", "green")
+        mark = ("✗", "red") if volume.error else ("!", "yellow") if volume.live else ("✓", "green")
         table.row(
             mark, f"{volume.namespace}/{volume.claim}", host, volume.since or "-", volume.last_good or ("none", "red")
         )
@@ -295,6 +297,8 @@ def show_volumes(overview: "Overview", console: Output, *, wide: bool) -> None:
         console.print(table)
     for volume in (volume for _, volume in volumes if volume.warning):
         console.print(f"[yellow]![/] {escape(f'{volume.namespace}/{volume.claim}: {volume.warning}')}")
+    for problem in live_copies(overview):
+        console.print(f"[yellow]![/] {escape(f'{problem.message}. Next: {problem.hint}')}")
     for host, run in overview.volumes.items():
         for failure in run.failures:
             console.print(f"[red]✗[/] [bold]{escape(host)}[/]: the last volume backup failed: {escape(failure)}")

@@ -116,8 +116,11 @@ def _show_rehearsal(proof: "Rehearsal", console: Output) -> None:
     if proof.uncompared:
         console.print(f"[yellow]not compared[/] with the cluster's data: {' and '.join(proof.uncompared)}")
     for volume in proof.volumes:
-        verdict = {True: "[green]proven", False: "[red]damaged", None: "[yellow]unproven"}[volume["ok"]]
+        read = "[green]proven" if volume["instant"] else "[yellow]readable"
+        verdict = {True: read, False: "[red]damaged", None: "[yellow]unproven"}[volume["ok"]]
         console.print(f"{verdict}[/]: volume of claim {escape(volume['claim'])}: {escape(volume['detail'])}")
+    if any(volume["ok"] and not volume["instant"] for volume in proof.volumes):
+        console.print("A live copy is never proven. `kbootstrap backup list` shows its cause and the next step.")
 
 
 def runbook(

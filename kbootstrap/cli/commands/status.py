@@ -51,7 +51,7 @@ def status(
     cluster = options.load(inventory, foreign=True)
     report = _read_status(cluster)
 
-    from kbootstrap.health.rules.backups import claims_without_backup
+    from kbootstrap.health.rules.backups import claims_without_backup, live_copies
     from kbootstrap.health.rules.diagnosis import diagnose
     from kbootstrap.health.rules.objects import ignored_annotations
     from kbootstrap.health.rules.versions import running_versions
@@ -60,6 +60,7 @@ def status(
 
     problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
     weak += claims_without_backup(report, cluster.settings)
+    weak += live_copies(report.backups)
     weak += (
         *ignored_annotations(report, cluster.settings),
         *version_warnings(cluster, running_versions(report)),
@@ -363,7 +364,9 @@ def _backups(status: "Status") -> Iterator[str]:
     volumes = [volume for run in runs for volume in run.volumes]
     if volumes or any(run.failures for run in runs):
         mark, good = BAD if any(run.failures for run in runs) else GOOD, sum(not volume.error for volume in volumes)
-        yield f"{mark} {good} of {len(volumes)} volumes backed up in the nodes' last runs"
+        live = sum(bool(volume.live) and not volume.error for volume in volumes)
+        flaw = f", [yellow]{live} as {'a live copy' if live == 1 else 'live copies'}[/]" if live else ""
+        yield f"{mark} {good} of {len(volumes)} volumes backed up in the nodes' last runs{flaw}"
     if status.backups.windows:  # from the hosts' disks; `backup list` also queries the targets
         since = min(
             window.since for window in status.backups.windows if window.until >= status.backups.windows[0].since

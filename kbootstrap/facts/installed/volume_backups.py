@@ -4,11 +4,13 @@ import json
 from dataclasses import dataclass
 from datetime import datetime
 
+from kbootstrap.agent.volumes.config import FORMER_RELEASE
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
 
 STATE = STATE_DIR / "volume-backups"
 LAST_RESULT = STATE / "last.json"
+LIVE_COPY_ADVICE = "remove the cause, or let a hook write a dump: `kbootstrap manual backups live-copies`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +25,8 @@ class VolumeResult:
     since: str = ""
     """The time of its oldest backup in an intact repository; empty if none is known."""
     warning: str = ""
+    live: str = ""
+    """Why its last good backup is a live copy; empty if that is of one instant."""
 
     @property
     def saved_at(self) -> datetime | None:
@@ -57,7 +61,10 @@ class LastVolumeRun(CommandFact[VolumeRun | None]):
     def value(self, output: bytes) -> VolumeRun | None:
         try:
             record = json.loads(output)
-            volumes = tuple(VolumeResult(**volume) for volume in record["volumes"])
+            volumes = tuple(
+                VolumeResult(**{"live": volume["last_good"] and FORMER_RELEASE, **volume})
+                for volume in record["volumes"]
+            )
             return VolumeRun(datetime.fromisoformat(record["at"]), record["error"], volumes)
         except (LookupError, TypeError, ValueError):
             return None

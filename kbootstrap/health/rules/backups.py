@@ -4,12 +4,13 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from kbootstrap.agent.storage.names import LOCAL
-from kbootstrap.agent.volumes.config import LOCAL_PATH
+from kbootstrap.agent.volumes.config import FORMER_RELEASE, LOCAL_PATH, describe_live_copy
 from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER, schedule_of
 from kbootstrap.components.etcd import backup
 from kbootstrap.errors import Advice, Problem
+from kbootstrap.facts.installed.volume_backups import LIVE_COPY_ADVICE
 from kbootstrap.grouping import grouped
-from kbootstrap.health.status.backups import OVERDUE
+from kbootstrap.health.status.backups import OVERDUE, Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.reference.thresholds import MAX_WAITING_SECONDS
 from kbootstrap.model.sections.settings import Settings
@@ -103,6 +104,17 @@ def diagnose_volume_backups(status: Status, settings: Settings) -> Iterator[Prob
             yield Problem.of(
                 host, "volume-backup-overdue", what, retry + f"; on the host: systemctl list-timers {TIMER}"
             )
+
+
+def live_copies(overview: Overview | None) -> Iterator[Problem]:
+    """Warn of the claims whose last backup is not of one instant."""
+    runs = overview.volumes.values() if overview else ()
+    live = (volume for run in runs for volume in run.volumes if volume.live)
+    for reason, volumes in grouped(live, lambda volume: volume.live).items():
+        claims = ", ".join(f"{volume.namespace}/{volume.claim}" for volume in volumes)
+        what = f"the last backup of {claims} is {describe_live_copy(reason)}"
+        advice = Advice("{}, then {}", "up", "backup run") if reason == FORMER_RELEASE else LIVE_COPY_ADVICE
+        yield Problem.of("claims", "volume-backup-live", what, advice, warning=True)
 
 
 def claims_without_backup(status: Status, settings: Settings) -> Iterator[Problem]:

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.volumes.config import COPIES
 from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
@@ -84,6 +85,8 @@ def _volumes(target: Target) -> Iterator[Disposal]:
         yield Keeps((directory,), "the volumes on a shared file system")
         return
     for path in target.entries(directory):
+        if path.name.startswith(COPIES):
+            yield Deleted("delete the copies of volumes that an interrupted backup has left", (path,), None)
         if not (name := _VOLUME.fullmatch(path.name)):
             continue
         holds = f"the volume of the claim {name['namespace']}/{name['claim']}"

@@ -54,6 +54,10 @@ case $* in
   *) echo "kubectl $2 $3 $4" >>execs; exec "${@:6}" ;;
 esac
 """
+SYSTEMD_RUN = """#!/bin/sh
+while [ "${1#--}" != "$1" ]; do shift; done
+setsid "$@" </dev/null >/dev/null 2>&1 &
+"""
 QUICK_RESTIC = """#!/bin/bash
 # Stands in for restic where the repository does not matter: the real one spends seconds on deriving keys.
 case $* in
@@ -150,7 +154,7 @@ class World:
             kubectl=[f"{here}/runtime"],
             api_seconds=0,
             clocks=(),
-            **changes,
+            **{"spare_percent": 0, **changes},
         )
         _write_script(here / "script", f'#!/bin/sh\nexec {" ".join(install(here, "volumes", config))} "$@"\n')
         return config
@@ -209,6 +213,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
         (tmp_path / name).mkdir()
     _write_script(tmp_path / "runtime", RUNTIME)
     _write_script(tmp_path / "bin/restic", QUICK_RESTIC)
+    _write_script(tmp_path / "bin/systemd-run", SYSTEMD_RUN)
     backup = {
         "recipients": [str(key.to_public())],
         "targets": {"disk": {"type": "local", "path": str(tmp_path / "target")}},

@@ -1,4 +1,4 @@
-"""The StatefulSet of docs/how-to/backups.md, with an image of this machine's PostgreSQL."""
+"""A StatefulSet without a hook, with an image of this machine's PostgreSQL."""
 
 import hashlib
 import json
@@ -12,15 +12,32 @@ from tests.support.e2e.places.images import layer
 from tests.support.e2e.places.releases import ARCH
 
 IMAGE = "kbootstrap.test/postgres:local"
-_PAGE = Path(__file__).parents[3] / "docs/how-to/backups.md"
-_COMMANDS = ("sh", "ls", "rm", "cp", "mv", "sync", "sleep", "cmp")
+MANIFEST = f"""\
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{name: postgres}}
+spec:
+  serviceName: postgres
+  selector: {{matchLabels: {{app: postgres}}}}
+  template:
+    metadata: {{labels: {{app: postgres}}}}
+    spec:
+      securityContext: {{runAsUser: 999, runAsGroup: 999}}
+      containers:
+        - name: postgres
+          image: {IMAGE}
+          env:
+            - {{name: PGDATA, value: /data/pgdata}}
+            - {{name: POSTGRES_PASSWORD, valueFrom: {{secretKeyRef: {{name: postgres, key: password}}}}}}
+          readinessProbe: {{exec: {{command: [pg_isready, -h, 127.0.0.1]}}, periodSeconds: 5, timeoutSeconds: 5}}
+          volumeMounts: [{{name: data, mountPath: /data}}]
+  volumeClaimTemplates:
+    - metadata: {{name: data}}
+      spec: {{storageClassName: local-path, accessModes: [ReadWriteOnce], resources: {{requests: {{storage: 10Gi}}}}}}
+"""
+_COMMANDS = ("sh", "ls", "cp", "sleep", "cmp")
 _START = '[ -e "$PGDATA" ] || initdb --data-checksums --no-sync; exec postgres -h 127.0.0.1 -k "$PGHOST"'
 """Like the official image, it creates a database if there is none."""
-
-
-def documented_manifest() -> str:
-    section = _PAGE.read_text().split("\n## PostgreSQL\n")[1]
-    return re.sub(r"image: postgres:\S+", f"image: {IMAGE}", section.split("```yaml")[1].split("```")[0])
 
 
 def image_archive() -> bytes:

@@ -1,12 +1,13 @@
 """`status` lists the claims without a backup, and notices a daily volume backup that is overdue."""
 
+import json
 from dataclasses import replace
 from datetime import timedelta
 
 from kbootstrap.cli.commands import status as command
-from kbootstrap.facts.installed.volume_backups import VolumeResult, VolumeRun
+from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeResult, VolumeRun
 from kbootstrap.facts.kubernetes.volumes import ClaimsToBackUp
-from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volume_backups
+from kbootstrap.health.rules.backups import claims_without_backup, diagnose_volume_backups, live_copies
 from kbootstrap.health.status.backups import Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.sections.backup import Backup
@@ -53,3 +54,18 @@ def test_runs_without_volumes_are_not_shown_as_a_success() -> None:
     found = status()
     empty = Overview(found.seen_at, (), {}, {}, None, volumes={"w1": VolumeRun(found.seen_at, "", ())})
     assert "volumes" not in "\n".join(command._backups(replace(found, backups=empty)))
+
+
+def test_live_copies_are_weak_points_and_include_those_of_earlier_releases() -> None:
+    result = {"name": "v", "namespace": "shop", "error": "", "last_good": "then"}
+    results = [
+        result | {"claim": "old"},
+        result | {"claim": "large", "live": "it is too large"},
+        result | {"claim": "whole", "live": ""},
+        result | {"claim": "none", "last_good": ""},
+    ]
+    run = LastVolumeRun().value(json.dumps({"at": "2026-01-01T00:00:00Z", "error": "", "volumes": results}).encode())
+    old, large = live_copies(replace(backed_up(0).backups, volumes={"w1": run}))
+    assert ("shop/old is a live copy" in old.message, old.commands) == (True, (("up",), ("backup", "run")))
+    assert large.message.endswith("shop/large is a live copy, in which a database may be corrupt: it is too large")
+    assert "hook" in large.hint

@@ -203,3 +203,10 @@ def test_hosts_are_limited_by_name_and_role() -> None:
     assert names(apply_limit(CLUSTER, ["worker", "cp2"])) == ["cp2", "w1"]
     with pytest.raises(InvalidInput, match="w9"):
         apply_limit(CLUSTER, ["w9"])
+
+
+def test_the_copies_of_an_interrupted_backup_are_deleted(volumes: Path) -> None:
+    (volumes / ".backup-copies-w1/pvc-1_shop_data").mkdir(parents=True)
+    [step] = steps_within(volumes, with_volumes(volumes, Purpose.REPLACE))
+    assert not make(step).losses
+    assert sorted(path.name for path in volumes.iterdir()) == ["own", "pvc-1_shop_data"]
