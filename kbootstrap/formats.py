@@ -89,8 +89,9 @@ JSON_FIELDS = {
         "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients"
     ),
     "health.status.backups.Overview": (
-        "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters"
+        "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters fork other_lines"
     ),
+    "health.status.backups.OtherLine": "target fork is_ancestor bytes newest deletion",
     "health.status.backups.Window": "since until first_revision last_revision locations",
     "health.status.certificates.Certificates": "listed unread",
     "backups.inventory.references.Reference": "kind name keys present copy",

@@ -1,19 +1,23 @@
 """`backup list`: query the hosts for their backups and those at the targets."""
 
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 
 from kbootstrap.agent.storage.moments import History
+from kbootstrap.backups.archives.lines import select_line
+from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.hosts import etcd_hosts
+from kbootstrap.backups.other_lines import other_lines_at, other_lines_by_host
 from kbootstrap.backups.volumes.runs import last_volume_runs
 from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.errors import CommandFailed, KbootstrapError
-from kbootstrap.events import Note, Sink
+from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges, unbroken_chains
-from kbootstrap.health.status.backups import Overview, summarize
+from kbootstrap.health.status.backups import OtherLine, Overview, summarize
 from kbootstrap.hosts.backup_program import BACKUPS, CHANGES, refresh
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.transport.connection import Connection
@@ -26,14 +30,16 @@ def list_backups(cluster: Cluster, emit: Sink) -> Overview:
         first = next(iter(connections))
         is_fresh = _refresh_targets(cluster, connections[first], emit)
         by_host = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS, CHANGES, STATUS)))
+        cluster = replace(cluster, forks=by_host[first][BACKUPS].forks)
+        others = other_lines_by_host(cluster, connections[first], emit) if is_fresh else []
     backups = {name: facts[BACKUPS] for name, facts in by_host.items()}
     members = [facts[STATUS] for facts in by_host.values()]
     changes = {name: facts[CHANGES] for name, facts in by_host.items()}
     if not is_fresh:
-        backups[first], changes[first] = list_from_here(cluster, backups[first], changes[first], emit)
+        backups[first], changes[first], others = list_from_here(cluster, backups[first], changes[first], emit)
     refreshed = first if cluster.settings.backup.targets else None
     overview = summarize(backups, refreshed, members, datetime.now(UTC), changes)
-    return replace(overview, volumes=last_volume_runs(cluster, emit))
+    return replace(overview, volumes=last_volume_runs(cluster, emit), other_lines=tuple(others))
 
 
 def next_backup_times(cluster: Cluster, emit: Sink) -> dict[str, str]:
@@ -55,17 +61,26 @@ def _refresh_targets(cluster: Cluster, host: Connection, emit: Sink) -> bool:
 
 def list_from_here(
     cluster: Cluster, listing: BackupListing, recorded: RecordedChanges, emit: Sink
-) -> tuple[BackupListing, RecordedChanges]:
-    """Replace a host's record of the targets with what this machine finds there. A bare host has no record."""
-    locations, chains = dict(listing.locations), dict(recorded.chains)
+) -> tuple[BackupListing, RecordedChanges, list[OtherLine]]:
+    """Replace a host's record of the targets with what this machine finds there, and add the other lines.
+
+    A bare host has no record. It gets the line that `restore` would choose, or else the original's.
+    """
+    locations, chains, others = dict(listing.locations), dict(recorded.chains), []
     with target_sources(cluster, emit) as targets:
+        line = listing.fork
+        with suppress(KbootstrapError):
+            line = select_line(cluster, LATEST, None, targets, ignore)
         for target in targets:
             try:
-                copies = target.location().copies()
-                history = History((), target.segments(), recorded.owner)
+                own = target.of_line(line)
+                copies, history = own.location().copies(), History((), own.segments(), recorded.owner)
+                if listing.forks is None and copies:
+                    listing = replace(listing, forks=copies[0].forks)
+                others += other_lines_at(replace(cluster, forks=listing.forks), target, line)
             except CommandFailed as error:
                 emit(Note(f"{error.message}; the list has what it held before", level="warning"))
                 continue
             emit(Note(f"{target.name} was listed from this machine"))
             locations[target.name], chains[target.name] = copies, unbroken_chains(history)
-    return replace(listing, locations=locations), replace(recorded, chains=chains)
+    return replace(listing, locations=locations), replace(recorded, chains=chains), others

@@ -133,7 +133,7 @@ def _restore_and_read(
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
         _, objects = require_readable(etcd, emit)
         volumes = _claimed_volumes(etcd, emit)
-    results = rehearse_volumes(cluster, volumes, backup.at, selection, emit)
+    results = rehearse_volumes(cluster, volumes, backup.at, backup.narrow(selection), emit)
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
     return {

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from kbootstrap.agent.backup.config import PREFIX
-from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.batch import BUSY_EXIT_CODE, USAGE_EXIT_CODE
 from kbootstrap.components.etcd.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
 from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
@@ -60,6 +60,14 @@ def take_backup(connection: Connection, emit: Sink) -> str:
 def refresh(connection: Connection) -> None:
     """Have the host list the backups at all targets again, updating its cached listing. Raises CommandFailed."""
     _require_success(_run_script(connection, ("refresh",), LIST_SECONDS), "the backup targets cannot be listed")
+
+
+def show_other_lines(connection: Connection, target: str) -> list[list[str]]:
+    """Return the fork, the bytes and the newest backup of each other line at a target. Raises CommandFailed."""
+    result = _run_script(connection, ("show-others", target), LIST_SECONDS)
+    if result.exit_code == USAGE_EXIT_CODE:  # the host has not had an `up` of this release
+        return []
+    return [line.split(",") for line in _require_success(result, f"{target} cannot be listed").text.splitlines()]
 
 
 def verify(connection: Connection, location: str, backup: str | None) -> Result:

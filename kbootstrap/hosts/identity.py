@@ -9,11 +9,11 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import holder_lines
 from kbootstrap.facts.installed.membership import Membership
 from kbootstrap.grouping import NAMED, grouped, named
-from kbootstrap.hosts.lineage import agreed_lineage, describe_line, is_of_line
+from kbootstrap.hosts.lineage import agreed_lineage, is_of_line
 from kbootstrap.hosts.lost import is_removable, lost_host_advice
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.forks import Lineage
+from kbootstrap.model.forks import Lineage, describe_line, line_of
 
 WRONG_HOST = "wrong-host"
 _DERIVED = "5"
@@ -73,8 +73,8 @@ def identify(cluster: Cluster, facts: Mapping[str, Facts], renamed_from: str = "
     forks = agreed_lineage(cluster, {name: hosts[name] for name in candidates if name not in mismatches})
     for name, membership in candidates.items():
         if name not in mismatches and not is_of_line(cluster.host(name), membership, forks):
-            theirs = membership.stored.forks if membership.stored else ()
-            message = f"belongs to {describe_line(theirs)}, and the other hosts to {describe_line(forks or ())}"
+            theirs = line_of(membership.stored.forks if membership.stored else ())
+            message = f"belongs to {describe_line(theirs)}, and the other hosts to {describe_line(line_of(forks))}"
             mismatches[name] = Problem.of(name, "wrong-cluster", message, _MOVE + _if_lost(cluster, name))
     own = [hosts[name] for name in dict.fromkeys((*references, *candidates)) if name not in mismatches]
     deciding = installed.keys() & holders.keys()

@@ -15,7 +15,7 @@ def agreed_lineage(cluster: Cluster, hosts: Mapping[str, Membership]) -> Lineage
     """
     holders = {name: own for name, own in hosts.items() if _decides(cluster.host(name))}
     recorded = [own.stored.forks for own in holders.values() if own.stored]
-    if not recorded:
+    if not (recorded := recorded or [own.job_forks for own in holders.values() if own.job_forks]):
         return () if any(own.keys for own in holders.values()) and not layout_of(cluster).tool else None
     return max(recorded, key=lambda forks: sum(is_of_line(cluster.host(n), own, forks) for n, own in holders.items()))
 
@@ -27,11 +27,6 @@ def is_of_line(host: Host, membership: Membership, forks: Lineage | None) -> boo
     if not forks or (own and own[0].began >= forks[0].began):
         return False
     return not _decides(host) or str(host.address) in forks[0].hosts.values()
-
-
-def describe_line(forks: Lineage) -> str:
-    """Name the cluster with this lineage among those that share its ID."""
-    return f"the fork {forks[0].id}" if forks else "the original"
 
 
 def _decides(host: Host) -> bool:

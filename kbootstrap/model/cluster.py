@@ -470,3 +470,8 @@ def volumes_are_shared(cluster: Cluster) -> bool:
 def is_real_server(cluster: Cluster, host: Host) -> bool:
     """Whether LVS directors forward connections to the host without NAT, so that it needs the virtual IP too."""
     return host.is_control_plane and cluster.lvs is not None and cluster.lvs.method != "nat"
+
+
+def holder_addresses(cluster: Cluster) -> dict[str, str]:
+    """Return the addresses of the control-plane and etcd hosts, by name."""
+    return {host.name: str(host.address) for host in (*cluster.control_planes, *cluster.etcd_members)}

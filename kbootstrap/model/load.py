@@ -102,7 +102,7 @@ def load_document(
 def resolve_leniently(document: Document) -> Cluster | None:
     """Resolve the well-formed part of an inventory, which may be of another release, without validating it."""
     inventory, _, _ = _validate_schema(document)
-    return inventory and resolve(inventory, PathResolver(document.path.parent, Path("/")))
+    return resolve(inventory, PathResolver(document.path.parent, Path("/"))) if inventory else None
 
 
 def _validate_schema(document: Document) -> tuple[Inventory | None, list[Problem], set[str]]:

@@ -1,10 +1,14 @@
 """rclone and backup targets: how it reports a missing bucket, and how it verifies an SFTP server."""
 
 import getpass
+import os
+import shlex
 import shutil
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from datetime import UTC, datetime, timedelta
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
@@ -18,6 +22,7 @@ from kbootstrap.facts.installed.changes import RecordedChanges
 from kbootstrap.health.status.backups import summarize
 from tests.support.backup_history import OTHER, History
 from tests.support.contracts.backups import RECIPIENT, backed_up
+from tests.support.forks import fork
 from tests.support.golden.contexts import cluster
 from tests.support.ssh.server import Server
 
@@ -120,13 +125,50 @@ def test_images_are_backed_up_and_restored(tmp_path: Path) -> None:
     assert newer.read_text() == "newer"
 
 
+def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(tmp_path: Path) -> None:
+    storage, top = tmp_path / "images", tmp_path / "disk/demo"
+    storage.mkdir()
+    original = backed_up(tmp_path, {"type": "local", "path": str(tmp_path / "disk")}).configure(images=str(storage))
+    began = datetime.now(UTC) - timedelta(hours=1)
+    for name, hours in (("shared", -1), ("original", 0.5)):
+        (storage / name).touch()
+        os.utime(storage / name, (began.timestamp() + hours * 3600,) * 2)
+    newest = original.made()
+    assert original.run("show-others", "vault")[:2] == (0, "")
+    (top / "volumes/pvc-a.0123456789ab").mkdir(parents=True)
+    (top / "volumes/pvc-a.0123456789ab/config").write_text("original")
+    before = {file: file.stat().st_size for file in top.rglob("*") if file.is_file()}
+
+    record, target = fork(began=began), original.program.targets["vault"]
+    targets = {"vault": {**target, "path": f"{target['path']}/forks/{record.id}"}}
+    copy = original.configure(forks=[record.model_dump(mode="json")], targets=targets)
+    shutil.rmtree(storage)
+    storage.mkdir()
+    (storage / "copy").touch()
+    assert copy.made().endswith(f"-fork-{record.id}")
+    (storage / "copy").unlink()
+    assert copy.run("fetch-images", "vault")[0] == 0
+    assert sorted(file.name for file in storage.iterdir()) == ["copy", "shared"]
+    (top / f"volumes/{record.id}").mkdir()
+    (top / f"volumes/{record.id}/index").write_text("copy")
+    assert copy.run("show-others", "vault")[1].split() == [f",{sum(before.values())},{newest}"]
+
+    alias = {"type": "alias", "path": "disk", "options": {"remote": str(tmp_path)}}
+    of = replace(cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": alias}}}), forks=(record,))
+    [parent] = list_from_here(of, BackupListing(forks=(record,)), RecordedChanges(), print)[2]
+    assert (parent.fork, parent.is_ancestor, parent.bytes, parent.newest) == ("", True, sum(before.values()), newest)
+    own = {file for file in top.rglob("*") if file.is_file()} - before.keys()
+    subprocess.run(shlex.split(parent.deletion.replace("vault:", f"{tmp_path}/")), check=True)
+    assert {file for file in top.rglob("*") if file.is_file()} == own
+
+
 def test_this_machine_lists_a_target_for_a_bare_host(tmp_path: Path) -> None:
     history = History(tmp_path / "prod/demo")
     history.segment(1, 2)
     history.segment(1.9, 3, "cp2")
     made, target = history.snapshot(1.5), {"type": "alias", "path": "prod", "options": {"remote": str(tmp_path)}}
     of = cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": target}}})
-    listing, changes = list_from_here(of, BackupListing(), RecordedChanges(), print)
+    listing, changes, _ = list_from_here(of, BackupListing(), RecordedChanges(), print)
     found = summarize({"cp1": listing}, "cp1", [], history.start, {"cp1": changes})
     assert found.recovery_point.id == made
     assert [(one.first_revision, one.last_revision, one.locations) for one in found.windows] == [(15, 30, ("vault",))]

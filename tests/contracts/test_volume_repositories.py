@@ -22,6 +22,7 @@ from tests.support.contracts.seaweed import seaweed_server
 from tests.support.contracts.volume_world import UID, World, errors, pytestmark, world
 from tests.support.debian_programs import unpacked
 from tests.support.e2e.releases import released_template
+from tests.support.forks import fork
 
 __all__ = ["pytestmark", "world"]
 
@@ -181,3 +182,32 @@ def test_nodes_only_add_to_an_append_only_bucket_and_this_machine_prunes_it(worl
         shutil.rmtree(directory)
         world.restore(world.plan())
         assert (directory / "table").read_text() == "second"
+
+
+def test_a_copy_and_its_original_keep_and_restore_their_own(world: World) -> None:
+    def restored() -> str:
+        shutil.rmtree(directory)
+        world.install()
+        world.restore(world.plan())
+        return (directory / "marker").read_text()
+
+    def write(text: str) -> None:
+        (directory / "marker").write_text(text)
+        assert errors(world.back_up()) == {"data": ""}
+
+    world.use_restic()
+    world.configure(keep={"last": 2, "daily": 0, "weekly": 0, "monthly": 0})
+    directory = world.add_volume("data")
+    write("shared")
+    original, copy = world.cluster, replace(world.cluster, forks=(fork(),))
+    write("original")
+    before = sorted(world.repositories.rglob("*"))
+
+    world.cluster = copy
+    shutil.rmtree(world.root / "state")
+    assert restored() == "shared"
+    write("copy")
+    assert restored() == "copy"
+    assert [path for path in sorted(world.repositories.rglob("*")) if copy.forks[0].id not in path.parts] == before
+    world.cluster = original
+    assert restored() == "original"

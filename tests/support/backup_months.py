@@ -10,6 +10,7 @@ import sys
 import time
 from contextlib import ExitStack, contextmanager, nullcontext, redirect_stdout, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from email.utils import formatdate
 from pathlib import Path
 from types import SimpleNamespace
@@ -22,9 +23,12 @@ from kbootstrap.agent.backup.config import Config
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.batch import ERRORS
 from kbootstrap.agent.programs import TIMED_OUT, ProgramError
+from kbootstrap.agent.storage.lines import line_directory
 from kbootstrap.agent.system import Failure, write
+from kbootstrap.model.forks import line_of
 from tests.support.backup_history import OWN
 from tests.support.backup_world import target
+from tests.support.forks import fork
 from tests.support.target_model import MOUNT_POINT, Killed, TargetModel
 
 HOUR, DAY = 3600, 86400
@@ -62,13 +66,23 @@ class Host:
 class Months:
     """`watch` is a context manager around each backup, and gets its host."""
 
-    def __init__(self, root, watch, *, continuous=False, append_only=False):
+    def __init__(self, root, watch, *, continuous=False, append_only=False, forks=()):
         self.now, self.continuous, self.watch, self.has_timers = START + 0.5, continuous, watch, True
-        self.target, self.etcd = TargetModel(root / "target"), (0xE1, 100, START)
+        self.target, self.etcd = TargetModel(root / "target", fork=line_of(forks)), (0xE1, 100, START)
         self.snapshots, self.log, self.host = 0, [], None
         for name, text in (("identity", json.dumps({"id": OWN})), ("rclone.conf", ""), ("text", "")):
             (root / name).write_text(text)
-        self.hosts = [Host(_config(root, name, append_only)) for name in ("cp1", "cp2", "cp3")]
+        self.hosts = [Host(_config(root, name, append_only, forks)) for name in ("cp1", "cp2", "cp3")]
+        self.root, self.forks, self.append_only = root, forks, append_only
+
+    def copy(self, name):
+        """Restore onto other hosts, which have the same names, the same cluster ID and the same target."""
+        forks = (fork(name, datetime.fromtimestamp(self.now, UTC)), *self.forks)
+        copy = Months(self.root, self.watch, continuous=self.continuous, append_only=self.append_only, forks=forks)
+        copy.now, copy.etcd = self.now, self.etcd
+        copy.restore()
+        with copy.running():  # it records the target's mount
+            return copy
 
     @contextmanager
     def running(self):
@@ -85,10 +99,10 @@ class Months:
             stack.enter_context(patch.object(main, "lock", lambda *_: 0))
             stack.enter_context(patch("kbootstrap.agent.clocks.request", self._request))
             stack.enter_context(patch("kbootstrap.agent.storage.mounts.FSTAB", os.devnull))
-            for host in self.hosts:
+            for host in (host for host in self.hosts if not host.directory.exists()):
                 host.config.path("changes/.state" if self.continuous else "").mkdir(parents=True)
                 with self._on(host):
-                    state.State(host.config).set("started", START)
+                    state.State(host.config).set("started", int(self.now))
                     main.check_mounts(host.config.targets, records=True)
             yield self
 
@@ -166,11 +180,8 @@ class Months:
         elif program == "etcdutl":
             yield json.dumps({"revision": content_of(Path(words[2])).revision, "totalKey": 1, "hash": 1}).encode()
         elif program == "age":
-            Path(words[-1]).write_bytes(data)
-        elif program == "tar" and "--file=-" in words:
-            yield Path(words[2].partition("=")[2], "etcd.db").read_bytes()
-        elif program == "tar":
-            Path(words[2].partition("=")[2]).touch()
+            file = Path(words[-1])
+            file.write_bytes(file.with_name("etcd.db").read_bytes() if file.name.endswith(".tar.age") else data)
         elif program == "systemctl":
             self.pass_time(1)
             self.command(self.host, "run", "unattended")
@@ -212,9 +223,10 @@ def _write_dated(path, text):
     os.utime(path, (time.time(), time.time()))
 
 
-def _config(root, host, append_only):
-    names = ("cp1", "cp2", "cp3")
-    mount = {"directory": MOUNT_POINT, "record": f"{root}/{host}/.mounts/disk"}
+def _config(root, host, append_only, forks):
+    names, directory = ("cp1", "cp2", "cp3"), f"{root}/{host}{line_of(forks)}"
+    mount = {"directory": MOUNT_POINT, "record": f"{directory}/.mounts/disk"}
+    path = line_directory(f"disk:{MOUNT_POINT}/demo", line_of(forks))
     absent = ("metrics", "key_digests", "sealed_digest", "encryption", "running_encryption")
     return Config(
         **dict.fromkeys(absent, f"{root}/absent"),
@@ -232,9 +244,10 @@ def _config(root, host, append_only):
         record_spare=1,
         members={name: name for name in names},
         clocks=[name for name in names if name != host],
-        targets={"disk": {**target(root, f"disk:{MOUNT_POINT}/demo"), "append_only": append_only, "mount": mount}},
+        targets={"disk": {**target(root, path), "append_only": append_only, "mount": mount}},
         changes_hours=WINDOW // HOUR,
         changes_bytes=2**30,
-        directory=f"{root}/{host}",
+        directory=directory,
+        forks=[one.model_dump(mode="json") for one in forks],
         identity=f"{root}/identity",
     )

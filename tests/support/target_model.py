@@ -8,6 +8,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from kbootstrap.agent.programs import ProgramError
+from kbootstrap.agent.storage.lines import line_directory
 
 MOUNT_POINT = "/mnt/backup"
 _WITH_VALUES = ("--include", "--format", "--separator", "--files-from", "--order-by")
@@ -25,12 +26,18 @@ class TargetModel:
     fault: str = ""
     omits: object = field(default=lambda _name: False)
     """Whether a listing leaves a file out."""
+    fork: str = ""
+    """The line of the cluster that uses it."""
     listed: int = 0
     """The number of segments in all listings so far."""
 
     @property
-    def directory(self):
+    def top(self):
         return self.root / "mounted/demo"
+
+    @property
+    def directory(self):
+        return Path(line_directory(str(self.top), self.fork))
 
     @property
     def beneath(self):
@@ -48,7 +55,7 @@ class TargetModel:
             if word.startswith("--"):
                 options.setdefault(word, []).append(next(rest) if word in _WITH_VALUES else "")
             elif word != "sha256":
-                root = self.beneath if self.fault == "unmounted" else self.directory.parent
+                root = self.beneath if self.fault == "unmounted" else self.top.parent
                 paths.append(Path(word.replace(f"disk:{MOUNT_POINT}", str(root))))
         names = stdin.decode().splitlines() if "--files-from" in options else None
         return getattr(self, f"_{words[0]}")(*paths, options=options, names=names, in_place=in_place) or b""

@@ -40,6 +40,7 @@ def capture(source: Source, work: Path, *, awaits_keys: bool, is_stale: bool) ->
             "id": backup,
             "cluster": config.cluster,
             "cluster_uid": cluster_uid(config.identity),
+            **({"forks": config.forks} if config.forks else {}),
             "host": config.host,
             "made": made,
             "confirmed": source.clock.is_confirmed() and not is_stale,

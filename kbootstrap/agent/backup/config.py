@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from kbootstrap.agent.batch import ERRORS, warn
 from kbootstrap.agent.etcd import EtcdMember
+from kbootstrap.agent.files import Json
 from kbootstrap.agent.programs import call
-from kbootstrap.agent.storage.names import CHANGES
+from kbootstrap.agent.storage.names import CHANGES, cluster_uid, owner_of
 from kbootstrap.agent.storage.rclone import TargetConfig
 
 PREFIX = "etcd-backup: "
@@ -72,6 +73,8 @@ class Config(NamedTuple):
     """The file of the shell functions that find the daemons, if another tool manages the cluster."""
     clocks: Sequence[str] = ()
     """The HTTPS servers of other hosts, with whose clocks this host's is compared."""
+    forks: Sequence[Json] = ()
+    """The records of the cluster's fork, of its parent's, and so on."""
     spare: int = 128 * 2**20
     """The space that a snapshot leaves free."""
     record_spare: int = 512 * 2**20
@@ -98,9 +101,18 @@ class Config(NamedTuple):
         return EtcdMember(host or self.host, (self.etcdctl,), self.status_seconds, self.members.get(host, ""))
 
     @property
+    def fork(self) -> str:
+        """The ID of the cluster's fork; empty for an original."""
+        return str(self.forks[0]["id"]) if self.forks else ""
+
+    @property
     def id_host(self) -> str:
-        """The host as IDs name it: a dot ends the ID in the name of a file."""
-        return self.host.replace(".", "-")
+        """The end of this host's IDs. A dot would end the ID in a file's name, and a fork's hosts have old names."""
+        return self.host.replace(".", "-") + (f"-fork-{self.fork}" if self.fork else "")
+
+    def owner(self) -> str:
+        """Return the owner of the cluster's backups."""
+        return owner_of(cluster_uid(self.identity), self.fork)
 
 
 def report(message: object) -> None:

@@ -12,7 +12,7 @@ from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
 from kbootstrap.agent.storage.moments import SAVING, History, Snapshot
-from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, SegmentName, cluster_uid
+from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, SegmentName, fork_of, owner_tag
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import write
 
@@ -63,7 +63,7 @@ class Backup(NamedTuple):
             state="damaged" if is_damaged else "doubtful" if rehearsed is False or listing.get("problem") else "valid",
             is_rehearsed=rehearsed is True,
             is_base=listing.get("base") is True,
-            origin=Origin(etcd_id, uid[:8], basis),
+            origin=Origin(etcd_id, owner_tag(uid, fork_of(self.id)), basis),
             is_stale=listing.get("problem") == NO_QUORUM,
             is_confirmed=listing.get("confirmed") is True,
         )
@@ -94,7 +94,7 @@ def index(source: Source, location: Location) -> tuple[dict[str, Backup], Histor
     if isinstance(location, Target) and location.is_append_only:
         history = _recent_history(source, location, snapshots)
     else:
-        history = History(snapshots, location.segments(), cluster_uid(config.identity))
+        history = History(snapshots, location.segments(), config.owner())
     if location.name != LOCAL:
         write(str(location.records / CHAINS), "".join(f"{chain}\n" for chain in history.chains()))
         state.set(f"listed.{location.name}", int(time.time()))
@@ -109,7 +109,7 @@ def _recent_history(source: Source, target: Target, snapshots: Sequence[Snapshot
 
     Its files are written in place, so the last of a chain may be truncated.
     """
-    owner, limit = cluster_uid(source.config.identity), source.clock.earliest() - 3600 * source.config.changes_hours
+    owner, limit = source.config.owner(), source.clock.earliest() - 3600 * source.config.changes_hours
     names = set(target.segments_from(max(0, History(snapshots, (), owner).window_start(limit) - SAVING)))
     while True:
         history = History(snapshots, names, owner)

@@ -16,6 +16,7 @@ from kbootstrap.agent.backup.images import fetch_images
 from kbootstrap.agent.backup.index import index
 from kbootstrap.agent.backup.kubeadm import KubeadmSource
 from kbootstrap.agent.backup.locations import Local, Location, Target
+from kbootstrap.agent.backup.others import show_other_lines
 from kbootstrap.agent.backup.outcome import BackupOutcome, record_killed_run
 from kbootstrap.agent.backup.prune import prune
 from kbootstrap.agent.backup.recorder import record_changes, show_changes
@@ -39,6 +40,7 @@ etcd-backup fetch-images TARGET     download the image registry's images from a 
 etcd-backup note ID KIND            store the JSON object on stdin as ID.KIND.json beside every copy of ID
 etcd-backup record-changes          record etcd's changes and copy them to the targets, until stopped (for systemd)
 etcd-backup show-changes            print the state of that recorder, and the chains of changes
+etcd-backup show-others TARGET      print the size of what the cluster's parent and other forks have there
 etcd-backup resend                  repeat the failed uploads of the last backup (for that recorder)
 etcd-backup mounts [record]         print the local targets that are not mounted; record: remember the others' mounts
 etcd-backup self-test               run the programs of a backup without taking one
@@ -56,6 +58,8 @@ def main(config: Config, arguments: list[str]) -> None:
             record_changes(source)
         elif command == "show-changes":
             show_changes(config)
+        elif command == "show-others":
+            show_other_lines(config, arguments[1])
         elif command == "self-test":
             self_test(source)
         elif command == "mounts":
@@ -72,7 +76,7 @@ def _validate(config: Config, arguments: list[str]) -> None:
     syntax = (
         rf"run(?: unattended)?|refresh(?: {target})?|verify {place}(?: (\S+))?|prune {place}(?: plan)?|resend|failed"
         rf"|fetch (\S+) {target}|fetch-images {target}|note (\S+) (?:rehearsed|verified)|record-changes|show-changes"
-        r"|mounts(?: record)?|self-test"
+        rf"|show-others {target}|mounts(?: record)?|self-test"
     )
     match = re.fullmatch(syntax, " ".join(arguments))
     if match is None or match[0].split() != arguments:
@@ -107,7 +111,7 @@ def _dispatch(source: Source, work: Path, command: str, first: str = "", second:
         "prune": lambda: _for_each(selected, prune_and_print),
         "note": note_everywhere,
         "fetch": lambda: fetch(config, first, second, work),
-        "fetch-images": lambda: fetch_images(config.images, targets[first], work),
+        "fetch-images": lambda: fetch_images(config, targets[first], work),
         "failed": lambda: record_killed_run(config),
     }
     commands[command]()

@@ -15,7 +15,6 @@ from kbootstrap.agent.batch import collected, explained
 from kbootstrap.agent.files import Json, content, json_line, parse_object, store, timestamp
 from kbootstrap.agent.storage.metrics import write_metrics
 from kbootstrap.agent.storage.moments import History
-from kbootstrap.agent.storage.names import cluster_uid
 
 _RUNNING = ".running"
 """Has the start of the current run, and remains if that is killed."""
@@ -66,7 +65,7 @@ class BackupOutcome:
         config, valid = self._config, []
         with suppress(OSError):
             snapshots = snapshots_of(list_backups(config.cluster, Local(config)))
-            valid = History(snapshots, (), cluster_uid(config.identity)).valid
+            valid = History(snapshots, (), config.owner()).valid
         samples = {
             "last_run_timestamp_seconds": time.time(),
             "last_run_ok": not error,

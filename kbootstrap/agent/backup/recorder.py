@@ -22,7 +22,7 @@ from kbootstrap.agent.backup.upload import upload_changes
 from kbootstrap.agent.batch import ERRORS, explained, lock
 from kbootstrap.agent.storage.metrics import write_metrics
 from kbootstrap.agent.storage.moments import History
-from kbootstrap.agent.storage.names import CHANGES, LOCAL, cluster_uid
+from kbootstrap.agent.storage.names import CHANGES, LOCAL
 from kbootstrap.agent.system import Failure, log, read
 
 
@@ -83,7 +83,7 @@ def _write_metrics(config: Config, state: State) -> None:
 
 def show_changes(config: Config) -> None:
     """Print the state of the recorder, and the known chains."""
-    state, owner = State(config), cluster_uid(config.identity)
+    state, owner = State(config), config.owner()
     log(f"now {int(time.time())}\nowner {owner}")
     for name in filter(state.has, ("started", "waiting", "gap")):
         log(f"{name} {state.get(name)}")

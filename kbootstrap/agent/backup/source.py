@@ -13,7 +13,7 @@ from kbootstrap.agent.backup.tar import tar_stream
 from kbootstrap.agent.files import content, digest, lines
 from kbootstrap.agent.programs import ProgramError, stream
 from kbootstrap.agent.storage.clock import Clock
-from kbootstrap.agent.storage.names import cluster_uid
+from kbootstrap.agent.storage.names import cluster_uid, owner_tag
 from kbootstrap.agent.system import read
 
 _ENCRYPTED = re.compile(rb"k8s:enc:(?:secretbox|aescbc|aesgcm):v1:([\w.-]+):")
@@ -36,7 +36,7 @@ class Source:
         """Return the `owner` and the `basis` of the backups' origin."""
         words = (self.kubernetes(), *sorted(read(self.config.recipients).splitlines()))
         basis = digest([*(f"{word}\n".encode() for word in words), self._key_material()])
-        return cluster_uid(self.config.identity)[:8], basis[:8]
+        return owner_tag(cluster_uid(self.config.identity), self.config.fork), basis[:8]
 
     def require_data(self) -> None:
         """Raise Failure if etcd has lost the cluster's data. kbootstrap's own members do not start without it."""

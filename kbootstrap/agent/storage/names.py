@@ -15,7 +15,9 @@ CHANGES = "changes"
 DAMAGED = ".damaged"
 """The suffix of the file that marks a corrupt segment."""
 BACKUP_ID = re.compile(r"(?P<cluster>[a-z0-9-]+)-(?P<stamp>\d{8}T\d{6}Z)-(?P<host>[a-z0-9-]+)", re.ASCII)
+FORK_ID = "[0-9a-f]{8}"
 
+_FORK = re.compile(rf"-fork-({FORK_ID})(?:\.|$)|(?:^|_)f({FORK_ID})(?:_|$)")
 _SEGMENT = re.compile(
     r"(\d{13})-(\d{13})-(\d+)-(\d+)-([0-9a-f]{16})-([0-9a-f]+)-([a-z0-9.-]+)(?:_([0-9a-f]*)_([0-9a-f]+))?\.gz\.age",
     re.ASCII,
@@ -27,7 +29,7 @@ class Origin(NamedTuple):
 
     etcd_id: str
     owner: str = ""
-    """The first eight characters of the cluster's ID."""
+    """The first eight characters of the cluster's ID; for a fork, `f` and the fork's ID."""
     basis: str = ""
     """A digest of the keys, the recipients and the Kubernetes version."""
 
@@ -80,11 +82,29 @@ def segment_path(name: str) -> str:
     return f"{segment_directory(int(name[14:27]))}/{name}" if "_" in name else name
 
 
+def fork_of(name: str) -> str:
+    """Return the fork that a backup's ID, a file or an owner names; empty for the original."""
+    match = _FORK.search(name)
+    return match[1] or match[2] if match else ""
+
+
+def owner_of(uid: str, fork: str) -> str:
+    """Return the owner of a cluster's backups, for `owns`. A fork has its parent's ID, so that is not its owner."""
+    return f"f{fork}" if fork else uid
+
+
+def owner_tag(uid: str, fork: str) -> str:
+    """Return the owner as an Origin has it."""
+    return owner_of(uid[:8], fork)
+
+
 def owns(own_uid: str, backup_uid: str) -> bool:
     """Whether a backup with this cluster ID, or its beginning, is a cluster's own.
 
     Only a cluster that is older than IDs has backups without one. It has no ID, or a derived one: a version 5 UUID.
     """
+    if fork_of(own_uid) or fork_of(backup_uid):
+        return own_uid == backup_uid
     return own_uid.startswith(backup_uid) if backup_uid else own_uid[14:15] in ("", "5")
 
 

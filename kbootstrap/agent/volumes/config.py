@@ -48,6 +48,8 @@ class Config(NamedTuple):
     kubectl: Sequence[str]
     clocks: Sequence[str] = ()
     """The HTTPS servers of other hosts, with whose clocks this host's is compared."""
+    fork: str = ""
+    """The ID of the cluster's fork, whose directory the targets name; empty for an original."""
     api_seconds: float = 60
     hook_budget: int = 1800
     """The seconds that the hooks of one namespace may take in a run."""

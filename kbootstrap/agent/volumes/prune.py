@@ -14,6 +14,7 @@ from kbootstrap.agent.batch import collected, explained
 from kbootstrap.agent.files import content, parse_object, store, timestamp
 from kbootstrap.agent.programs import ProgramError
 from kbootstrap.agent.storage.clock import Clock
+from kbootstrap.agent.storage.lines import line_directory
 from kbootstrap.agent.storage.names import cluster_uid
 from kbootstrap.agent.system import Failure, log
 from kbootstrap.agent.volumes.config import REPOSITORY_NAME, report
@@ -89,7 +90,7 @@ def _own_files(target: Target, objects: Objects, existing: Collection[str]) -> l
 
 
 def _etcd_files(target: Target) -> list[str]:
-    directory = target.path.rpartition("/")[0]
+    directory = line_directory(target.cluster_path, target.job.fork)
     try:
         return target.lsf(directory) or []
     except ProgramError as error:

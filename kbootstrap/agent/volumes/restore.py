@@ -10,6 +10,7 @@ from pathlib import Path
 from kbootstrap.agent.batch import lock
 from kbootstrap.agent.files import parse_object
 from kbootstrap.agent.programs import ProgramError, call
+from kbootstrap.agent.storage.lines import volume_directory
 from kbootstrap.agent.system import Failure, log
 from kbootstrap.agent.volumes.errors import message_of
 from kbootstrap.agent.volumes.mounts import without_symlinks
@@ -21,9 +22,11 @@ _DAMAGE = re.compile(r"ciphertext verification failed|wrong data returned|> does
 def restore(target: Target, password: bytes, repository: str, snapshot: str, directory: str, cluster: str = "") -> bool:
     """Return whether all files were intact. `cluster` is a former name. Raises Failure or OSError.
 
+    A fork's `repository` is `FORK/NAME`.
     Damaged files are printed and renamed, so that no application takes them for intact.
     """
-    path, (top, current, subdirectory), seconds = Path(directory), target.path.rsplit("/", 2), target.timeout
+    path, (top, _, current), seconds = Path(directory), target.cluster_path.rpartition("/"), target.timeout
+    fork, _, repository = repository.rpartition("/")
     if os.path.lexists(path):
         raise Failure(f"{path} exists already, and is not overwritten")
     target.files(repository)
@@ -37,7 +40,7 @@ def restore(target: Target, password: bytes, repository: str, snapshot: str, dir
             raise Failure(f"another process is restoring {path}")
         try:
             call(("find", staging, "-mindepth", "1", "-delete"), seconds)  # left by an interrupted restore
-            place = f"{top}/{cluster or current}/{subdirectory}/{repository}"
+            place = f"{volume_directory(f'{top}/{cluster or current}', fork)}/{repository}"
             for name in (damaged := _extract(target, place, password, snapshot, staging)):
                 _mark_damaged(staging, name)
             restored = [entry.path for entry in os.scandir(staging) if entry.is_dir(follow_symlinks=False)]

@@ -20,6 +20,7 @@ class Target(Rclone):
     def __init__(self, config: Config, name: str, work: Path) -> None:
         super().__init__(config.targets[name], work)
         self.job, self.work = config, work
+        self.cluster_path = self.path.rsplit("/", 2 if config.fork else 1)[0]
         self.outage = ""
         """The error that keeps it from being tried again in this run."""
 

@@ -2,12 +2,14 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
 from kbootstrap.backups.archives.chain_search import ChainSearch
 from kbootstrap.backups.archives.chains import Chain
+from kbootstrap.backups.archives.errors import BackupMissing
+from kbootstrap.backups.archives.lines import select_line
 from kbootstrap.backups.archives.moments import Moment, parse_moment
 from kbootstrap.backups.archives.sources import (
     LATEST,
@@ -22,6 +24,7 @@ from kbootstrap.backups.archives.sources import (
 from kbootstrap.backups.archives.targets import TargetDirectory
 from kbootstrap.events import Sink, ignore, reported_phase
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.forks import Lineage
 from kbootstrap.private import private_dir
 
 
@@ -43,6 +46,8 @@ class BackupSelection:
     """The time of the volumes' backups, if not that of the moment."""
     ask: bool = False
     """Whether to refuse to choose between clusters of the same name, instead of taking the newest."""
+    forks: Lineage = ()
+    """The lineage of the opened backup, which says where its volumes are. See `OpenBackup.narrow`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +57,8 @@ class FoundBackup:
     fetched: FetchedBackup
     chain: Chain | None = None
     moment: Moment | None = None
+    newest: datetime | None = None
+    """The time of the last snapshot in its line. It is looked up only for hosts that belong to no line yet."""
 
 
 @contextmanager
@@ -60,29 +67,43 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
     moment = None if selection.to is None else parse_moment(selection.to, datetime.now(UTC))
     with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
         with reported_phase(emit, "fetch"):
-            name = _name_in_backup(cluster, selection.backup_id, sources)
-            places, fetched = sources if name == cluster.name else _under_name(sources, name), None
+            line = select_line(cluster, selection.backup_id, moment, sources, emit)
+            name = _name_in_backup(cluster, line, selection.backup_id, sources)
+            places, fetched = _of_line(sources, name if name != cluster.name else "", line), None
             if moment is not None or selection.backup_id == LATEST:
                 fetched = ChainSearch(name, places, directory, emit).fetch(
                     selection.backup_id, moment, ask=selection.ask
                 )
             if fetched is None:
-                source, backup_id = choose_backup(name, selection.backup_id, places, emit)
+                source, backup_id = _choose(cluster, name, selection.backup_id, places, emit)
                 backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
             else:
                 backup = FoundBackup(*fetched, moment)
+            if cluster.forks is None:
+                times = (backup_time(name, other) for other in list_complete(backup.fetched.source, ignore))
+                backup = replace(backup, newest=max(filter(None, times), default=None))
         yield backup
 
 
-def _name_in_backup(cluster: Cluster, wanted: str, sources: Sequence[Source]) -> str:
+def _choose(cluster: Cluster, name: str, wanted: str, places: Sequence[Source], emit: Sink) -> tuple[Source, str]:
+    try:
+        return choose_backup(name, wanted, places, emit)
+    except BackupMissing as error:
+        for fork in (cluster.forks or ())[:1] if wanted == LATEST else ():
+            error.hint = f"for the data with which this fork began, pass {fork.backup}; " + (error.hint or "")
+        raise
+
+
+def _name_in_backup(cluster: Cluster, line: str, wanted: str, sources: Sequence[Source]) -> str:
     """Return the name that the cluster had in the wanted backup; for `latest`, the last name that has any."""
     for name in (cluster.name, *cluster.former_names) if cluster.former_names else ():
-        listed = (backup_id for source in _under_name(sources, name) for backup_id in list_complete(source, ignore))
+        listed = (backup_id for source in _of_line(sources, name, line) for backup_id in list_complete(source, ignore))
         if any(backup_time(name, backup_id) for backup_id in (listed if wanted == LATEST else [wanted])):
             return name
     return cluster.name
 
 
-def _under_name(sources: Sequence[Source], name: str) -> list[Source]:
-    """Point the targets at the directory of a cluster name."""
-    return [source.of_cluster(name) if isinstance(source, TargetDirectory) else source for source in sources]
+def _of_line(sources: Sequence[Source], name: str, line: str) -> list[Source]:
+    """Point the sources at a line, and the targets at the directory of a cluster name, if one is given."""
+    named = (one.of_cluster(name) if name and isinstance(one, TargetDirectory) else one for one in sources)
+    return [source.of_line(line) for source in named]

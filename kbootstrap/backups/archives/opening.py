@@ -27,6 +27,8 @@ class OpenBackup:
     changes: Changes | None = None
     moment: Moment | None = None
     cache: CacheEntry | None = None
+    newest: datetime | None = None
+    """The time of the last snapshot in its line, if that was looked up."""
 
     @property
     def prepared(self) -> Path:
@@ -42,6 +44,15 @@ class OpenBackup:
     def at(self) -> datetime:
         """The time of the backup's last change."""
         return self.changes.at if self.changes else self.archive.manifest.made
+
+    @property
+    def line_written(self) -> datetime:
+        """When its cluster is last known to have saved data."""
+        return max(self.at, self.newest or self.at)
+
+    def narrow(self, selection: BackupSelection) -> BackupSelection:
+        """Return the selection of the volumes of this backup's line."""
+        return replace(selection, forks=self.archive.manifest.forks)
 
     def describe(self) -> str:
         """Say which moment the backup restores, with the time zone."""
@@ -68,7 +79,7 @@ def decrypt_backup(
     with ExitStack() as stack:
         with reported_phase(emit, "decrypt"):
             archive = stack.enter_context(open_archive(fetched.directory, fetched.listing.id, identity, name, keys))
-        backup = OpenBackup(archive, fetched.where, moment=located.moment)
+        backup = OpenBackup(archive, fetched.where, moment=located.moment, newest=located.newest)
         if chain:
             pieces = (fetched.listing.file.sha256, *(segment.name for segment in chain.segments), str(located.moment))
             cache = CacheEntry(derive_key(identity, " ".join(pieces))) if cached else None

@@ -2,9 +2,9 @@
 
 import re
 import tarfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from fnmatch import fnmatch
 from functools import partial
@@ -12,7 +12,8 @@ from io import BytesIO
 from pathlib import Path, PurePosixPath
 from typing import Protocol
 
-from kbootstrap.agent.storage.names import CHANGES, Origin
+from kbootstrap.agent.storage.lines import FORKS, line_directory, parse_forks
+from kbootstrap.agent.storage.names import CHANGES, Origin, fork_of
 from kbootstrap.agent.storage.recency import NO_QUORUM, Point, latest_first
 from kbootstrap.backups.archives.archive import read_listing
 from kbootstrap.backups.archives.errors import BackupMissing
@@ -39,6 +40,14 @@ class Source(Protocol):
     @property
     def name(self) -> str:
         """The name of this backup location in messages."""
+        ...
+
+    def forks(self) -> Sequence[str]:
+        """List the forks that have backups here. Raises KbootstrapError."""
+        ...
+
+    def of_line(self, fork: str) -> "Source":
+        """Return the part of this location that has one line's backups: a fork's, or the original's if empty."""
         ...
 
     def names(self) -> Sequence[str]:
@@ -68,17 +77,26 @@ class Source(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class DirectoryPath:
-    """A directory on this machine that holds backups."""
+    """A directory on this machine that holds backups. With `fork`, only those of that line are listed."""
 
     path: Path
+    fork: str | None = None
 
     @property
     def name(self) -> str:
         return str(self.path)
 
+    def forks(self) -> Sequence[str]:
+        directories = (entry.name for entry in (self.path / FORKS).glob("*"))
+        return parse_forks({*map(fork_of, self.names()), *directories})
+
+    def of_line(self, fork: str) -> "DirectoryPath":
+        own = Path(line_directory(str(self.path), fork))
+        return DirectoryPath(own if own.is_dir() else self.path, fork)
+
     def names(self) -> Sequence[str]:
         try:
-            return [entry.name for entry in self.path.iterdir() if entry.is_file()]
+            return _in_line(self.fork, (entry.name for entry in self.path.iterdir() if entry.is_file()))
         except OSError as error:
             raise BackupMissing(f"the directory {self.path} cannot be read: {error.strerror}") from error
 
@@ -104,7 +122,8 @@ class DirectoryPath:
             raise CommandFailed(f"{self.path / name} cannot be written: {error.strerror}") from error
 
     def segments(self) -> Mapping[str, int]:
-        return {name: file.lstat().st_size for name, file in self._segment_files().items()}
+        files = self._segment_files()
+        return {name: files[name].lstat().st_size for name in _in_line(self.fork, files)}
 
     def _segment_files(self) -> dict[str, Path]:
         return {file.name: file for file in (self.path / CHANGES).rglob("*.age")}
@@ -117,21 +136,29 @@ class DirectoryPath:
 
 @dataclass(frozen=True, slots=True)
 class HostDirectory:
-    """A directory on a host that holds backups, accessed over SSH."""
+    """A directory on a host that holds backups, accessed over SSH. With `fork`, only those of that line are listed."""
 
     connection: Connection
     path: PurePosixPath = DIRECTORY
+    fork: str | None = None
 
     @property
     def name(self) -> str:
         return f"{self.connection.name}:{self.path}"
 
+    def forks(self) -> Sequence[str]:
+        return parse_forks({*map(fork_of, self.names())})
+
+    def of_line(self, fork: str) -> "HostDirectory":
+        return replace(self, fork=fork)
+
     def names(self) -> Sequence[str]:
-        return self.connection.run(f"ls -1 {quote(self.path)} 2>/dev/null || true").text.split()
+        return _in_line(self.fork, self.connection.run(f"ls -1 {quote(self.path)} 2>/dev/null || true").text.split())
 
     def records(self) -> Mapping[str, str]:
         lines = self.connection.run(f"cd {quote(self.path)} && grep -HEs '^[{{]' -- {RECORDS}").text.splitlines()
-        return dict(line.partition(":")[::2] for line in lines)
+        records = dict(line.partition(":")[::2] for line in lines)
+        return {name: records[name] for name in _in_line(self.fork, records)}
 
     def fetch(self, name: str, target: Path) -> None:
         download(self.connection, self.path / name, target)
@@ -146,7 +173,8 @@ class HostDirectory:
     def segments(self) -> Mapping[str, int]:
         find = f"find -H {quote(self.path / CHANGES)} -maxdepth 1 -name '*.age' -printf '%s %f\\n' 2>/dev/null || true"
         lines = (line.partition(" ") for line in self.connection.run(find).text.splitlines())
-        return {name: int(size) for size, _, name in lines if size.isdecimal()}
+        sizes = {name: int(size) for size, _, name in lines if size.isdecimal()}
+        return {name: sizes[name] for name in _in_line(self.fork, sizes)}
 
     def fetch_segments(self, sizes: Mapping[str, int], directory: Path) -> None:
         """Fetch many small files per command, as a tar archive, and large ones in chunks."""
@@ -165,6 +193,11 @@ class HostDirectory:
                 for member in tar:
                     if member.name in sizes and (content := tar.extractfile(member)):
                         (directory / member.name).write_bytes(content.read())
+
+
+def _in_line(fork: str | None, names: Iterable[str]) -> list[str]:
+    """A host that was reset keeps the backups of its former line."""
+    return [name for name in names if fork in (None, fork_of(name))]
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from urllib.parse import quote
 
+from kbootstrap.agent.storage.lines import FORKS, line_directory, parse_forks, volume_directory
 from kbootstrap.agent.storage.names import CHANGES
 from kbootstrap.backups.archives.sources import RECORDS
 from kbootstrap.components.etcd.backup import rclone_config, remote_path
@@ -56,6 +57,21 @@ class TargetDirectory:
         """Return the directory of another cluster name at the same target."""
         return replace(self, path=f"{self.path.rpartition('/')[0]}/{name}")
 
+    def forks(self) -> Sequence[str]:
+        """List the forks that have a directory in the cluster's."""
+        result = self._rclone("lsf", "--dirs-only", self._directory(FORKS), timeout=LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            return ()
+        return parse_forks(self._require_success(result, "cannot be read").splitlines())
+
+    def of_line(self, fork: str) -> "TargetDirectory":
+        """Return the directory with a line's backups of etcd, from that of the cluster."""
+        return replace(self, path=line_directory(self.path, fork))
+
+    def volumes_of(self, fork: str) -> "TargetDirectory":
+        """Return the directory with a line's backups of volumes, from that of the cluster."""
+        return replace(self, path=volume_directory(self.path, fork))
+
     def location(self) -> Location:
         """Read the sizes and records of the snapshots."""
         records = dict(self.records())  # first: a record is uploaded after its archive
@@ -100,15 +116,19 @@ class TargetDirectory:
 
     def files(self, directory: str, *, recursive: bool = True) -> dict[str, int]:
         """List the files in a subdirectory by their paths in it, with their sizes; empty if it does not exist."""
-        options = ("--files-only", "--format=sp", "--separator= ", f"--recursive={recursive}")
-        result = self._rclone("lsf", *options, self._directory(directory), timeout=5 * LIST_SECONDS)
-        if result.returncode == _NO_SUCH_DIRECTORY:
-            return {}
-        lines = (line.partition(" ") for line in self._require_success(result, "cannot be read").splitlines())
+        lines = (line.partition(" ") for line in self.rows(directory, f"--recursive={recursive}"))
         return {name: int(size) for size, _, name in lines if size.isdecimal()}
 
+    def rows(self, directory: str, *options: str) -> list[str]:
+        """List the files in a subdirectory as `SIZE PATH`, with these options of rclone; empty if it does not exist."""
+        command = ("lsf", "--files-only", "--format=sp", "--separator= ", *options, self._directory(directory))
+        result = self._rclone(*command, timeout=5 * LIST_SECONDS)
+        if result.returncode == _NO_SUCH_DIRECTORY:
+            return []
+        return self._require_success(result, "cannot be read").splitlines()
+
     def delete(self, paths: Iterable[str]) -> None:
-        """Delete files, by their paths in the cluster's directory."""
+        """Delete files, by their paths in the directory."""
         if names := "\n".join(paths):
             result = self._rclone("delete", "--files-from=-", self._directory(), stdin=names.encode())
             self._require_success(result, "cannot be pruned")

@@ -7,16 +7,18 @@ from datetime import datetime
 from functools import cache
 from pathlib import Path
 
+from kbootstrap.agent.storage.lines import VOLUMES
 from kbootstrap.backups.archives.errors import BackupDamaged, BackupUnusable
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.targets import TargetDirectory, rclone_environment
 from kbootstrap.backups.volumes.finding import VolumeBackup, backup_finder
 from kbootstrap.backups.volumes.runs import run_on_nodes
-from kbootstrap.components.cluster.volume_backup import COPY_SECONDS, SUBDIRECTORY
+from kbootstrap.components.cluster.volume_backup import COPY_SECONDS
 from kbootstrap.errors import ArtifactError, CommandFailed
 from kbootstrap.events import Sink, reported_phase
 from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.forks import line_of
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
@@ -28,7 +30,7 @@ def verify_volumes(cluster: Cluster, emit: Sink, *, everything: bool) -> list[tu
     Return the target, the name, whether it is intact, and the error of each. Raises CommandFailed or Locked.
     """
     lines = run_on_nodes(cluster, "verify --all" if everything else "verify", emit)
-    return [(target, f"{SUBDIRECTORY}/{name}", not error, error) for target, name, error in lines]
+    return [(target, f"{VOLUMES}/{name}", not error, error) for target, name, error in lines]
 
 
 def rehearse_volumes(
@@ -49,7 +51,9 @@ def rehearse_volumes(
             backup, remark = finder.choose(volume.name, None)
             if backup is None:
                 return None, f"no backup: {remark}", False
-            target = finder.remotes[backup.target].of_cluster(backup.cluster)
+            if backup.fork != line_of(selection.forks):
+                return None, "no backup since the fork began", False
+            target = finder.remotes[backup.target].of_cluster(backup.cluster).volumes_of(backup.fork)
             _read_snapshot(restic(), target, backup, selection.identity)
         except (ArtifactError, CommandFailed) as error:
             return None, f"not checked: {error.message}", False
@@ -65,7 +69,7 @@ def rehearse_volumes(
 
 def _read_snapshot(restic: Path, target: TargetDirectory, backup: VolumeBackup, identity: Path) -> None:
     """Decrypt every file and compare it with its hashes, without storing it. Raises BackupUnusable or CommandFailed."""
-    repository = f"--repo=rclone:{target.path}/{SUBDIRECTORY}/{backup.repository.name}/"
+    repository = f"--repo=rclone:{target.path}/{backup.repository.name}/"
     command = [str(restic), repository, "--password-file=/dev/stdin", "--no-lock", "--no-cache"]
     env = rclone_environment()
     env |= {"RCLONE_SFTP_KNOWN_HOSTS_FILE": str(target.host_keys)} if target.host_keys else {}

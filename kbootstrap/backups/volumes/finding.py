@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import product
 
+from kbootstrap.agent.storage.lines import volume_directory
 from kbootstrap.agent.volumes.config import describe_live_copy
 from kbootstrap.backups.archives.errors import BackupUnusable
 from kbootstrap.backups.archives.finding import BackupSelection
@@ -13,10 +14,10 @@ from kbootstrap.backups.archives.moments import parse_moment
 from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
 from kbootstrap.backups.volumes.index import Repository, Snapshot, parse_indexes
-from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY
 from kbootstrap.components.etcd.backup import remote_path
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.forks import line_of, shared_past
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 
@@ -32,6 +33,8 @@ class VolumeBackup:
     cluster: str
     repository: Repository
     snapshot: Snapshot
+    fork: str = ""
+    """The line that has it."""
 
     @property
     def time(self) -> datetime:
@@ -113,6 +116,7 @@ class BackupFinder:
         backup = min((nearest, *copies), key=lambda copy: copy.repository.is_damaged)
         remarks = {
             "LATER than requested: there is no earlier backup": not fitting,
+            "from before the fork began": backup.fork != line_of(self.selection.forks),
             "a closer one needs another private key": nearest is not best_first[0],
             "its repository is damaged, so files may be missing": backup.repository.is_damaged,
             f"{', '.join(failures)} cannot be read in full, and may have a newer one": bool(failures),
@@ -134,28 +138,30 @@ class BackupFinder:
 
     def _list(self, volume: str, host: Connection | None) -> tuple[list[VolumeBackup], dict[str, CommandFailed]]:
         backups, damaged, pattern = [], {}, f"{volume}.*.json"
-        for target, name in product(self.targets, (self.cluster.name, *self.cluster.former_names)):
+        names, lines = (self.cluster.name, *self.cluster.former_names), shared_past(self.selection.forks)
+        for target, name, (fork, until) in product(self.targets, names, lines.items()):
             if target in self.unreadable:
                 continue
             try:
-                repositories, valid = parse_indexes(self._read(target, name, pattern, host))
+                repositories, valid = parse_indexes(self._read(target, name, fork, pattern, host))
             except CommandFailed as error:
                 self.unreadable[target] = error
                 continue
             for repository in (known for known in repositories if known.volume == volume):
-                backups += [VolumeBackup(target, name, repository, snapshot) for snapshot in repository.snapshots]
+                shared = (one for one in repository.snapshots if until is None or one.time <= until)
+                backups += [VolumeBackup(target, name, repository, snapshot, fork) for snapshot in shared]
             if not valid:
-                message = f"backup target {target}: a file {name}/{SUBDIRECTORY}/{pattern} is damaged"
+                message = f"backup target {target}: a file {volume_directory(name, fork)}/{pattern} is damaged"
                 damaged[target] = CommandFailed(message, hint="delete that file, or use another target with --from")
         return backups, self.unreadable | damaged
 
-    def _read(self, target: str, name: str, pattern: str, host: Connection | None) -> str:
+    def _read(self, target: str, name: str, fork: str, pattern: str, host: Connection | None) -> str:
         settings = self.cluster.settings.backup.targets[target]
         if target in self.remotes:
-            return self.remotes[target].of_cluster(name).concatenate(SUBDIRECTORY, pattern)
+            return self.remotes[target].of_cluster(name).volumes_of(fork).concatenate("", pattern)
         if settings.type != "local" or host is None:
             raise CommandFailed(f"backup target {target} cannot be read from this machine", hint="install rclone")
-        directory = quote(f"{remote_path(target, settings, name).partition(':')[2]}/{SUBDIRECTORY}")
+        directory = quote(volume_directory(remote_path(target, settings, name).partition(":")[2], fork))
         find = f"find {directory} -maxdepth 1 -name {quote(pattern)} -exec awk 1 {{}} +"
         command = f"ls {quote(settings.path)} >/dev/null && {{ [ ! -e {directory} ] || {find}; }}"
         return host.run(command).require(f"backup target {target} cannot be read").text

@@ -170,6 +170,7 @@ def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore
         message = "volumes were not restored: the host is not set up for volume backups"
         raise CommandFailed(message, host=host.name, hint=Advice("{} sets it up", "up"))
     former_name = [] if backup.cluster == cluster.name else [backup.cluster]
-    words = (SCRIPT, "restore", backup.target, backup.repository.name, backup.snapshot.id, volume.path, *former_name)
+    repository = "/".join(filter(None, (backup.fork, backup.repository.name)))
+    words = (SCRIPT, "restore", backup.target, repository, backup.snapshot.id, volume.path, *former_name)
     timeout = cluster.settings.timeouts.scaled(COPY_SECONDS)
     return host.run(" ".join(map(quote, words)), stdin=backup.repository.password(identity), timeout=timeout)

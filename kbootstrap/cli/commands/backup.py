@@ -138,6 +138,8 @@ def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
 
 def _describe_origins(overview: "Overview") -> "Iterator[str]":
     """Yield rich markup about backups that need a former private key, or that belong to another cluster."""
+    from kbootstrap.model.forks import describe_line
+
     by_recipients = grouped(
         (backup for backup in overview.backups if backup.recipients), lambda backup: frozenset(backup.recipients)
     )
@@ -148,6 +150,15 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
         yield escape(
             f"Not listed or pruned: {pluralize(len(others), 'backup')} of another cluster with this name."
             f" The newest is {others[0].id}."
+        )
+    if overview.fork:
+        yield f"This cluster is the fork {overview.fork}: it was restored onto other hosts."
+    for line in overview.other_lines:
+        whose = describe_line(line.fork) + ", from which this cluster stems," * line.is_ancestor
+        newest = f" Its newest backup is {line.newest}." if line.newest else ""
+        yield escape(
+            f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{newest}"
+            f" Once that cluster and its backups are no longer needed:\n  {line.deletion}"
         )
 
 

@@ -53,6 +53,7 @@ def kubectl(
     Example: kbootstrap backup kubectl --to 14:02 -- get deploy -n shop. Once kubectl runs, its exit code is returned.
     """
     from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.lines import with_hosts_lineage
     from kbootstrap.backups.archives.opening import open_backup
     from kbootstrap.backups.archives.targets import target_sources
     from kbootstrap.backups.objects import backup as workflow
@@ -67,7 +68,7 @@ def kubectl(
     with ExitStack() as stack:
         with show_progress(console, f"backup kubectl {cluster.name}") as emit, target_sources(cluster, emit) as targets:
             selection = BackupSelection(key, backup, origin, targets, keys, to)
-            opened = stack.enter_context(open_backup(cluster, selection, emit))
+            opened = stack.enter_context(open_backup(with_hosts_lineage(cluster, origin), selection, emit))
             binary = workflow.find_kubectl(cluster, opened, emit)
             etcd = stack.enter_context(scratch_etcd(cluster, opened, emit))
             port = scratch_apiserver(etcd, emit).access.port
@@ -92,6 +93,7 @@ def diff(
     2 if there are differences, and with 1 if a kind could not be compared.
     """
     from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.lines import with_hosts_lineage
     from kbootstrap.backups.archives.targets import target_sources
     from kbootstrap.backups.objects.diff import diff_backup
     from kbootstrap.backups.objects.scope import Scope
@@ -103,7 +105,7 @@ def diff(
         target_sources(cluster, emit) as targets,
     ):
         selection = BackupSelection(key, backup, origin, targets, keys, to)
-        moment, differences, unreadable = diff_backup(cluster, selection, scope, emit)
+        moment, differences, unreadable = diff_backup(with_hosts_lineage(cluster, origin), selection, scope, emit)
     if json_:
         values = [{**_key_value(entry.key), "change": entry.change, "diff": entry.diff} for entry in differences]
         typer.echo(json.dumps({"backup": moment, "differences": values, "unreadable": unreadable}))

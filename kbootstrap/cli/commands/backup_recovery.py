@@ -79,6 +79,7 @@ def rehearse(
     """
     from kbootstrap.backups.archives.errors import BackupUnusable
     from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.lines import with_hosts_lineage
     from kbootstrap.backups.archives.targets import target_sources
     from kbootstrap.backups.rehearse import rehearse as workflow
 
@@ -97,7 +98,9 @@ def rehearse(
         )
         return 0
     with show_progress(console, f"backup rehearse {cluster.name}") as emit, target_sources(cluster, emit) as targets:
-        proof = workflow(cluster, BackupSelection(key, backup, origin, targets, keys, to), emit, on)
+        proof = workflow(
+            with_hosts_lineage(cluster, origin), BackupSelection(key, backup, origin, targets, keys, to), emit, on
+        )
     if json_:
         typer.echo(proof.as_json().rstrip())
     else:

@@ -3,6 +3,7 @@
 import shlex
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.storage.lines import volume_directory
 from kbootstrap.agent.volumes.config import METRICS, Config
 from kbootstrap.components.agent import Job, clock_servers
 from kbootstrap.components.binaries import CRICTL, LIBEXEC, RESTIC
@@ -23,6 +24,7 @@ from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.installed.volume_backups import LAST_RESULT, STATE
 from kbootstrap.kube.requests import ADMIN_CONF, KUBELET_CONF
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
+from kbootstrap.model.forks import line_of
 from kbootstrap.model.sections.backup import Backup, Keep
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file
@@ -37,8 +39,6 @@ SCRIPT = LIBEXEC / "volume-backup"
 RCLONE = CONFIG_DIR / "volume-backup.conf"
 KNOWN_HOSTS = STATE / "known_hosts"
 JOB = Job("volumes", CONFIG_DIR / "volume-backup.json")
-SUBDIRECTORY = "volumes"
-"""Where the restic repositories are, in the cluster's directory at a target."""
 
 COPY_SECONDS = 6 * 3600
 """Timeout for copying one volume: 800 GB at the default bandwidth."""
@@ -71,7 +71,7 @@ def volume_backup(ctx: HostContext) -> list[Step]:
 
 def config_of(cluster: Cluster, host: Host) -> Config:
     """Return the configuration of a host's `volume-backup`."""
-    wanted = cluster.settings.backup
+    wanted, fork = cluster.settings.backup, line_of(cluster.forks)
     window = wanted.keep.changes_hours + 24 if wanted.continuous else 0  # changes are pruned a day at a time
     return Config(
         host=host.name,
@@ -79,7 +79,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         control_planes=tuple(node.name for node in cluster.control_planes) if host.is_control_plane else (),
         recipients=wanted.recipients,
         keep={**wanted.keep.periods, "orphan_days": orphan_days(wanted.keep), "window_hours": window},
-        targets=target_configs(wanted, f"{cluster.name}/{SUBDIRECTORY}", RCLONE, KNOWN_HOSTS, COPY_SECONDS),
+        targets=target_configs(wanted, volume_directory(cluster.name, fork), RCLONE, KNOWN_HOSTS, COPY_SECONDS),
         restricted=tuple(name for name, target in wanted.targets.items() if target.volume_account),
         state=str(STATE),
         last=str(LAST_RESULT),
@@ -91,6 +91,7 @@ def config_of(cluster: Cluster, host: Host) -> Config:
         crictl=str(CRICTL.path()),
         kubectl=ADMIN_KUBECTL,
         clocks=clock_servers(cluster, host),
+        fork=fork,
     )
 
 

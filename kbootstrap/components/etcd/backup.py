@@ -10,6 +10,7 @@ from types import MappingProxyType
 
 from kbootstrap.agent.backup import config as job
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.agent.storage.lines import line_directory
 from kbootstrap.agent.storage.rclone import TargetConfig
 from kbootstrap.components import binaries
 from kbootstrap.components.agent import Job, clock_servers
@@ -24,10 +25,11 @@ from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.components.service import STRICT_SANDBOX, Service, unit_file, unit_path, unit_word
 from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
-from kbootstrap.facts.installed.membership import IDENTITY
+from kbootstrap.facts.installed.membership import BACKUP_JOB, IDENTITY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.model.forks import line_of
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.model.sections.backup import Backup, Target
 from kbootstrap.model.versions import Version
@@ -49,7 +51,7 @@ RECORDER = "etcd-backup-changes.service"
 SCRIPT = LIBEXEC / "etcd-backup"
 FORMER_RETENTION = LIBEXEC / "etcd-backup-retention.awk"
 CONFIG = CONFIG_DIR / "backup"
-JOB = Job("backup", CONFIG / "etcd-backup.json")
+JOB = Job("backup", BACKUP_JOB)
 RECIPIENTS = CONFIG / "recipients"
 KEY_DIGESTS = CONFIG / "keys.sha256"
 SEALED_KEYS = CONFIG / "keys.tar.age"
@@ -190,12 +192,13 @@ def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
     """Return the configuration of the host's `etcd-backup`."""
     cluster, keep = ctx.cluster, wanted.keep
     reloads, is_own = RELOAD_FLAG in cluster.settings.kube_apiserver.extra_args, not layout_of(cluster).tool
+    directory = line_directory(cluster.name, line_of(cluster.forks))
     return job.Config(
         cluster=cluster.name,
         host=ctx.host.name,
         kubernetes=str(cluster.kubernetes),
         members={member.name: client_url(member) for member in cluster.etcd_members},
-        targets=target_configs(wanted, cluster.name, RCLONE, KNOWN_HOSTS, job.COPY_SECONDS),
+        targets=target_configs(wanted, directory, RCLONE, KNOWN_HOSTS, job.COPY_SECONDS),
         upload=wanted.upload,
         keep=keep.periods,
         changes_hours=keep.changes_hours,
@@ -216,6 +219,7 @@ def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
         images=str(REGISTRY_STORAGE) if ctx.host.is_control_plane and cluster.settings.registry.backed_up else "",
         layout="" if is_own else str(etcd_tools.LAYOUT),
         clocks=clock_servers(cluster, ctx.host),
+        forks=[fork.model_dump(mode="json") for fork in cluster.forks or ()],
     )
 
 

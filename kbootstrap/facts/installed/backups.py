@@ -8,11 +8,13 @@ from pathlib import PurePosixPath
 
 from kbootstrap.agent.files import parse_object
 from kbootstrap.agent.storage.moments import Snapshot
-from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin
+from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, fork_of, owner_tag
 from kbootstrap.agent.storage.recency import NO_QUORUM, latest_first
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.installed.membership import IDENTITY, Membership
 from kbootstrap.facts.system.schedules import longest_pause, parse_runs
 from kbootstrap.grouping import grouped
+from kbootstrap.model.forks import Fork, Lineage, line_of
 
 _INDEX = re.compile(rf"(?P<id>{BACKUP_ID.pattern})\.json")
 _UPCOMING_RUNS = 10
@@ -55,6 +57,7 @@ class BackupCopy:
     recipients: tuple[str, ...] = ()
     confirmed: bool = False
     """Whether etcd's quorum has confirmed its data, and another clock its date."""
+    forks: Lineage = ()
 
     @property
     def usable(self) -> bool:
@@ -78,7 +81,7 @@ class BackupCopy:
             state="damaged" if not self.usable else "doubtful" if self.doubt else "valid",
             is_rehearsed=bool(self.rehearsed and self.rehearsed.ok),
             is_base=self.base,
-            origin=Origin(self.cluster_id, self.cluster_uid[:8], self.basis),
+            origin=Origin(self.cluster_id, owner_tag(self.cluster_uid, fork_of(self.id)), self.basis),
             is_stale=self.problem == NO_QUORUM,
             is_confirmed=self.confirmed,
         )
@@ -113,6 +116,13 @@ class BackupListing:
     """The timer's next run, as systemd reports it; empty without a timer."""
     max_interval: timedelta | None = None
     """The longest interval between the timer's upcoming runs; None without a timer."""
+    forks: Lineage | None = None
+    """The lineage in the host's identity, if it has one."""
+
+    @property
+    def fork(self) -> str:
+        """The line of the host's own backups. One that was reset may still have those of another."""
+        return line_of(self.forks)
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +142,7 @@ schedule=$(systemctl show --value --property=TimersCalendar {self.timer})
 schedule=$(echo "$schedule" | sed -n 's/^{{ OnCalendar=\\(.*\\) ; .*/\\1/p')
 [ -z "$schedule" ] || TZ=UTC LC_ALL=C systemd-analyze calendar --iterations={_UPCOMING_RUNS} -- "$schedule"
 printf 'last %s\\n' "$(cat {self.last})"
+printf 'identity %s\\n' "$(cat {IDENTITY})"
 show() {{
   cd "$1" || return
   printf 'place %s\\n' "$2"
@@ -144,7 +155,7 @@ done"""
 
     def value(self, output: bytes) -> BackupListing:
         locations: dict[str, Location] = {}
-        last, next_run, location = None, "", Location()
+        last, next_run, location, identity = None, "", Location(), None
         text = output.decode(errors="replace")
         for line in text.splitlines():
             word, _, rest = line.partition(" ")
@@ -152,6 +163,8 @@ done"""
                 next_run = rest
             elif word == "last":
                 last = _parse_last_run(rest)
+            elif word == "identity":
+                identity = Membership({IDENTITY: rest.encode()}).stored
             elif word == "place":
                 location = locations.setdefault(rest, Location())
             elif word == "size":
@@ -161,7 +174,8 @@ done"""
                 name, _, content = rest.partition(":")
                 location.records[name] = content
         pause = longest_pause(parse_runs(text))
-        return BackupListing({name: entry.copies() for name, entry in locations.items()}, last, next_run, pause)
+        copies = {name: entry.copies() for name, entry in locations.items()}
+        return BackupListing(copies, last, next_run, pause, identity.forks if identity else None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +232,7 @@ class Location:
                 problem=str(data.get("problem", "")),
                 recipients=tuple(map(str, data.get("recipients", ()))),
                 confirmed=data.get("confirmed") is True,
+                forks=tuple(map(Fork.model_validate, data.get("forks", ()))),
             )
         except (LookupError, ValueError, TypeError):
             return None  # not written by the backup script, so it cannot be trusted

@@ -1,5 +1,6 @@
 """Which cluster a host belongs to, and under which name: its identity file, and the older files that tell."""
 
+import json
 import re
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,7 +16,7 @@ from kbootstrap.errors import PkiUnusable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY, INVENTORY_HOSTS
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
-from kbootstrap.model.forks import Lineage
+from kbootstrap.model.forks import Fork, Lineage
 from kbootstrap.pki import paths
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.kubeconfig import parse_credentials
@@ -23,6 +24,7 @@ from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.rotation_record import newest_record
 
 IDENTITY = STATE_DIR / "identity.json"
+BACKUP_JOB = PurePosixPath("/etc/kbootstrap/backup/etcd-backup.json")
 
 _NAME = r"[a-z0-9][a-z0-9.-]*"
 _KUBECONFIGS = (paths.KUBERNETES / "kubelet.conf", paths.KUBERNETES / "kube-proxy.conf")
@@ -38,7 +40,7 @@ _HOST_NAMES = {
 }
 _PATHS = (IDENTITY, INVENTORY_HOSTS, paths.ROTATION, *_KUBECONFIGS, *_INVENTORIES, *_PUBLIC_KEYS, *_NODE_CERTIFICATES)
 
-MEMBERSHIP_FACTS = tuple(map(PathState, dict.fromkeys((*_PATHS, *_HOST_NAMES))))
+MEMBERSHIP_FACTS = tuple(map(PathState, dict.fromkeys((*_PATHS, BACKUP_JOB, *_HOST_NAMES))))
 """The same for all roles: a wrong address may lead to any kind of host."""
 
 _Name = Annotated[str, Field(pattern=f"^{_NAME}$")]
@@ -72,6 +74,13 @@ class Membership:
         with suppress(ValueError):
             return StoredIdentity.model_validate_json(self.files.get(IDENTITY, b""))
         return None
+
+    @cached_property
+    def job_forks(self) -> Lineage:
+        """The lineage in the backup job's settings. A fork that forgot it would write among its parent's backups."""
+        with suppress(ValueError, LookupError, TypeError):
+            return tuple(map(Fork.model_validate, json.loads(self._text(BACKUP_JOB))["config"]["forks"]))
+        return ()
 
     @cached_property
     def cluster_names(self) -> list[str]:

@@ -8,7 +8,7 @@ from typing import Any
 
 from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.moments import History
-from kbootstrap.agent.storage.names import LOCAL, owns
+from kbootstrap.agent.storage.names import LOCAL, fork_of, owner_of, owns
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.components.etcd.local_targets import local_directories
 from kbootstrap.facts.fact import Fact, Facts
@@ -111,6 +111,19 @@ class StoredBackup:
 
 
 @dataclass(frozen=True, slots=True)
+class OtherLine:
+    """What the original, or another fork, has at a target. `newest` is the ID of its last backup, if it has one."""
+
+    target: str
+    fork: str
+    is_ancestor: bool
+    bytes: int
+    newest: str
+    deletion: str
+    """The command that deletes all of it."""
+
+
+@dataclass(frozen=True, slots=True)
 class Overview:
     """All backups, newest first, and the result of each host's last run."""
 
@@ -133,6 +146,9 @@ class Overview:
     """The IDs of `backups`, the one with the latest data first."""
     unmounted: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """What is not mounted, by host and target."""
+    fork: str = ""
+    """The ID of the cluster's fork; empty for an original."""
+    other_lines: tuple[OtherLine, ...] = ()
 
     @property
     def intact(self) -> list[StoredBackup]:
@@ -191,7 +207,8 @@ def summarize(
         for location, listed in view.locations.items():
             if location == LOCAL or refreshed in (None, host):
                 for copy in listed:
-                    is_own = not owners or any(owns(owner, copy.cluster_uid) for owner in owners)
+                    theirs = owner_of(copy.cluster_uid, fork := fork_of(copy.id))
+                    is_own = fork == view.fork and (not owners or any(owns(owner, theirs) for owner in owners))
                     (copies if is_own else others).setdefault(copy.id, {})[host if location == LOCAL else location] = (
                         copy
                     )
@@ -208,6 +225,7 @@ def summarize(
     return Overview(
         seen_at=now,
         backups=_newest_first(copies),
+        fork=max((view.fork for view in listings.values()), default=""),
         other_clusters=_newest_first(others),
         ranking=tuple(by_latest_data((next(iter(places.values())) for places in copies.values()), now)),
         runs={host: view.last_run for host, view in listings.items() if view.last_run is not None},

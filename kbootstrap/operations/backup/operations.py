@@ -11,7 +11,8 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TypeVar
 
-from kbootstrap.agent.storage.names import LOCAL
+from kbootstrap.agent.storage.lines import VOLUMES
+from kbootstrap.agent.storage.names import LOCAL, fork_of, owner_of
 from kbootstrap.agent.volumes.config import REPOSITORY_NAME
 from kbootstrap.backups.archives.pruning import prune_target
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
@@ -19,7 +20,7 @@ from kbootstrap.backups.hosts import etcd_hosts, reachable_members, require_conf
 from kbootstrap.backups.volumes.checks import verify_volumes
 from kbootstrap.backups.volumes.index import parse_indexes
 from kbootstrap.backups.volumes.runs import back_up_volumes, run_on_nodes
-from kbootstrap.components.cluster.volume_backup import SUBDIRECTORY, orphan_days
+from kbootstrap.components.cluster.volume_backup import orphan_days
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
@@ -30,6 +31,7 @@ from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.hosts.leaders import leads_etcd
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
+from kbootstrap.model.forks import line_of
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
@@ -139,6 +141,7 @@ def verify_backups(cluster: Cluster, wanted: str | None, emit: Sink) -> list[Cop
 def _newest_id(connections: Mapping[str, Connection]) -> str:
     listings = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
     copies = [copy for view in listings.values() for place in view.locations.values() for copy in place]
+    copies = [copy for copy in copies if fork_of(copy.id) in {view.fork for view in listings.values()}]
     if not copies:
         raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
     return by_latest_data(copies, datetime.now(UTC))[0]
@@ -179,7 +182,7 @@ class PruneBackups:
 
 
 def _prune_append_only(run: Run) -> list[tuple[str, str]]:
-    settings, dropped = run.cluster.settings.backup, []
+    settings, fork, dropped = run.cluster.settings.backup, line_of(run.cluster.forks), []
     for name, wanted in settings.targets.items():
         if wanted.append_only and not wanted.prune_account:
             run.emit(Note(f"the target {name} is append-only and has no `prune_account`, so it is not pruned"))
@@ -187,8 +190,10 @@ def _prune_append_only(run: Run) -> list[tuple[str, str]]:
             days = settings.keep.protected_days
             run.emit(Note(f"the append-only target {name} keeps all of the last {days} days (`keep.protected_days`)"))
     with target_sources(run.cluster, run.emit, pruning=True) as targets:
-        for target in targets:
-            expired = prune_target(target, run.identity.id, settings.keep, datetime.now(UTC), dry_run=run.dry_run)
+        for target in (directory.of_line(fork) for directory in targets):
+            expired = prune_target(
+                target, owner_of(run.identity.id, fork), settings.keep, datetime.now(UTC), dry_run=run.dry_run
+            )
             dropped += [(target.name, name) for name in expired]
     return dropped
 
@@ -222,13 +227,13 @@ def prune_volumes(run: Run, *, dry_run: bool) -> list[tuple[str, str]]:
     dropped = [line for line in expired if not targets[line[0]].append_only]
     if dropped != expired:
         with target_sources(cluster, run.emit, pruning=True) as sources:
-            for source in sources:
+            for source in (directory.volumes_of(line_of(cluster.forks)) for directory in sources):
                 for name in (name for target, name, _ in expired if target == source.name):
                     if _may_delete(run, source, name):
                         dropped.append((source.name, name, ""))
                         if not dry_run:
                             _delete_repository(source, name)
-    return [(target, f"{SUBDIRECTORY}/{name} {snapshot}".rstrip()) for target, name, snapshot in dropped]
+    return [(target, f"{VOLUMES}/{name} {snapshot}".rstrip()) for target, name, snapshot in dropped]
 
 
 def _may_delete(run: Run, source: TargetDirectory, name: str) -> bool:
@@ -236,7 +241,7 @@ def _may_delete(run: Run, source: TargetDirectory, name: str) -> bool:
     if not re.fullmatch(REPOSITORY_NAME, name):
         return False
     keep = run.cluster.settings.backup.keep
-    repositories, _ = parse_indexes(source.concatenate(SUBDIRECTORY, f"{name}.*"))
+    repositories, _ = parse_indexes(source.concatenate("", f"{name}.*"))
     owners = {index.cluster_uid for repository in repositories for index in repository.indexes}
     now = datetime.now(UTC)
     newest = max((snapshot.time for repository in repositories for snapshot in repository.snapshots), default=now)
@@ -245,7 +250,7 @@ def _may_delete(run: Run, source: TargetDirectory, name: str) -> bool:
 
 def _delete_repository(source: TargetDirectory, name: str) -> None:
     """Delete `config` first, which ends the offer of its backups, and the indexes last, which a rerun needs."""
-    files = source.files(SUBDIRECTORY)
+    files = source.files("")
     for prefix in (f"{name}/config", f"{name}/", f"{name}."):
-        if paths := [f"{SUBDIRECTORY}/{path}" for path in files if path.startswith(prefix)]:
+        if paths := [path for path in files if path.startswith(prefix)]:
             source.delete(paths)

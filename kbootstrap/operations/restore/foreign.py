@@ -15,6 +15,7 @@ from kbootstrap.backups.serving.versions import REBUILD
 from kbootstrap.checks.catalogue import CheckContext, apiserver_ready, controllers_healthy, endpoint_ready
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd
+from kbootstrap.components.etcd.backup import JOB, RECORDER, TIMER
 from kbootstrap.components.etcd.etcd_tools import FALLBACK, etcd_tools
 from kbootstrap.components.etcd.member_setup import ETCD_CONFIG
 from kbootstrap.components.etcd.members import HAS_DATA
@@ -42,8 +43,9 @@ from kbootstrap.hosts.foreign_daemons import (
 from kbootstrap.kube.requests import ApiRequest, fetch
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.forks import line_of
 from kbootstrap.model.policy.membership import quorum
-from kbootstrap.operations.backup.install import fetch_tools, plan_foreign
+from kbootstrap.operations.backup.install import InstallBackups, fetch_tools, plan_foreign
 from kbootstrap.operations.nodes.deletion import delete_nodes
 from kbootstrap.operations.restore.earlier import Earlier
 from kbootstrap.operations.restore.start import record_end, restart_system_workloads
@@ -71,6 +73,7 @@ from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.initial_facts import gather_initial_facts
 from kbootstrap.planning.planner import PlanContext
+from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -90,7 +93,7 @@ class ForeignInstallation:
     def phases(self) -> Mapping[str, PhaseSteps]:
         return {
             "prepare": lambda ctx, *_: etcd_tools(ctx) if ctx.host.is_etcd else [],
-            "fence": lambda ctx, *more: [*fence(ctx, *more), *_stop_static_pods(ctx)],
+            "fence": lambda ctx, *more: [*fence(ctx, *more), *_stop_static_pods(ctx), *_disable_former_line(ctx)],
             "aside": move_data_aside,
             "etcd": lambda ctx, *more: [restore_snapshot(ctx, *more), _start_etcd(ctx)],
             "back": lambda ctx, *more: [move_data_back(ctx, *more), _start_etcd(ctx)],
@@ -182,7 +185,32 @@ class ForeignInstallation:
 
     def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: str) -> list[Stage]:
         title = "wait for the control plane, and restart the system workloads that cache API objects"
-        return [action("start", title, lambda run: _finish(run, without, end), reported=False)]
+        start = action("start", title, lambda run: _finish(run, without, end), reported=False)
+        if not _has_former_line(run):
+            return [start]
+        return [start, action("backups", "point the backups at the fork's directory", _install_backups, reported=False)]
+
+
+def _former_line(cluster: Cluster) -> str:
+    """Return the shell condition that a fork's host had backups set up before, which would go to its parent's."""
+    return f"[ -e {JOB.config} ] && ! grep -q {line_of(cluster.forks)} {JOB.config}"
+
+
+def _has_former_line(run: Run) -> bool:
+    hosts = run.connections_to(run.cluster.etcd_members) if run.cluster.forks and run.cluster.settings.backup.on else {}
+    return any(on_all(hosts, lambda _name, host: host.run(_former_line(run.cluster)).ok).values())
+
+
+def _disable_former_line(ctx: HostContext) -> list[Step]:
+    if not (ctx.cluster.forks and ctx.host.is_etcd):
+        return []
+    script = f"for unit in {TIMER} {RECORDER}; do systemctl disable $unit 2>/dev/null || true; done"
+    return [Command("disable the backups of the parent", script, unless=f"! {{ {_former_line(ctx.cluster)}; }}")]
+
+
+def _install_backups(run: Run) -> None:
+    for stage in InstallBackups(run.request).propose(run).stages:
+        stage.apply(run, stage.plan)
 
 
 def _stop_static_pods(ctx: HostContext) -> list[Step]:

@@ -1,18 +1,22 @@
 """Decide whether a restore forks. It does on other hosts: after a disaster, nobody knows that the original is dead."""
 
 import secrets
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
+from kbootstrap.agent.storage.lines import line_directory
 from kbootstrap.backups.archives.opening import OpenBackup
 from kbootstrap.backups.inventory.recover import cluster_in
+from kbootstrap.backups.volumes.restore import VolumeRestore
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.forks import Fork, Lineage, line_of
+from kbootstrap.model.cluster import Cluster, holder_addresses
+from kbootstrap.model.forks import Fork, Lineage, describe_line, line_of, shared_past
 from kbootstrap.operations.runner.run import Run
 
 _FORK = "fork"
 """The key in a run's memory for the ID of the fork that the restore begins."""
+_LATELY = timedelta(days=2)
 
 
 def begun_fork(run: Run) -> Fork | None:
@@ -26,14 +30,17 @@ def with_fork(run: Run, backup: OpenBackup, arguments: str) -> Run:
     The hosts record that with their identity, before the first change.
     """
     parent, begun, manifest = cluster_in(backup.archive), begun_fork(run), backup.archive.manifest
+    if begun and begun.id in shared_past(manifest.forks):  # the unfinished restore's cluster has taken this backup
+        return run.forgetting([_FORK])
     if not begun and _is_in_place(run.cluster, parent, manifest.forks):
         return run
     fork = Fork(
         id=begun.id if begun else secrets.token_hex(4),
-        began=begun.began if begun else max(datetime.now(UTC), backup.at),
+        began=begun.began if begun else max(datetime.now(UTC), backup.at).astimezone(UTC),
         hosts=holder_addresses(run.cluster),
         backup=arguments,
-        shared_until=backup.at,
+        revision=backup.revision,
+        shared_until=begun.shared_until if begun and begun.backup == arguments else backup.at,
         parent_hosts=holder_addresses(parent) if parent else {},
     )
     return with_lineage(run, (fork, *manifest.forks)).remembering(_FORK, fork.id)
@@ -44,9 +51,28 @@ def with_lineage(run: Run, forks: Lineage) -> Run:
     return replace(run, cluster=replace(run.cluster, forks=forks), identity=replace(run.identity, forks=forks))
 
 
-def holder_addresses(cluster: Cluster) -> dict[str, str]:
-    """Return the addresses of the control-plane and etcd hosts, by name."""
-    return {host.name: str(host.address) for host in (*cluster.control_planes, *cluster.etcd_members)}
+def with_volumes(run: Run, volumes: Iterable[VolumeRestore]) -> Run:
+    """Count the volumes that a new fork gets, which may be later than etcd's data, as its past."""
+    if (fork := begun_fork(run)) is None:
+        return run
+    until = max((fork.shared_until, *(volume.backup.snapshot.time for volume in volumes if volume.backup)))
+    return with_lineage(run, (fork.model_copy(update={"shared_until": until}), *(run.cluster.forks or ())[1:]))
+
+
+def describe_fork(run: Run, backup: OpenBackup) -> Iterator[str]:
+    """Say in a restore's plan that it forks, or that the backup is not of the cluster's own past."""
+    manifest, forks = backup.archive.manifest, run.cluster.forks or ()
+    line, past = line_of(manifest.forks), shared_past(forks)
+    if fork := begun_fork(run):
+        age = timedelta(seconds=max(0, round((datetime.now(UTC) - backup.line_written).total_seconds())))
+        lately = f" It saved data {age} ago, and may still be running." if age < _LATELY else ""
+        yield (
+            f"These are other hosts, so they become the fork {fork.id} of {describe_line(line)}, and get its keys."
+            f"{lately} Their backups go to {line_directory(run.cluster.name, fork.id)}, and neither cluster prunes or"
+            " prefers the other's."
+        )
+    elif line not in past or backup.at > (past[line] or backup.at):
+        yield f"This backup and its volumes are of {describe_line(line)}; this is {describe_line(line_of(forks))}."
 
 
 def _is_in_place(cluster: Cluster, parent: Cluster | None, forks: Lineage) -> bool:

@@ -103,7 +103,8 @@ class ObjectRestore:
         unready = unready_among(listing.objects.values())
 
         def plan_volumes(missing: Sequence[Object]) -> dict[str, Object]:
-            volumes[:] = plan_volume_restores(cluster, run.connections, missing, backup.at, self.selection, self.node)
+            selection = backup.narrow(self.selection)
+            volumes[:] = plan_volume_restores(cluster, run.connections, missing, backup.at, selection, self.node)
             return {restore.volume.name: restore.persistent_volume for restore in volumes}
 
         with reported_phase(emit, "plan"):

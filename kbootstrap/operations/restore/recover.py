@@ -31,6 +31,7 @@ from kbootstrap.health.status.status import Status, read_basic_status
 from kbootstrap.hosts.connected import Hosts
 from kbootstrap.hosts.remaining import cluster_without
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.forks import line_of
 from kbootstrap.model.policy.membership import quorum
 from kbootstrap.operations.restore import survivors
 from kbootstrap.operations.restore.decision import Action, RecoveryWanted, next_action
@@ -268,6 +269,7 @@ def _warn_of_alternatives(run: Run, recovery: RecoverySummary, chosen: Survivor,
         return
     hosts = [HostDirectory(run.connections[host.name]) for host in cluster.etcd_members]
     with reported_phase(emit, "backups"), target_sources(cluster, emit) as targets:
-        if newer := newer_backups(cluster.name, chosen, [*targets, *hosts], emit):
+        own = [source.of_line(line_of(cluster.forks)) for source in (*targets, *hosts)]
+        if newer := newer_backups(cluster.name, chosen, own, emit):
             restore = " --without ".join(("kbootstrap restore --identity KEYFILE", *recovery.without))
             emit(Note(f"the backups are newer: {newer}; `{restore}` uses them instead", level="warning"))

@@ -29,7 +29,7 @@ from kbootstrap.operations.restore.claims import plan_volumes, volume_stage
 from kbootstrap.operations.restore.database import served
 from kbootstrap.operations.restore.decision import Action, RestoreWanted, next_action
 from kbootstrap.operations.restore.earlier import Earlier, succeeding
-from kbootstrap.operations.restore.fork import with_fork
+from kbootstrap.operations.restore.fork import begun_fork, describe_fork, with_fork, with_volumes
 from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.own import apply_playbook
 from kbootstrap.operations.restore.snapshots import open_snapshot
@@ -140,9 +140,8 @@ class Restore:
             size = backup.prepared.stat().st_size if database else manifest.db_bytes
             require_free_space(size if database else 0, facts, run.cluster, installation.data_space)
             serving = {} if is_bare or (earlier and earlier.is_provisional) else facts
-            volumes, warnings = (
-                plan_volumes(run, database, backup.at, self.selection, serving) if database else ((), ())
-            )
+            selection = self.selection and backup.narrow(self.selection)
+            volumes, warnings = plan_volumes(run, database, backup.at, selection, serving) if database else ((), ())
             suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
             run = remembering_unready(run, api)
         bump = revision_bump(database.revision if database else backup.revision, facts, run.cluster)
@@ -151,7 +150,7 @@ class Restore:
         if not record.attempt and (advice := recovery_advice(manifest, facts, run.cluster, installation.serves)):
             run.emit(Note(advice, level="warning"))
 
-        run = run.with_target(record.arguments).remembering(_REQUEST, record.request)
+        run = with_volumes(run, volumes).with_target(record.arguments).remembering(_REQUEST, record.request)
         run, replacement, unfence = plan_replacement(run, installation, "restore", facts, pki, record)
         early_volumes, late_volumes = _volume_stages(run, volumes, self.selection)
         binaries = [delivery_stage(run, facts, pki)] if version else []
@@ -176,7 +175,7 @@ class Restore:
             backup.describe() if backup.changes else "",
             estimate_loss(manifest, facts, run.cluster, datetime.now(UTC)),
             is_bare,
-            (*warnings, *cronjobs, *converted),
+            (*describe_fork(run, backup), *warnings, *cronjobs, *converted),
         )
         return Proposal(
             run, stages, Prompt.CLUSTER_NAME, summary=RestoreSummary(record, earlier, data), health=run.cluster
@@ -246,9 +245,10 @@ def _with_revision(command: Command, target: str) -> Command:
 def _open_selected(run: Run, selection: BackupSelection, target: str) -> OpenBackup:
     """Open the selected backup for the run, or else the `target` of an unfinished restore. Raises BackupUnusable."""
     targets = selection.targets or run.resources.enter_context(target_sources(run.cluster, run.emit))
+    cluster = replace(run.cluster, forks=None) if begun_fork(run) else run.cluster  # it has no backups of its own yet
     try:
         return run.resources.enter_context(
-            open_backup(run.cluster, pinned(replace(selection, targets=targets), target), run.emit)
+            open_backup(cluster, pinned(replace(selection, targets=targets), target), run.emit)
         )
     except BackupUnusable as error:
         if target or run.resumed:

@@ -73,6 +73,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "id": name,
             "cluster": run.cluster.name,
             "cluster_id": "",
+            "forks": run.cluster.forks or (),
             "host": source.connection.name,
             "made": made,
             "revision": status["revision"],

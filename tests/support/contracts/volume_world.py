@@ -183,7 +183,7 @@ class World:
         return Result(self.name, command, done.returncode, done.stdout, done.stderr, 0.0)
 
     def plan(self, at: datetime | None = None, node: str | None = None, key: str = "key") -> list[VolumeRestore]:
-        selection = BackupSelection(self.root / key, to=at and at.isoformat())
+        selection = BackupSelection(self.root / key, to=at and at.isoformat(), forks=self.cluster.forks or ())
         volumes = self.objects["PersistentVolume"]
         return plan_volume_restores(self.cluster, self.connections, volumes, at or datetime.now(UTC), selection, node)
 

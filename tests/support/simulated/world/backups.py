@@ -30,7 +30,7 @@ def etcd_backup(shell, verb, *arguments):
     if verb == "note":
         if shell.disk.find(f"{settings['directory']}/{arguments[0]}.json"):
             shell.write(f"{settings['directory']}/{'.'.join(arguments)}.json", shell.read())
-    elif verb not in ("refresh", "show-changes"):
+    elif verb not in ("refresh", "show-changes", "show-others"):
         raise Unsupported(f"etcd-backup {verb}")
     return 0
 
@@ -59,6 +59,7 @@ def _back_up(shell, settings):
     host.world.now += 1
     database, made = etcd.Server(host, process).database, timestamp(host.now)
     name = f"{settings['cluster']}-{re.sub('[-:]', '', made)}-{settings['host']}"
+    name += "".join(f"-fork-{fork['id']}" for fork in settings.get("forks", ())[:1])
     keys = {path + rest: one for path in settings["keys"] for rest, one in disk.tree(f"/{path}").items()}
     if settings["layout"] and disk.find("/etc/kubernetes/admin.conf"):
         keys[settings["encryption"][1:]] = Entry("f", host.sh(f"{FUNCTIONS}cluster_key {settings['encryption']}"))
@@ -69,7 +70,8 @@ def _back_up(shell, settings):
     manifest |= {"keys": len(database.data), "hash": database.hash, "db_bytes": len(str(database))}
     manifest |= {"etcd": process.version, "kubernetes": settings["kubernetes"]}
     identity = shell.read(settings["identity"]) if disk.find(settings["identity"]) else ""
-    manifest["cluster_uid"] = "".join(re.findall(r'"id":"(.*?)"', identity))
+    manifest["cluster_uid"] = "".join(re.findall(r'"id":"(.*?)"', identity)[:1])
+    manifest["forks"] = settings.get("forks", [])
     manifest["files"] = {file: _measure(text) for file, text in files.items()}
     plain = archive((file, Entry("f", text)) for file, text in {"manifest.json": json.dumps(manifest), **files}.items())
     recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["recipients"])))

@@ -26,6 +26,12 @@ class FakeSource:
     error: str = ""
     kept: dict[str, bytes] = field(default_factory=dict)
 
+    def forks(self) -> tuple[str, ...]:
+        return ()
+
+    def of_line(self, fork: str) -> "FakeSource":
+        return self
+
     def names(self) -> tuple[str, ...]:
         if self.error:
             raise CommandFailed(self.error)

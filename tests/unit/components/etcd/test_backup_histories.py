@@ -5,6 +5,7 @@ import json
 import random
 import shutil
 from contextlib import contextmanager, suppress
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -13,7 +14,7 @@ import pytest
 from kbootstrap.agent.files import unix_time
 from kbootstrap.agent.storage.retention import period_of
 from kbootstrap.backups.archives.chains import ChainIndex
-from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing
+from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing, BackupUnusable
 from kbootstrap.backups.archives.finding import BackupSelection, find_backup
 from kbootstrap.backups.archives.sources import DirectoryPath
 from kbootstrap.events import ignore
@@ -77,8 +78,10 @@ def no_deletion_makes_it_worse(world, host):
 
 def require_right_latest(world):
     found = contents(world.target.directory).values()
-    selection = BackupSelection(Path(), origin=str(world.target.directory))
-    with suppress(BackupIncomplete, BackupMissing), find_backup(CLUSTER, selection, ignore) as latest:
+    selection = BackupSelection(Path(), origin=str(world.target.top))
+    own = replace(CLUSTER, forks=world.forks)
+    with suppress(BackupIncomplete, BackupMissing), find_backup(own, selection, ignore) as latest:
+        assert latest.fetched.listing.forks == world.forks, "it is of another line"
         etcd_id = int(latest.fetched.listing.cluster_id, 16)
         revision = latest.chain.segments[-1].last if latest.chain else latest.fetched.listing.revision
         if content_of(world.target.directory / latest.fetched.listing.file.name):  # otherwise `restore` refuses it
@@ -102,7 +105,10 @@ def require_complete_offers(world):
 
 def require_reported_lack(world):
     hosts = [host for host in world.hosts if host.is_on]
-    listings = {host.name: BackupListing({"local": copies(host.directory)}, None, "", timedelta(1)) for host in hosts}
+    listings = {
+        host.name: BackupListing({"local": copies(host.directory)}, None, "", timedelta(1), world.forks)
+        for host in hosts
+    }
     overview = summarize(listings, None, [], at(world.now))
     results = [json.loads(file.read_text())["ok"] for host in hosts for file in host.directory.glob("last.json")]
 
@@ -132,7 +138,7 @@ def heal(world):
         host.frozen, host.is_on, host.skew = None, True, 0
 
 
-def inject(world, chance):
+def inject(world, chance, *, is_alone=True):
     host = chance.choice(world.hosts)
     match chance.randrange(12):
         case 0 | 1:
@@ -150,7 +156,7 @@ def inject(world, chance):
             world.restore()
         case 8:
             world.has_timers = False
-        case 9 if world.has_timers and world.has_quorum:
+        case 9 if is_alone and world.has_timers and world.has_quorum:
             shutil.rmtree(world.target.directory, ignore_errors=True)
         case 10 | 11:  # all hosts are off
             world.now += chance.randint(3, 25) * DAY
@@ -176,6 +182,68 @@ def test_a_drawn_history(months, seed):
         revision = world.etcd[1]
         world.command(world.hosts[0], "run")
         assert require_right_latest(world) == revision, "everything recovers"
+
+
+def files_of_others(world):
+    """All that is at the target, but for the cluster's own line."""
+    own, files = world.target.directory, (file for file in world.target.top.rglob("*") if file.is_file())
+    return {file: file.read_bytes() for file in files if own not in file.parents or own / "forks" in file.parents}
+
+
+def live_together(worlds, days=1):
+    """Each cluster lives the same days, so that their backups fall into the same seconds."""
+    for _ in range(days):
+        began = max(world.now for world in worlds)
+        for world in worlds:
+            world.now, before = began, files_of_others(world)
+            with world.running():
+                live(world)
+            assert files_of_others(world) == before, "a cluster has changed another's backups"
+
+
+def on_bare_hosts(world, arguments="latest"):
+    """The lineage of what `restore` takes."""
+    name, _, to = arguments.partition(" --to ")
+    selection = BackupSelection(Path(), name, str(world.target.top), to=to or None)
+    with world.running(), find_backup(CLUSTER, selection, ignore) as found:
+        return found.fetched.listing.forks
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", seeds(4))
+def test_a_drawn_history_with_copies(tmp_path, seed):
+    chance = random.Random(seed)
+    worlds = [Months(tmp_path, no_deletion_makes_it_worse, continuous=seed % 2, append_only=seed % 8 == 3)]
+    live_together(worlds)
+    for name in ("aaaaaaaa", "bbbbbbbb"):
+        worlds.append(chance.choice(worlds).copy(name))
+        for world in worlds:
+            inject(world, chance, is_alone=False)
+        live_together(worlds, chance.randint(1, 2))
+        for world in worlds:
+            heal(world)
+    live_together(worlds)
+    with pytest.raises(BackupUnusable, match="more than one may be yours") as refusal:
+        on_bare_hosts(worlds[0])
+    offers = [line.rpartition(": ")[2] for line in refusal.value.output.splitlines()]
+    assert [on_bare_hosts(worlds[0], offer) for offer in offers] == [world.forks for world in worlds]
+
+
+@pytest.mark.parametrize("continuous", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_copy_beside_its_original(tmp_path, continuous):
+    original = Months(tmp_path, no_deletion_makes_it_worse, continuous=continuous)
+    live_together([original])
+    live_together([original, original.copy("aaaaaaaa")], 2)
+
+
+@pytest.mark.parametrize("continuous", [False, True])
+def test_one_disaster_after_another(tmp_path, continuous):
+    world = Months(tmp_path, no_deletion_makes_it_worse, continuous=continuous)
+    for name in ("aaaaaaaa", "bbbbbbbb", "cccccccc"):
+        live_together([world])
+        assert on_bare_hosts(world) == world.forks
+        world.pass_time(HOUR)
+        world = world.copy(name)
 
 
 def test_a_member_that_is_cut_off(months):
