@@ -71,7 +71,7 @@ def test_backups_and_key_exports_have_the_inventory(continuous: Continuous, lost
     lost.run("backup", "run").expect()
     lost.run("backup", "export-keys", "--output", str(tmp_path / "stick")).expect()
     [export] = (tmp_path / "stick").glob("*.tar.age")
-    for source in (continuous.directory.parent, export):
+    for source in (continuous.directory if continuous.fork else continuous.directory.parent, export):
         new = replace(continuous, testbed=replace(lost, directory=tmp_path))
         lost.note(new.run("inventory", "recover", str(source)).expect().text)
         assert new.testbed.inventory.read_text() == lost.inventory.read_text()

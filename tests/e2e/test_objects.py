@@ -288,7 +288,7 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     too_late = continuous.run("restore", "-n", bank, "--yes", "--json").expect(3, "application was removed first")
     command = ("restore", "-n", bank, "--to", too_late.out.partition("pass --to ")[2].partition('"')[0], "--yes")
 
-    [config] = continuous.directory.glob(f"volumes/{volume}*/config")
+    [config] = continuous.volumes.glob(f"{volume}*/config")
     intact = config.read_bytes()
     config.write_bytes(bytes(len(intact)))
     try:

@@ -43,7 +43,7 @@ def test_a_volume_comes_back_from_the_run_of_its_snapshot_despite_damage_onto_an
     testbed.run("backup", "run", "--limit", node).expect(0, f"{claim}: backed up; the claim is being deleted")
     testbed.run("backup", "list").expect(0, "RESTORABLE FROM", f"{claim}: the claim is being deleted")
 
-    pack = max(continuous.directory.glob(f"volumes/{volume}.*/data/*/*"), key=lambda file: file.stat().st_size)
+    pack = max(continuous.volumes.glob(f"{volume}.*/data/*/*"), key=lambda file: file.stat().st_size)
     with pack.open("r+b") as file:
         file.seek(150_000)
         file.write(b"xx")

@@ -1,14 +1,17 @@
 """A restore onto other hosts makes a fork, which stays one whatever happens to its hosts."""
 
 import json
+from dataclasses import replace
 from functools import cache
+from ipaddress import IPv4Address
 
 import pytest
 
 from kbootstrap.components.etcd.backup import JOB
 from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.private import private_dir
-from tests.support.simulated.clusters import add_secret, address, running, secrets
+from tests.support.preflight_facts import cluster
+from tests.support.simulated.clusters import KEY_FILE, add_secret, address, running, secrets
 from tests.support.simulated.connection import SimulatedConnection
 from tests.support.simulated.identities import RESTORE, STATE, refused
 from tests.support.simulated.kubeadm import kubeadm
@@ -134,3 +137,15 @@ def test_a_kubeadm_cluster_forks_only_on_rebuilt_hosts():
     sim.ok(f"{RESTORE} --no-verify")
     [fork] = lineage(sim, ["cp1"])
     assert f"-fork-{fork}" in sim.ok("backup run").text
+    sim.ok(f"backup rehearse --identity {KEY_FILE}")
+    sim.ok("adopt -y")
+    assert lineage(sim, ["cp1"]) == (fork,)
+
+
+@pytest.mark.long
+def test_kubeadm_hosts_that_took_backups_before_the_restore_fork_too(monkeypatch):
+    sim = kubeadm()
+    parent = replace(cluster(), hosts=(replace(cluster().hosts[0], address=IPv4Address("198.18.4.11")),))
+    monkeypatch.setattr("kbootstrap.operations.restore.fork.cluster_in", lambda _archive: parent)
+    sim.ok(f"{RESTORE} --no-verify")
+    assert len(lineage(sim, ["cp1"])) == 1

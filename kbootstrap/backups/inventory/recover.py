@@ -8,6 +8,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kbootstrap.agent.storage.lines import FORKS
+from kbootstrap.agent.storage.names import BACKUP_ID, fork_of
 from kbootstrap.backups.archives.age import decrypt
 from kbootstrap.backups.archives.archive import INVENTORY, MANIFEST, Archive
 from kbootstrap.backups.archives.errors import BackupDamaged, BackupMissing, BackupUnusable
@@ -22,6 +24,7 @@ from kbootstrap.facts.installed.inventory import INVENTORY_HOSTS, InventoryCopy,
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster, Ssh
+from kbootstrap.model.forks import describe_line
 from kbootstrap.model.load import resolve_leniently
 from kbootstrap.model.yaml.document import read_document
 from kbootstrap.private import private_dir
@@ -84,12 +87,16 @@ def cluster_in(archive: Archive) -> Cluster | None:
 
 def _newest_first(directory: Path) -> list[Path]:
     """List the backups and key exports in a directory and its subdirectories, as a target has one for each cluster."""
-    files = (*directory.glob("*.tar.age"), *directory.glob("*/*.tar.age"))
+    places = (f"{top}{line}" for top in ("", "*/") for line in ("", f"{FORKS}/*/"))
+    files = (file for place in places for file in directory.glob(f"{place}*.tar.age"))
     matches = {file: match for file in files if (match := _ARCHIVE.fullmatch(file.name))}
     if not matches:
         raise BackupMissing(f"{directory} contains no backup", hint=_ARCHIVE_HINT)
     files_by_time = sorted(matches, key=lambda file: (matches[file]["time"], file), reverse=True)
+    backups = [file for file in files_by_time if BACKUP_ID.match(file.name)]
     newest = {matches[file]["cluster"]: file for file in reversed(files_by_time)}
+    if len(newest) == 1 and len(lines := {describe_line(fork_of(file.name)): file for file in backups[::-1]}) > 1:
+        newest = lines
     if len(newest) > 1:
         raise BackupUnusable(
             f"{directory} contains backups of several clusters",

@@ -158,7 +158,7 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
         newest = f" Its newest backup is {line.newest}." if line.newest else ""
         yield escape(
             f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{newest}"
-            f" Once that cluster and its backups are no longer needed:\n  {line.deletion}"
+            f" Once that is no longer needed, and this cluster has its own backups:\n  {line.deletion}"
         )
 
 

@@ -118,7 +118,7 @@ class Adopt:
         _check_up(replace(run.of(surveyed.adopted), emit=ignore), None)
         replace_inventory(self.path, surveyed.adopted.inventory, surveyed.draft.files)
         run.memory[ONE_WAY] = "begun"
-        return Applied(replace(run, cluster=load_inventory(self.path)))
+        return Applied(replace(run, cluster=replace(load_inventory(self.path), forks=run.cluster.forks)))
 
 
 def _propose_rest(run: Run) -> Proposal[AdoptionSummary]:

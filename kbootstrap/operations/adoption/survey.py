@@ -117,7 +117,7 @@ def survey(
         raise _refusal([*obstacles, *(_invalid(problem, text) for problem in error.problems)]) from None
     if obstacles:
         raise _refusal(obstacles)
-    return Survey(replace(adopted, inventory=final), translation, _pki(cluster, facts), facts)
+    return Survey(replace(adopted, inventory=final, forks=cluster.forks), translation, _pki(cluster, facts), facts)
 
 
 def apiserver_health(cluster: Cluster, host: Host) -> Health:

@@ -3,12 +3,14 @@
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import pyrage  # type: ignore[import-untyped]
 
+from kbootstrap.agent.storage.lines import line_directory, volume_directory
+from kbootstrap.facts.installed.membership import IDENTITY
 from tests.support.e2e.object_store import ObjectStore, bucket_target
 from tests.support.e2e.testbed import Outcome, Testbed
 
@@ -20,11 +22,25 @@ class Continuous:
     testbed: Testbed
     store: ObjectStore
     identity: Path
+    forks: list[str] = field(default_factory=list)
+    """The IDs in the hosts' identity after the last restore through `run`."""
+
+    @property
+    def fork(self) -> str:
+        return "".join(self.forks[:1])
 
     @property
     def directory(self) -> Path:
-        """The cluster's directory in the object store."""
-        return self.store.directory / "backups/prod" / self.testbed.spec.name
+        """The directory of the cluster's own backups of etcd in the object store."""
+        return Path(line_directory(self._top, self.fork))
+
+    @property
+    def volumes(self) -> Path:
+        return Path(volume_directory(self._top, self.fork))
+
+    @property
+    def _top(self) -> str:
+        return f"{self.store.directory}/backups/prod/{self.testbed.spec.name}"
 
     @property
     def members(self) -> list[str]:
@@ -35,7 +51,11 @@ class Continuous:
 
     def run(self, *arguments: str) -> Outcome:
         """Run a command that needs the private key."""
-        return self.testbed.run(*arguments, "--identity", str(self.identity))
+        outcome = self.testbed.run(*arguments, "--identity", str(self.identity))
+        if arguments[0] == "restore" and "become the fork" in outcome.text and "--dry-run" not in arguments:
+            stored = self.testbed.ssh(self.members[0], f"cat {IDENTITY}", check=False)
+            self.forks[:] = [fork["id"] for fork in json.loads(stored or "{}").get("forks", ())]
+        return outcome
 
     def listing(self) -> dict[str, Any]:
         """The output of `backup list`."""
@@ -49,9 +69,8 @@ class Continuous:
         """Whether the object store has a snapshot and changes up to a revision, of the running etcd cluster."""
         header = json.loads(self.testbed.ssh(self.members[0], "etcdctl get / --write-out=json"))["header"]
         cluster = f"{header['cluster_id']:x}"
-        snapshots = (
-            json.loads(file.read_text()) for host in self.members for file in self.directory.glob(f"*Z-{host}.json")
-        )
+        listings = (file for file in self.directory.glob("*Z-*.json") if file.name.count(".") == 1)
+        snapshots = (json.loads(file.read_text()) for file in listings)
         segments = (file.name.split("-") for file in self.directory.glob(f"changes/*/*-{cluster}-*.age"))
         return any(one["cluster_id"] == cluster for one in snapshots) and any(int(x[3]) > revision for x in segments)
 

@@ -97,6 +97,16 @@ def test_a_key_export_counts_as_a_backup_of_its_cluster(store: Store) -> None:
     assert recovered() == f"{BASE}# new"
 
 
+def test_a_fork_and_its_parent_are_not_guessed_between(store: Store) -> None:
+    original, copy = store.backup(BASE), store.backup(f"{BASE}# copy", f"{NEWER}-fork-0f0f0f0f")
+    (directory := copy.parent / "forks/0f0f0f0f").mkdir(parents=True)
+    copy.rename(directory / copy.name)
+    assert store.recover("bucket") == 9
+    assert (original.name in store.err, "the fork 0f0f0f0f: " in store.err) == (True, True)
+    assert store.recover(str(directory)) == 0
+    assert recovered() == f"{BASE}# copy"
+
+
 def test_backups_of_several_clusters_are_not_guessed_between(store: Store) -> None:
     files = store.backup(BASE, NEWER), store.backup(BASE, "demo-keys-20261121T060000Z-cp1"), store.backup(BASE)
     assert store.recover("bucket") == 9
