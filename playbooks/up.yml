@@ -178,10 +178,14 @@ phases:
     components: [images]
     after: [runtime]
 
+  - phase: isolation            # of a copy that was restored beside its original, before any pod starts
+    components: [isolation]
+    after: [packages]
+
   - phase: nodes
     hosts: node
     components: [kubelet, kube-proxy, flannel]
-    after: [images, endpoint]
+    after: [images, endpoint, isolation]
     after_all: [apiservers, release, vip, services]
     rolling: true
     batched: true
@@ -280,7 +284,7 @@ phases:
     hosts: first-control-plane
     checks: [endpoint-ready, nodes-ready, dns-ready]
     after_all: [etcd-former, nodes, controllers, cluster, labels, policies, retire, pods, own-network, node-disks,
-                firewall-cleanup, node-monitor, watchers]
+                firewall-cleanup, node-monitor, watchers, isolation]
     always: true
 
   - phase: addons               # the inventory's add-ons

@@ -109,7 +109,7 @@ SUITES = {
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
         45,
-        "backup backup_members rehearsal restore backup_load recover_dedicated",
+        "backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy",
     ),
     "services": Suite(
         "Cilium, the ingress, monitoring, the registry and load-balancer hosts",
@@ -166,7 +166,7 @@ NEEDS = {
     "upgrade_single rotation_single load_balancers upgrade_tier": Needs(versions=(NEWER,)),
     "upgrade_path": Needs(versions=PATH),
     "data": Needs(artifacts=("age", *VOLUMES)),
-    "etcd_versions": Needs(artifacts=("age",)),
+    "etcd_versions isolated_copy": Needs(artifacts=("age",)),
     "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),

@@ -45,6 +45,7 @@ class HostContext:
     - `reserves`: whether the cluster's nodes reserve resources for the system by default.
     - `fast_failover`: whether the cluster has the fast failover timing.
     - `kubeadm_defaults`: whether the cluster was created with kubeadm's DNS port and token lifetime.
+    - `isolated`: whether the cluster is a restored copy whose pods must reach nothing outside of it.
     - `dns_port`: the port of CoreDNS's pods to which the Service forwards.
     """
 
@@ -68,6 +69,7 @@ class HostContext:
     reserves: bool = False
     fast_failover: bool = False
     kubeadm_defaults: bool = True
+    isolated: bool = False
     dns_port: int = dns.PORT
     pulls: frozenset[str] = frozenset()
     chart_images: tuple[str, ...] | None = ()

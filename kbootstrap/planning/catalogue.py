@@ -48,6 +48,7 @@ from kbootstrap.components.node.containerd import containerd
 from kbootstrap.components.node.drop_ins import DropIns
 from kbootstrap.components.node.flannel import flannel, pod_cidr_facts
 from kbootstrap.components.node.images import images
+from kbootstrap.components.node.isolation import MARKER_FACT, isolation
 from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.kubelet import kubelet
 from kbootstrap.components.node.network_policies import network_policies
@@ -58,6 +59,7 @@ from kbootstrap.engine.playbook import Playbook
 from kbootstrap.facts.fact import Fact
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.planning.component import Component
+from kbootstrap.planning.isolation import check_isolation
 from kbootstrap.planning.kms import check_kms
 from kbootstrap.planning.needs import (
     check_apiserver,
@@ -133,6 +135,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "certificate-renewal": Component(certificate_renewal),
         "containerd": Component(containerd, facts=lambda _, host: (DropIns(), *APPARMOR_FACTS) if host.is_node else ()),
         "images": Component(images, prepare=(with_chart_images,)),
+        "isolation": Component(isolation, facts=lambda _cluster, _host: (MARKER_FACT,), check=check_isolation),
         "kubelet": Component(kubelet, check=check_kubelet, is_core=True),
         "kube-proxy": Component(kube_proxy),
         "kubeadm-proxy": Component(kubeadm_proxy),

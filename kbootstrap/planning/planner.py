@@ -11,7 +11,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node import cni_plugins, reservations
-from kbootstrap.components.node.markers import KUBEADM_DEFAULTS, MARKERS, has_fast_failover, markers_of
+from kbootstrap.components.node.markers import ISOLATED, KUBEADM_DEFAULTS, MARKERS, has_fast_failover, markers_of
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.plan import HostSteps, Plan, follow_up_facts, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Phase
@@ -122,7 +122,7 @@ def _build_plan(scope: Scope) -> PlanContext:
     cluster = in_recorded_order(scope.cluster, facts)
     scope = replace(scope, cluster=cluster, playbook=with_batch_settings(scope.playbook, cluster.settings.upgrades))
     existing = scope.pki or gather_pki(cluster, facts, now)
-    markers = markers_of(cluster, facts) if existing else MARKERS
+    markers = markers_of(cluster, facts, (*MARKERS, ISOLATED)) if existing else MARKERS
     pki = with_supplied_cas(scope.pki, cluster) if scope.pki else _cluster_pki(cluster, facts, existing, now, emit)
     draft = Draft(
         scope, pki, markers, cache(partial(local_helm, cluster, emit)), dns_port(cluster, markers, None, emit)
@@ -182,6 +182,7 @@ def _contexts(draft: Draft, artifacts: ClusterArtifacts, now: datetime) -> dict[
             reserves=reservations.MARKER in markers,
             fast_failover=is_fast,
             kubeadm_defaults=KUBEADM_DEFAULTS in markers,
+            isolated=ISOLATED in markers,
             dns_port=draft.dns_port,
             images=artifacts.images,
         )

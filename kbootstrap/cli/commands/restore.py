@@ -107,6 +107,7 @@ def restore(
     from kbootstrap.backups.archives.finding import BackupSelection
     from kbootstrap.backups.objects.scope import Scope
     from kbootstrap.operations.restore.objects import ObjectRestore
+    from kbootstrap.operations.restore.original import ISOLATED
     from kbootstrap.operations.restore.restore import Restore
     from kbootstrap.operations.restore.snapshots import snapshot_name
     from kbootstrap.operations.restore.undo import Undo
@@ -150,7 +151,10 @@ def restore(
     outcome = screen.replace_data(cluster, operation, lambda summary: _show(summary, abandoned, screen), yes=yes)
     if (version := outcome.summary.record.kubernetes) and not dry_run:
         write_version(inventory, options.parse_version(version), screen.console, json_=json_)
-    return _conclude(screen, outcome, "restored" if outcome.summary.data else "", verify=verify)
+    code = _conclude(screen, outcome, "restored" if outcome.summary.data else "", verify=verify)
+    if (data := outcome.summary.data) and ISOLATED in data.warnings and not dry_run:  # it may explain unready workloads
+        screen.print(f"[yellow]{escape(ISOLATED)}[/]")
+    return code
 
 
 def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, *, verify: bool) -> int:

@@ -1,6 +1,7 @@
 """The `plan` and `up` commands: preview the changes that the inventory requires, and apply them."""
 
 import json
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -76,6 +77,13 @@ def up(
     limit: options.Limit = None,
     rename_from: RenameFrom = "",
     revert: Revert = False,
+    lift_isolation: Annotated[
+        bool,
+        typer.Option(
+            "--lift-isolation",
+            help="Let a copy that was restored beside its original reach the outside, and announce its addresses.",
+        ),
+    ] = False,
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     no_smoke_test: options.NoSmokeTest = False,
@@ -89,6 +97,7 @@ def up(
 
     Installs a new cluster, resumes a partial installation, or corrects drift.
     """
+    from kbootstrap.components.node.isolation import as_lifted
     from kbootstrap.guards.blockers import AllowedLosses
     from kbootstrap.health.ready import require_healthy_after
     from kbootstrap.health.rules.weak_points import unprotected
@@ -102,6 +111,7 @@ def up(
     approved = load_saved_plan(saved_plan) if saved_plan else None
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
+    playbook = replace(playbook, assume=as_lifted) if lift_isolation else playbook
     allowed = AllowedLosses(force, delete_emptydir_data)
     request = Request(Kind.UP, renamed_from=rename_from, reverts=revert)
     first: list[Status] = []

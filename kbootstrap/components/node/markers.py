@@ -3,7 +3,7 @@
 A new default that workloads can observe also needs its row in docs/reference/kubeadm-differences.md.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 
 from kbootstrap.components import failover
 from kbootstrap.components.node import reservations
@@ -16,13 +16,15 @@ from kbootstrap.steps.file import File
 KUBEADM_DEFAULTS = File(STATE_DIR / "kubeadm-defaults", b"This cluster was created with kubeadm's defaults.\n")
 """Clusters without it keep their strict token lifetime, and CoreDNS's former port beside the new one."""
 DNS_PORT = File(STATE_DIR / "dns-port", b"The DNS Service of this cluster forwards to port 53.\n")
+ISOLATED = File(STATE_DIR / "isolated", b"This cluster is a copy that was restored while its original was running.\n")
+"""Only a restore sets it, and backups do not contain it: see isolation.py."""
 
 MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT)
 """A new cluster has them all."""
 MARKER_FACTS = tuple(PathState(marker.path) for marker in MARKERS)
 
 
-def markers_of(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[File, ...]:
+def markers_of(cluster: Cluster, facts: Mapping[str, Facts], among: Sequence[File] = MARKERS) -> tuple[File, ...]:
     """Return the markers that at least half of the installed control-plane and etcd hosts have.
 
     A host that was away when a marker was removed therefore does not bring it back.
@@ -35,7 +37,7 @@ def markers_of(cluster: Cluster, facts: Mapping[str, Facts]) -> tuple[File, ...]
         without = [facts for facts in keepers if not facts.get(PathState(marker.path), ABSENT).exists]
         return len(keepers) - len(without) >= max(1, sum(bool(facts.get(ClusterRemnants(), ())) for facts in without))
 
-    return tuple(filter(is_kept, MARKERS))
+    return tuple(filter(is_kept, among))
 
 
 def has_fast_failover(cluster: Cluster, markers: Collection[File]) -> bool:

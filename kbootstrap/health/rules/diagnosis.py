@@ -32,6 +32,7 @@ from kbootstrap.health.rules.hosts import (
     unreachable_hosts,
 )
 from kbootstrap.health.rules.in_effect import changed_objects, detours, foreign_api_endpoints, other_networks
+from kbootstrap.health.rules.isolation import differing_isolation
 from kbootstrap.health.rules.nodes import diagnose_fencing, leftover_cordons, unready_nodes, unusable_nodes
 from kbootstrap.health.rules.objects import failed_charts, second_kube_proxy, unavailable_api_services, unready_addons
 from kbootstrap.health.rules.operations import interrupted_drill, with_operations
@@ -140,6 +141,7 @@ _MAINTENANCE = (
     drifted_files,
     changed_objects,
     unmountable_at_boot,
+    differing_isolation,
     closed_nodes,
     unusable_nodes,
     unused_apiservers,

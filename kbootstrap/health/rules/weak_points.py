@@ -8,6 +8,7 @@ from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.grouping import named
 from kbootstrap.health.rules.foreign import foreign_design, foreign_expiries
+from kbootstrap.health.rules.isolation import isolated_copy
 from kbootstrap.health.rules.units import past_hangs
 from kbootstrap.health.status.certificates import renewal_advice
 from kbootstrap.health.status.status import Status
@@ -20,7 +21,7 @@ def weak_points(status: Status, settings: Settings) -> list[Problem]:
         expiries = foreign_expiries(status, checks)
         return [*expiries, *_backups(status, settings), *foreign_design(status, checks)]
     warnings = (problem for problem in status.runs.inventory_problems if problem.warning)
-    return [*warnings, *past_hangs(status), *_local_dns(status), *unprotected(status, settings)]
+    return [*isolated_copy(status), *warnings, *past_hangs(status), *_local_dns(status), *unprotected(status, settings)]
 
 
 def unprotected(status: Status, settings: Settings) -> list[Problem]:

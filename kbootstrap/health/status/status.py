@@ -40,6 +40,7 @@ from kbootstrap.health.status.foreign import (
 )
 from kbootstrap.health.status.hosts import UPDATES, HostsState, host_facts, hosts_state, skewed_clocks
 from kbootstrap.health.status.in_effect import InEffect, effect_facts, further_effect_facts, in_effect
+from kbootstrap.health.status.isolation import IsolationState, isolation_facts, isolation_state
 from kbootstrap.health.status.late import late_facts
 from kbootstrap.health.status.nodes import NodesState, nodes_state
 from kbootstrap.health.status.objects import CLAIMS, NGINX_INGRESSES, ObjectsState, object_facts, objects_state
@@ -110,6 +111,7 @@ class Status:
     """None if the runtime checks were skipped, as are the next two."""
     following: Following | None = None
     in_effect: InEffect | None = None
+    isolation: IsolationState = field(default_factory=IsolationState)
 
     @property
     def host_runtimes(self) -> Mapping[str, HostRuntime]:
@@ -289,7 +291,13 @@ class _Reader:
     def runtime_facts(self, cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
         ingresses = [NGINX_INGRESSES] if host.is_control_plane and ingress_controllers(cluster.settings.addons) else []
         data = [HAS_DATA] if host.is_etcd else []
-        return (*runtime_facts(cluster, host), *effect_facts(cluster, host), *data, *ingresses)
+        return (
+            *runtime_facts(cluster, host),
+            *effect_facts(cluster, host),
+            *isolation_facts(cluster, host),
+            *data,
+            *ingresses,
+        )
 
     def further_facts(self, cluster: Cluster, facts: Mapping[str, Facts]) -> Mapping[str, Sequence[Fact[Any]]]:
         effects = further_effect_facts(cluster, facts)
@@ -300,6 +308,7 @@ class _Reader:
         return (UPDATES, CLAIMS) if host == cluster.first_control_plane and cluster.settings.backup.on else (UPDATES,)
 
     def with_runtime(self, status: Status, cluster: Cluster, facts: Mapping[str, Facts]) -> Status:
+        status = replace(status, isolation=isolation_state(cluster, facts))
         return replace(status, runtime=runtime(cluster, facts, status.api), in_effect=in_effect(cluster, facts))
 
 

@@ -27,7 +27,7 @@ from kbootstrap.components.host.hosts_file import host_entries
 from kbootstrap.components.host.packages import PRESET
 from kbootstrap.components.host.software import SERVICES_FILE
 from kbootstrap.components.monitoring.metrics import EXPORTER_HOME, EXPORTER_USER
-from kbootstrap.components.node import cilium, cni_plugins, containerd, flannel, kube_proxy, kubelet
+from kbootstrap.components.node import cilium, cni_plugins, containerd, flannel, isolation, kube_proxy, kubelet
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
 from kbootstrap.components.node.other_networks import BRIDGE, FORWARDING, delete_chains, delete_tables, list_tables
 from kbootstrap.components.node.registries import CERTS, PruneRegistries
@@ -137,6 +137,7 @@ def network(target: Target) -> list[Step]:
     tables = (*(_POD_TABLES if is_node else ()), MASQUERADE_TABLE, HANDOVER_TABLE, SERVICE_TABLE)
     return [
         *(_remove_pod_network() if is_node else ()),
+        isolation.REMOVE,
         _run_if_found("remove the nftables rules", delete_tables(*tables), list_tables(*tables)),
         *(
             _run_if_found(

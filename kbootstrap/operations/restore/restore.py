@@ -31,6 +31,7 @@ from kbootstrap.operations.restore.decision import Action, RestoreWanted, next_a
 from kbootstrap.operations.restore.earlier import Earlier, succeeding
 from kbootstrap.operations.restore.fork import begun_fork, describe_fork, with_fork, with_volumes
 from kbootstrap.operations.restore.installation import installation_of
+from kbootstrap.operations.restore.original import plan_isolation, searching_original
 from kbootstrap.operations.restore.own import apply_playbook
 from kbootstrap.operations.restore.snapshots import open_snapshot
 from kbootstrap.operations.restore.stages import (
@@ -133,6 +134,7 @@ class Restore:
         run = with_backup_identity(run, archive.manifest.cluster_uid, archive.keys)
         run = run if self.snapshot else with_fork(run, backup, self._record(run, backup).arguments)
         version = archive.manifest.kubernetes if self.snapshot else version_for(run, archive.manifest)
+        original = run.resources.enter_context(searching_original(run, archive))
         run, facts = installation.gather(run, goes_back=True, version=version)
         manifest = _compatible_manifest(run, archive.manifest)
         pki, is_bare = installation.restored_keys(run, facts, archive, force=self.force), installation.is_bare(run)
@@ -144,6 +146,7 @@ class Restore:
             volumes, warnings = plan_volumes(run, database, backup.at, selection, serving) if database else ((), ())
             suspension, cronjobs = plan_cronjobs(run, database, api, suspend=self.suspend_cronjobs)
             run = remembering_unready(run, api)
+        run, isolation = plan_isolation(run, facts, original())
         bump = revision_bump(database.revision if database else backup.revision, facts, run.cluster)
         record = succeeding(earlier, self._record(run, backup).model_copy(update={"kubernetes": version, "bump": bump}))
         manifest = manifest.model_copy(update={"revision": backup.revision, "made": backup.at, "db_bytes": size})
@@ -158,6 +161,7 @@ class Restore:
         defaults = installation.take_defaults(run, facts, archive)
         start = installation.start(run, facts, self.without, FINISHED)
         stages = in_order(
+            isolation.stages,
             early_volumes,
             binaries,
             sending,
@@ -175,7 +179,7 @@ class Restore:
             backup.describe() if backup.changes else "",
             estimate_loss(manifest, facts, run.cluster, datetime.now(UTC)),
             is_bare,
-            (*describe_fork(run, backup), *warnings, *cronjobs, *converted),
+            (*describe_fork(run, backup), *warnings, *cronjobs, *converted, *isolation.warnings),
         )
         return Proposal(
             run, stages, Prompt.CLUSTER_NAME, summary=RestoreSummary(record, earlier, data), health=run.cluster

@@ -290,6 +290,10 @@ def test_cert_manager(acme: dict[str, str], failed: set[str], monkeypatch: pytes
     api.objects["/apis/cert-manager.io/v1/clusterissuers"] = {"items": items}
     use_kube(monkeypatch, api)
     assert failed_tests(outcomes_of(CLUSTER, ["cluster/test_cert_manager.py"], {}, cluster=with_addons())) == failed
+    for marker, expected in (("", failed), ("isolated", set())):
+        hosts = {"w1": recorded_host("w1", Answer("/isolated ", marker))}
+        outcomes = outcomes_of(CLUSTER, ["cluster/test_cert_manager.py"], hosts, cluster=with_addons())
+        assert failed_tests(outcomes) == expected
 
 
 @pytest.mark.parametrize(

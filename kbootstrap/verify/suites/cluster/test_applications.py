@@ -15,6 +15,7 @@ from kbootstrap.model.cluster import Cluster, is_real_server
 from kbootstrap.model.local_files import read_file
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.verify.support.fanout import HostGroup
+from kbootstrap.verify.support.isolation import skip_if_isolated
 from kbootstrap.verify.support.queries import RESPONSE_SECONDS
 
 REDIRECT = "308"
@@ -51,6 +52,7 @@ def test_answers(hosts: HostGroup, cluster: Cluster, application: str) -> None:
         for host, output in hosts.run(script, outside).items()
         for label, problem in _problems(output, requests)
     }
+    skip_if_isolated(hosts, wrong)  # an application may be unready without its database
     assert wrong == {}, (
         "on a load balancer: journalctl -u kube-edge-nginx; in the cluster: does the NodePort's Service exist?"
     )

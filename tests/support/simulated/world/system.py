@@ -5,6 +5,7 @@ import posixpath
 import shlex
 
 from kbootstrap.components.host.packages import ALL
+from kbootstrap.components.node import isolation
 from kbootstrap.facts.system.sysctls import proc_path
 from tests.support.simulated.shell.programs import PROGRAMS, joined, lines, options, program
 from tests.support.simulated.world import network
@@ -12,6 +13,8 @@ from tests.support.simulated.world.host import INSTALLED
 
 ARTIFACTS = {}
 """The contents that the control machine serves, by digest."""
+ISOLATION_TABLE = "/run/nft-isolation"
+"""Stands for the table in the kernel."""
 
 _WITHOUT_EFFECT = """journalctl logger udevadm swapoff swapon nginx keepalived ss dpkg apt-cache systemd-analyze
 iptables-save ip6tables-save conntrack ethtool modinfo bridge umount"""
@@ -116,10 +119,21 @@ def ip(shell, *arguments):
 @program()
 def nft(shell, *arguments):
     """A daemon's rules exist while it runs."""
+    if isolation.TABLE in arguments or arguments == ("list", "tables"):
+        if arguments[0] == "delete":
+            return shell.script(f"rm {ISOLATION_TABLE}")
+        return shell.read(ISOLATION_TABLE) if shell.disk.find(ISOLATION_TABLE) else 1
     if arguments[:2] == ("list", "chain"):
         daemon = {"kube-proxy": "kube-proxy", "flannel-ipv4": "flanneld"}.get(arguments[3])
         return "jump services\nmasquerade\n" if shell.host.running(daemon) else 1
     return arguments[:2] != ("list", "table")
+
+
+@program(str(isolation.SCRIPT))
+def isolate_pods(shell):
+    """tests/contracts/test_isolation.py runs the real script."""
+    shell.write(ISOLATION_TABLE, f"table inet {isolation.TABLE}\n")
+    return shell.script(f'. {isolation.SCRIPT}.env; cat {isolation.SCRIPT} {isolation.SCRIPT}.env "$rules" >"$stamp"')
 
 
 @program("dpkg-query")
