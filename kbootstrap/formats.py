@@ -99,6 +99,7 @@ JSON_FIELDS = {
     "records.history.PastRun": "run at who command outcome changes seconds error",
     "hosts.gather.ReadFailure": "why=reason hint",
     "records.record.Unfinished": "kind arguments run who since hosts target progress error paused",
+    "backups.snapshots.HostSnapshot": "id host made=created bytes revision of_other_cluster",
     "backups.rehearse.Rehearsal": (
         "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes"
     ),

@@ -8,7 +8,7 @@ phases:
 
   - phase: backup
     hosts: etcd
-    components: [backup]
+    components: [backup, scheduled-snapshots]
 
   - phase: volume-backup
     hosts: node

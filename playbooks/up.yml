@@ -62,7 +62,7 @@ phases:
 
   - phase: backup               # of etcd and the keys, if enabled in the inventory
     hosts: etcd
-    components: [backup]
+    components: [backup, scheduled-snapshots]
     after: [etcd, packages]
 
   - phase: etcd-defrag          # its timer, if the inventory has a schedule

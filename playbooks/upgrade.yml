@@ -87,7 +87,7 @@ phases:
 
   - phase: backups              # update the backup tools and the version that backups record
     hosts: etcd
-    components: [backup]
+    components: [backup, scheduled-snapshots]
 
   - phase: ready
     hosts: first-control-plane

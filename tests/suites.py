@@ -109,7 +109,7 @@ SUITES = {
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
         45,
-        "backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy",
+        "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy",
     ),
     "services": Suite(
         "Cilium, the ingress, monitoring, the registry and load-balancer hosts",

@@ -20,7 +20,7 @@ from kbootstrap.components.control_plane import authorization, etcd, kube_apiser
 from kbootstrap.components.control_plane import kube_controller_manager as manager
 from kbootstrap.components.endpoint import edge, fitness, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
-from kbootstrap.components.etcd import backup, defrag
+from kbootstrap.components.etcd import backup, defrag, snapshot_schedule
 from kbootstrap.components.monitoring import logs, metrics, watchdog
 from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
 from kbootstrap.components.registry import registry, replication
@@ -38,6 +38,7 @@ from kbootstrap.model.cluster import (
     has_registry,
     holds_vip,
     is_real_server,
+    takes_snapshots,
 )
 from kbootstrap.model.sections.addons import has_kube_router, settings_of
 from kbootstrap.model.sections.flag_files import files_directory
@@ -112,6 +113,14 @@ DAEMONS = (
         files=None,
         triggers=(backup.SERVICE, backup.FAILURE_SERVICE),
         stops_for_restore=True,
+    ),
+    Daemon(
+        snapshot_schedule.TIMER,
+        takes_snapshots,
+        files=None,
+        triggers=(snapshot_schedule.SERVICE,),
+        stops_for_restore=True,
+        optional=True,
     ),
     Daemon(
         backup.RECORDER,
@@ -255,8 +264,18 @@ def daemons(cluster: Cluster, host: Host) -> Iterator[Daemon]:
             yield replace(daemon, health=Health(endpoints.apiserver(cluster, host), paths.CA_CERTIFICATE))
         elif daemon.unit == containerd.UNIT and not cluster.settings.registry.on:
             yield replace(daemon, credentials=())
+        elif _is_only_a_default(cluster, daemon.unit):
+            yield replace(daemon, optional=True)
         else:
             yield daemon
+
+
+def _is_only_a_default(cluster: Cluster, unit: str) -> bool:
+    """Whether nothing in the inventory asks for a unit, so that a cluster may not have got it yet."""
+    wanted = cluster.settings.backup
+    if unit == volume_backup.TIMER and wanted.is_default("volumes"):
+        return True
+    return unit in (backup.TIMER, volume_backup.TIMER) and wanted.is_default("schedule")
 
 
 def credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:

@@ -52,6 +52,8 @@ class Plan:
     tasks: tuple[Task, ...]
     skipped_losses: tuple[str, ...] = ()
     """The data losses of changes that were removed from the plan because they were not confirmed."""
+    undecided: tuple[str, ...] = ()
+    """The new defaults that the plan leaves out until the inventory says yes or no, each with the reason."""
 
     @property
     def changes(self) -> int:
@@ -60,7 +62,7 @@ class Plan:
     @property
     def withheld(self) -> tuple[str, ...]:
         """What the plan leaves out until the user agrees to it."""
-        return self.skipped_losses
+        return (*self.skipped_losses, *self.undecided)
 
     @property
     def losses(self) -> tuple[str, ...]:
@@ -160,6 +162,7 @@ def joined(plans: Sequence[Plan]) -> Plan:
         Playbook.model_construct(name="joined", phases=tuple(phases.values())),
         tuple(task for plan in plans for task in plan.tasks),
         tuple(dict.fromkeys(loss for plan in plans for loss in plan.skipped_losses)),
+        tuple(dict.fromkeys(default for plan in plans for default in plan.undecided)),
     )
 
 
@@ -218,7 +221,7 @@ def without_losses(plan: Plan) -> Plan:
     for task in plan.tasks:
         changes = (change.fallback if change.losses else change for change in task.changes)
         tasks.append(replace(task, changes=tuple(filter(None, changes))))
-    return Plan(plan.playbook, _skip_unneeded_phases(plan.playbook, tuple(tasks)), plan.losses)
+    return replace(plan, tasks=_skip_unneeded_phases(plan.playbook, tuple(tasks)), skipped_losses=plan.losses)
 
 
 def move_hosts_last(plan: Plan, last: Mapping[str, Collection[str]]) -> Plan:

@@ -451,6 +451,11 @@ def has_registry(cluster: Cluster, host: Host) -> bool:
     return host.is_control_plane and cluster.settings.registry.on
 
 
+def takes_snapshots(cluster: Cluster, host: Host) -> bool:
+    """Whether the host takes unencrypted snapshots of etcd on a schedule."""
+    return host.is_etcd and cluster.settings.backup.has_snapshots and not cluster.settings.managed_by
+
+
 def backs_up_volumes(cluster: Cluster, host: Host) -> bool:
     """Whether the host backs up local-path volumes. Those on a shared file system need only the control plane."""
     return cluster.settings.backup.volumes and (host.is_control_plane if volumes_are_shared(cluster) else host.is_node)

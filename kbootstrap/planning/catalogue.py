@@ -35,6 +35,7 @@ from kbootstrap.components.etcd.defrag import scheduled_defrag
 from kbootstrap.components.etcd.joining import member
 from kbootstrap.components.etcd.leaving import failed_member, former_member
 from kbootstrap.components.etcd.snapshot import snapshot
+from kbootstrap.components.etcd.snapshot_schedule import scheduled_snapshots
 from kbootstrap.components.footprint import ALL_UNITS, cleanup
 from kbootstrap.components.host.apparmor import APPARMOR_FACTS
 from kbootstrap.components.host.firewall import firewall, firewall_cleanup
@@ -102,6 +103,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "failed-etcd-member": Component(failed_member),
         "former-etcd-member": Component(former_member),
         "snapshot": Component(snapshot),
+        "scheduled-snapshots": Component(scheduled_snapshots),
         "backup": Component(backup, settings=("backup.recipients",)),
         "backup-test": Component(backup_test),
         "volume-backup": Component(volume_backup, settings=("backup.volumes",)),

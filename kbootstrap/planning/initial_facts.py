@@ -17,6 +17,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.planning.order import RECORDED_ORDER
+from kbootstrap.planning.withholding import withholding_facts
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -57,7 +58,7 @@ def gather_initial_facts(
         )
         declared = (fact for component in COMPONENTS.values() for fact in component.facts(cluster, host))
         common += (RELEASES,) if host.is_control_plane else ()
-        wanted = (*common, *declared, *(more or {}).get(name, ()))
+        wanted = (*common, *declared, *withholding_facts(cluster, host), *(more or {}).get(name, ()))
         shared[name] = [fact for fact in wanted if isinstance(fact, _SHARED)]
         facts = read_facts(connection, [fact for fact in wanted if name == first or fact not in shared[name]])
         after = time.time()

@@ -42,6 +42,7 @@ from kbootstrap.planning.order import batch_groups, in_recorded_order, with_batc
 from kbootstrap.planning.space import require_space
 from kbootstrap.planning.supply import cache_test_image, delivered_among, fetch_cluster_artifacts
 from kbootstrap.planning.user_steps import to_step
+from kbootstrap.planning.withholding import withhold
 from kbootstrap.steps.fault import with_repairs
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
@@ -119,7 +120,7 @@ def amend_plan(scope: Scope, plan: Plan) -> Plan:
 
 def _build_plan(scope: Scope) -> PlanContext:
     now, facts, emit = datetime.now(UTC), scope.facts, scope.emit
-    cluster = in_recorded_order(scope.cluster, facts)
+    cluster, objections = withhold(in_recorded_order(scope.cluster, facts), facts)
     scope = replace(scope, cluster=cluster, playbook=with_batch_settings(scope.playbook, cluster.settings.upgrades))
     existing = scope.pki or gather_pki(cluster, facts, now)
     markers = markers_of(cluster, facts, (*MARKERS, ISOLATED)) if existing else MARKERS
@@ -136,7 +137,8 @@ def _build_plan(scope: Scope) -> PlanContext:
     contexts = _contexts(draft, artifacts, now)
     steps, step_facts = _read_steps(scope, contexts, installed)
     plan = with_deferrals(make_plan(scope.playbook, steps, step_facts, batch_groups(cluster)))
-    plan = leaders_last(plan, scope.targets)
+    undecided = tuple(objection for name, objection in objections.items() if name in scope.playbook.components)
+    plan = replace(leaders_last(plan, scope.targets), undecided=undecided)
     require_space(plan, artifacts.all, installed)
     return PlanContext(
         contexts, plan, artifacts, steps, {name: facts[name].merged(step_facts[name]) for name in contexts}

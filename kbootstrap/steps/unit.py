@@ -172,4 +172,5 @@ class RetiredUnit:
             f"systemctl reset-failed {quote(name)} 2>/dev/null || true",
             fingerprint=fingerprint("retired", self.file, *self.others),
             diff="\n".join(map(str, (self.file, *self.others))),
+            paths=frozenset((self.file, *self.others)),
         )

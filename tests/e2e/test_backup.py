@@ -54,6 +54,7 @@ def backup_section(testbed: Testbed, store: ObjectStore, key: Any) -> dict[str, 
     vault = testbed.spec.hosts["bare1"].address
     return {
         "recipients": [str(key.to_public())],
+        "schedule": "off",
         "keep": KEEP,
         "targets": {
             "offsite": bucket_target(store, "backups", testbed.directory),

@@ -72,7 +72,9 @@ def loaded(testbeds: TestbedFactory, tmp_path_factory: pytest.TempPathFactory) -
     with TemporaryDirectory(prefix=PREFIX, dir=MEMORY) as memory:
         store = ObjectStore(Path(memory), str(SUBNET[1]))
         target = bucket_target(store, "backups", testbed.directory)
-        testbed.write({"backup": {"recipients": [str(key.to_public())], "targets": {"offsite": target}}})
+        testbed.write(
+            {"backup": {"recipients": [str(key.to_public())], "schedule": "off", "targets": {"offsite": target}}}
+        )
         store.start()
         try:
             testbed.run("up").expect(0, "is ready")

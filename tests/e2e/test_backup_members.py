@@ -44,7 +44,7 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ObjectStore]:
 def section(identity: Path) -> dict[str, Any]:
     """The inventory's backup section; tests may change it."""
     key = pyrage.x25519.Identity.from_str(identity.read_text().strip())
-    return {"recipients": [str(key.to_public())], "keep": {**KEEP, "last": 4}}
+    return {"recipients": [str(key.to_public())], "schedule": "off", "keep": {**KEEP, "last": 4}}
 
 
 @pytest.fixture(scope="module")

@@ -43,7 +43,7 @@ def test_etcd_changes_its_minor_version_and_restores_other_versions(testbeds: Te
     key, identity = pyrage.x25519.Identity.generate(), tmp_path / "key.txt"
     identity.write_text(f"{key}\n")
     spec = standard(name=f"{PREFIX}etcd", subnet=SUBNET, control_planes=3, workers=0)
-    testbed = testbeds(spec, {"backup": {"recipients": [str(key.to_public())]}})
+    testbed = testbeds(spec, {"backup": {"recipients": [str(key.to_public())], "schedule": "off"}})
     restore = ("--identity", str(identity), "--yes", "--no-verify")
     testbed.run("up").expect()
     of_default = write_and_back_up(testbed, "first")

@@ -41,7 +41,7 @@ options = {BinaryName = "/usr/bin/crun", SystemdCgroup = true}
 
 @pytest.fixture(scope="module")
 def testbed(testbeds: TestbedFactory) -> Testbed:
-    testbed = testbeds(SPEC, {"groups": GROUPS, "backup": {"recipients": [str(KEY.to_public())]}})
+    testbed = testbeds(SPEC, {"groups": GROUPS, "backup": {"recipients": [str(KEY.to_public())], "schedule": "off"}})
     hosts = yaml.safe_load(testbed.inventory.read_text())["hosts"]
     testbed.change({"hosts": {"cp1": None, "w1": None, CP1: hosts["cp1"], W1: hosts["w1"]}})
     testbed.run("up").expect()

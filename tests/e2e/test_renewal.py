@@ -117,7 +117,7 @@ def daily(testbeds: TestbedFactory) -> Testbed:
     """A cluster with a dedicated etcd host, whose certificates last a day."""
     spec = standard(name=f"{PREFIX}renew", subnet=IPv4Network("198.18.104.0/24"), control_planes=2, workers=1, etcd=1)
     testbed = testbeds(spec, {"certificates": {"days": 1, "renew_before_days": 0}})
-    testbed.run("up").expect(0, "not protected yet", "kbootstrap takes none", "it has one member")
+    testbed.run("up").expect(0, "not protected yet", "take only snapshots", "it has one member")
     return testbed
 
 

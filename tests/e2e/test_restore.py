@@ -46,7 +46,7 @@ def backed(testbeds: TestbedFactory, tmp_path_factory: pytest.TempPathFactory) -
     testbed = testbeds(standard(name=f"{PREFIX}restore", subnet=SUBNET, control_planes=3, workers=1))
     store = ObjectStore(directory / "store", str(SUBNET[1]))
     target = bucket_target(store, "backups", testbed.directory)
-    testbed.write({"backup": {"recipients": [str(key.to_public())], "targets": {"offsite": target}}})
+    testbed.write({"backup": {"recipients": [str(key.to_public())], "schedule": "off", "targets": {"offsite": target}}})
     store.start()
     testbed.run("up").expect()
     write_before(testbed)

@@ -27,7 +27,11 @@ SECONDS = 300
 
 @pytest.fixture(scope="module")
 def testbed(testbeds: TestbedFactory) -> Testbed:
-    settings = {**DRILL_SETTINGS, "backup": {"recipients": [str(KEY.to_public())]}, "hosts": {HOST: None}}
+    settings = {
+        **DRILL_SETTINGS,
+        "backup": {"recipients": [str(KEY.to_public())], "schedule": "off"},
+        "hosts": {HOST: None},
+    }
     made = testbeds(standard(name=f"{PREFIX}timers", subnet=DRILLS_SUBNET), settings)
     (made.directory / IDENTITY).write_text(f"{KEY}\n")
     made.run("up").expect()

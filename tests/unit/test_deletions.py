@@ -34,7 +34,7 @@ ALLOWED = {
     "kbootstrap/components/shell/data-disk.sh": {
         '"$(directory_on "$disk")/$STAGE"': "an unfinished copy, whose original is still in use"
     },
-    "kbootstrap/components/shell/etcd-snapshot.sh": {".new": SCRATCH},
+    "kbootstrap/components/shell/etcd-snapshot.sh": {'"$scratch"': SCRATCH},
     "kbootstrap/components/shell/registry-copies.sh": {'"$known"': "Syncthing's index, which it builds again"},
     "kbootstrap/distros/debian.py": {'"$dir"': SCRATCH, '"$copy"': SCRATCH, "{UPDATES}": DOWNLOADS},
     "kbootstrap/distros/rhel.py": {'"$cache"': SCRATCH},

@@ -11,6 +11,7 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_windows
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
+from kbootstrap.cli.commands.backup_snapshots import describe_schedule, show_snapshots
 from kbootstrap.cli.commands.schedule import Off, When, one_schedule
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
@@ -86,11 +87,13 @@ def list_(
 ) -> int:
     """List backups and the current recovery point.
 
-    Exits with 7 if there is no valid backup.
+    Without recipients, lists the snapshots on the etcd hosts. Exits with 7 if there is no valid backup.
     """
     from kbootstrap.backups.listing import list_backups
 
     cluster = options.load(inventory, foreign=True)
+    if not (cluster.settings.backup.on or cluster.settings.managed_by):
+        return show_snapshots(cluster, wide=wide, json_=json_)
     with show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit:
         overview = list_backups(cluster, emit)
     if json_:
@@ -284,6 +287,9 @@ def schedule(
         if next_run := _screen().operate(f"backup schedule {cluster.name}", cluster, operation).summary:
             console.print(f"Next: {escape(next_run)}")
         cluster = options.load(inventory, foreign=True)
+    if not (cluster.settings.backup.on or cluster.settings.managed_by):
+        console.print(describe_schedule(cluster), markup=False)
+        return
     with show_progress(Output(stderr=True), f"backup schedule {cluster.name}") as emit:
         next_runs = next_backup_times(cluster, emit)
     console.print(f"Schedule: {escape(cluster.settings.backup.schedule or 'on demand only')}")

@@ -38,7 +38,7 @@ def plan(
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     planned = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), request)).plan
     show_plan(planned, Output(), diffs=True)
-    return CHANGES_PENDING if planned.changes else 0
+    return CHANGES_PENDING if planned.changes or planned.withheld else 0
 
 
 def run(

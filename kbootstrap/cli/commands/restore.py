@@ -47,7 +47,7 @@ def register(app: typer.Typer) -> None:
 def restore(
     source: BundleOptions,
     backup: Annotated[
-        str, typer.Argument(metavar="ID|latest", help="Backup ID, or before-VERSION for the snapshot of an upgrade.")
+        str, typer.Argument(metavar="ID|latest", help="Backup or snapshot; before-VERSION is that of an upgrade.")
     ] = "latest",
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     identity: Identity = None,
@@ -105,6 +105,7 @@ def restore(
     workload that was ready in the backup does not become ready.
     """
     from kbootstrap.backups.archives.finding import BackupSelection
+    from kbootstrap.backups.archives.sources import LATEST
     from kbootstrap.backups.objects.scope import Scope
     from kbootstrap.operations.restore.objects import ObjectRestore
     from kbootstrap.operations.restore.original import ISOLATED
@@ -146,6 +147,9 @@ def restore(
         return _conclude(
             screen, undone, "rolled back" if undone.summary else "", verify=verify and bool(undone.summary)
         )
+    has_only_snapshots = not (cluster.settings.backup.on or cluster.settings.managed_by)
+    if has_only_snapshots and backup == LATEST and not any((origin, to, keys, volumes_at)) and identity is None:
+        snapshot = LATEST
     selection = None if identity is None and (RESUMED.get() or (snapshot and not volumes_at)) else select()
     operation = Restore(selection, abandoned, snapshot, suspend_cronjobs, force)
     outcome = screen.replace_data(cluster, operation, lambda summary: _show(summary, abandoned, screen), yes=yes)

@@ -20,7 +20,7 @@ from kbootstrap.events import Sink, ignore
 
 
 def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
-    """Print a heading and the descriptions of changes that lose data; nothing if there are none."""
+    """Print a heading and the descriptions of changes that lose data or are withheld; nothing if there are none."""
     if losses:
         console.print(heading, style="bold red", markup=False)
     for loss in losses:
@@ -73,6 +73,7 @@ S = TypeVar("S")
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 LOSES_DATA = "Loses data; applied only if confirmed at the prompt or with --allow-data-loss:"
 SKIPPED = "Skipped to avoid data loss; apply with `kbootstrap up --allow-data-loss`:"
+UNDECIDED = "Withheld until the inventory says yes or no:"
 
 
 class Screen:
@@ -181,7 +182,7 @@ class Screen:
     def show_preview(self, plan: "Plan | None", evictions: "Evictions", **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""
         if self.json_:
-            planned = {**plan_value(plan), "withheld": plan.withheld} if plan else {}
+            planned = plan_value(plan) if plan else {}
             typer.echo(json.dumps({**planned, "summary": self._summary, "drains": evictions, **details}))
         else:
             show_evictions(evictions, self.console)
@@ -240,6 +241,7 @@ def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output
         console.print(f"{'Nothing changed' if done.withheld else 'Nothing to change'} ({seconds:.1f} s).")
     show_losses("Applied, as confirmed:", _object_losses(done), console)
     show_losses(SKIPPED, done.skipped_losses, console)
+    show_losses(UNDECIDED, done.undecided, console)
 
 
 def describe_size(plan: "Plan") -> str:
@@ -263,6 +265,7 @@ def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
         console.print(f"One host at a time: {'; '.join(restarts)}." if restarts else "No running service restarts.")
     show_host_data(plan, console)
     show_losses(LOSES_DATA, _object_losses(plan), console)
+    show_losses(UNDECIDED, plan.undecided, console)
 
 
 def _object_losses(plan: "Plan") -> list[str]:
@@ -277,6 +280,7 @@ def plan_value(plan: "Plan") -> dict[str, object]:
         "fingerprint": plan.fingerprint,
         "losses": list(plan.losses),
         "kept": list(plan.kept),
+        "withheld": list(plan.withheld),
         "restarts": {title: list(hosts) for title, hosts in plan.restarts.items()},
         "tasks": [
             {

@@ -65,7 +65,7 @@ def plan(
         typer.echo(json.dumps(plan_value(planned)))
     else:
         show_plan(planned, Output(), diffs=diffs)
-    return CHANGES_PENDING if planned.changes else 0
+    return CHANGES_PENDING if planned.changes or planned.withheld else 0
 
 
 def up(

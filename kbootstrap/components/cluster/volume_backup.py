@@ -52,10 +52,9 @@ def volume_backup(ctx: HostContext) -> list[Step]:
 
     Healthy when `/opt/kbootstrap/libexec/volume-backup run` succeeds.
     """
-    wanted = ctx.cluster.settings.backup
+    wanted = ctx.cluster.settings.backup.for_volumes()
     if not backs_up_volumes(ctx.cluster, ctx.host):
         return [*_remove_schedule(), _remove_script()]
-    targets = {name: target.for_volumes() for name, target in wanted.targets.items()}
     return [
         *install_binaries(ctx),
         *RESTIC.install(ctx),
@@ -64,14 +63,14 @@ def volume_backup(ctx: HostContext) -> list[Step]:
         *JOB.install(config_of(ctx.cluster, ctx.host)),
         backup_command(JOB, SCRIPT, wanted),
         *record_mounts(wanted, SCRIPT, STATE),
-        *target_files(ctx, wanted.model_copy(update={"targets": targets}), RCLONE, KNOWN_HOSTS),
+        *target_files(ctx, wanted, RCLONE, KNOWN_HOSTS),
         *_schedule(wanted),
     ]
 
 
 def config_of(cluster: Cluster, host: Host) -> Config:
     """Return the configuration of a host's `volume-backup`."""
-    wanted, fork = cluster.settings.backup, line_of(cluster.forks)
+    wanted, fork = cluster.settings.backup.for_volumes(), line_of(cluster.forks)
     window = wanted.keep.changes_hours + 24 if wanted.continuous else 0  # changes are pruned a day at a time
     return Config(
         host=host.name,

@@ -49,7 +49,11 @@ def _markers(ctx: HostContext) -> list[Step]:
     """Record the defaults that depend on the cluster's history. Those from its creation are never removed."""
     permanent = {reservations.MARKER: ctx.reserves, markers.KUBEADM_DEFAULTS: ctx.kubeadm_defaults}
     permanent[markers.ISOLATED] = ctx.isolated  # the component `isolation` removes it
-    current = {failover.MARKER: ctx.fast_failover, markers.DNS_PORT: ctx.dns_port == dns.PORT}
+    current = {
+        failover.MARKER: ctx.fast_failover,
+        markers.DNS_PORT: ctx.dns_port == dns.PORT,
+        markers.VOLUME_BACKUPS: ctx.cluster.settings.backup.volumes,
+    }
     return [
         *(marker for marker, applies in permanent.items() if applies),
         *(marker if applies else Absent(marker.path) for marker, applies in current.items()),

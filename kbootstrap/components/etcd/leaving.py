@@ -14,7 +14,7 @@ from kbootstrap.components.binaries import ETCD, LOCAL_BIN
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane import etcd, kube_apiserver
-from kbootstrap.components.etcd import backup, defrag
+from kbootstrap.components.etcd import backup, defrag, snapshot_schedule
 from kbootstrap.components.etcd.bootstrap import IN_USE
 from kbootstrap.components.etcd.members import (
     HAS_DATA,
@@ -92,6 +92,7 @@ def former_member(ctx: HostContext) -> list[Step]:
 def _removal(ctx: HostContext) -> list[Step]:
     return [
         *backup.uninstall(),
+        *snapshot_schedule.uninstall(),
         *defrag.uninstall(),
         RemoveMember(etcd.peer_url(ctx.host)),
         RetiredUnit(unit_path(etcd.UNIT)),

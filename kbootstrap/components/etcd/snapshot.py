@@ -7,13 +7,16 @@ from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.control_plane.etcd import DATA
 from kbootstrap.components.shell.scripts import inline_script
+from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
 DIRECTORY = STATE_DIR / "snapshots"
 MAX_SNAPSHOTS = 3
+SCHEDULED = "scheduled"
 FRESH_MINUTES = 60
 """A run that resumes within this time does not take another snapshot."""
 
@@ -26,7 +29,13 @@ class _Snapshot:
     encryption: PurePosixPath = paths.ENCRYPTION_CONFIG
     data: PurePosixPath = DATA
     commands: PurePosixPath = LOCAL_BIN
+    identity: PurePosixPath = IDENTITY
+    kinds: tuple[str, ...] = ("before", "after")
+    scratch: str = ".new"
     kept: int = MAX_SNAPSHOTS
+    spare_percent: int = 0
+    """The share of the disk that must stay free."""
+    kubernetes: str = ""
 
 
 def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
@@ -47,3 +56,11 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
 def snapshot_script(name: str) -> str:
     """Return the script that takes a snapshot. `name` begins with `before-` or `after-`."""
     return inline_script("etcd-snapshot", **asdict(_Snapshot(name)))
+
+
+def scheduled_script(kubernetes: Version) -> str:
+    """Return the script that takes a scheduled snapshot. It leaves more free space than the kubelet needs."""
+    wanted = _Snapshot(
+        SCHEDULED, kinds=(SCHEDULED,), scratch=".new-scheduled", kept=2, spare_percent=25, kubernetes=str(kubernetes)
+    )
+    return inline_script("etcd-snapshot", **asdict(wanted))

@@ -18,9 +18,11 @@ KUBEADM_DEFAULTS = File(STATE_DIR / "kubeadm-defaults", b"This cluster was creat
 DNS_PORT = File(STATE_DIR / "dns-port", b"The DNS Service of this cluster forwards to port 53.\n")
 ISOLATED = File(STATE_DIR / "isolated", b"This cluster is a copy that was restored while its original was running.\n")
 """Only a restore sets it, and backups do not contain it: see isolation.py."""
+VOLUME_BACKUPS = File(STATE_DIR / "backs-up-volumes", b"The nodes of this cluster back up their volumes.\n")
+"""Clusters without it give their nodes a target's account only if the inventory says so."""
 
-MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT)
-"""A new cluster has them all."""
+MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT, VOLUME_BACKUPS)
+"""A new cluster has all that its inventory allows."""
 MARKER_FACTS = tuple(PathState(marker.path) for marker in MARKERS)
 
 

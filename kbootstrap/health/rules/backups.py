@@ -44,7 +44,7 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
             f"overdue: the last valid one is {old} old, and one is due every {status.backups.interval}",
             Advice(f"{{}}; on the etcd hosts: systemctl list-timers {backup.TIMER}", "backup run"),
         )
-    scheduled = settings.backup.schedule is not None
+    scheduled = settings.backup.schedule is not None and not settings.backup.is_default("schedule")
     if scheduled and point is None and not status.hosts.unreachable and not status.backups.runs:
         yield Problem.of(
             "backups", "backup-missing", "the hosts know of none", Advice("{}, or wait for the schedule", "backup run")

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from datetime import timedelta
 
+from kbootstrap.components.etcd.snapshot_schedule import SERVICE
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.grouping import named
@@ -26,7 +27,7 @@ def weak_points(status: Status, settings: Settings) -> list[Problem]:
 
 def unprotected(status: Status, settings: Settings) -> list[Problem]:
     """Return what one of kbootstrap's own clusters is not protected from: data loss, a host's failure, and expiry."""
-    problems = (*_backups(status, settings), *_single_hosts(status), *_expiry(status, settings))
+    problems = (*_backups(status, settings), *_defaults(status), *_single_hosts(status), *_expiry(status, settings))
     return [replace(problem, warning=True) for problem in problems]
 
 
@@ -35,7 +36,10 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
     if status.backups is None:
         start = status.layout.backup_installer.removeprefix("kbootstrap ")
         advice = Advice("`age-keygen -o backup.key`; put its public key into `backup.recipients`; {}", start)
-        yield Problem.of("backups", "backup-disabled", "kbootstrap takes none", advice)
+        what = "the etcd hosts take only snapshots, which would be lost with them"
+        yield Problem.of(
+            "backups", "backup-disabled", what if status.defaults.snapshots else "kbootstrap takes none", advice
+        )
         return
     if point is None and not status.hosts.unreachable:
         yield Problem.of("backups", "backup-missing", "the hosts know of none", Advice("{}", "backup run"))
@@ -50,10 +54,22 @@ def _backups(status: Status, settings: Settings) -> Iterator[Problem]:
             "they are not scheduled",
             Advice("{}", ("backup", "schedule", "0 */6 * * *")),
         )
+    elif settings.backup.is_default("schedule") and status.backups.next and not any(status.backups.next.values()):
+        installer = status.layout.backup_installer.removeprefix("kbootstrap ")
+        advice = Advice("{} installs the daily timer", installer)
+        yield Problem.of("backups", "backup-unscheduled", "they are not scheduled yet", advice)
     if not settings.backup.targets:
         yield Problem.of(
             "backups", "backup-no-target", "they would be lost with the etcd hosts", "add one of `backup.targets`"
         )
+
+
+def _defaults(status: Status) -> Iterator[Problem]:
+    for host in (host for host, is_good in status.defaults.snapshots.items() if not is_good):
+        advice = f"on the host, journalctl -u {SERVICE} shows why, and `systemctl start {SERVICE}` takes one"
+        yield Problem.of(host, "snapshot-failed", "its last scheduled snapshot of etcd failed", advice)
+    for default in status.defaults.withheld:
+        yield Problem.of("inventory", "default-withheld", f"withheld: {default}", Advice("then run {}", "up"))
 
 
 def _single_hosts(status: Status) -> Iterator[Problem]:

@@ -27,6 +27,7 @@ from kbootstrap.facts.network.dns import DnsResponse
 from kbootstrap.health.advice import RESTORE_FILES
 from kbootstrap.health.preflight.disks import space_facts
 from kbootstrap.health.status.backups import Overview, backup_facts, backups_on_hosts
+from kbootstrap.health.status.defaults import DefaultsState, default_facts, defaults_state
 from kbootstrap.health.status.dns import SERVERS, dns_facts, query_facts
 from kbootstrap.health.status.endpoint import EndpointState, endpoint_facts, endpoint_state
 from kbootstrap.health.status.etcd import EtcdState, etcd_facts, etcd_state
@@ -103,6 +104,7 @@ class Status:
     backups: Overview | None
     """The backups known to the etcd hosts, without querying the targets; None if backups are not enabled."""
     runs: RunsState
+    defaults: DefaultsState = field(default_factory=DefaultsState)
     runtime: Runtime | None = None
     """The results of the runtime checks; None if they were skipped."""
     foreign: ForeignChecks | None = None
@@ -211,7 +213,7 @@ def read_basic_status(
 
 def status_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts that `build_status` needs from a host: all of `status` except the runtime checks."""
-    subjects = (expiry_facts, endpoint_facts, unit_facts, object_facts, etcd_facts, backup_facts)
+    subjects = (expiry_facts, endpoint_facts, unit_facts, object_facts, etcd_facts, backup_facts, default_facts)
     api = (ApiState(),) if host.is_control_plane else ()
     return (*host_facts(host), *RUN_FACTS, *api, *(fact for subject in subjects for fact in subject(cluster, host)))
 
@@ -272,6 +274,7 @@ def build_status(
         certificates=expiries(cluster, facts, now),
         backups=backups_on_hosts(cluster, facts, etcd.members.values(), now),
         runs=runs_state(facts),
+        defaults=defaults_state(cluster, facts),
     )
 
 

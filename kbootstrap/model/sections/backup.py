@@ -2,9 +2,9 @@
 
 import re
 from pathlib import Path
-from typing import Annotated, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import AfterValidator, BeforeValidator, Field, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
 
 from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import InvalidValue, ScalarText, one_line, printable_path
@@ -12,6 +12,7 @@ from kbootstrap.model.values.passwords import SecretSource
 from kbootstrap.model.values.section import Section
 from kbootstrap.model.values.units import short_size
 
+OFF = "off"
 _RECIPIENT = re.compile(r"age1[02-9ac-hj-np-z]{58}")
 """An X25519 key: bech32 of 32 bytes (age's specification, C2SP age.md)."""
 SECRET_OPTION = re.compile(
@@ -83,6 +84,17 @@ def target_path(text: str) -> str:
     return text.rstrip("/") or "/"
 
 
+def none_if_off(written: object) -> object:
+    """Return None for `off`, and for the `false` into which a tool that rewrites YAML turns it."""
+    is_off = written is False or (isinstance(written, str) and written.strip().lower() in (OFF, "false", "no"))
+    return None if is_off else written
+
+
+Schedule = Annotated[
+    Annotated[str, AfterValidator(to_calendar_event)] | None,
+    BeforeValidator(none_if_off),
+    WithJsonSchema({"anyOf": [{"type": "string"}, {"const": False, "type": "boolean"}, {"type": "null"}]}),
+]
 OptionName = Annotated[str, AfterValidator(option_name)]
 
 
@@ -184,10 +196,12 @@ class Keep(Section):
 
 
 class Backup(Section):
-    """Backups of etcd and the cluster's keys, taken by every etcd host. Disabled without recipients."""
+    """Backups of etcd and the cluster's keys, taken by every etcd host. Without recipients, only local snapshots."""
 
-    schedule: Annotated[str, AfterValidator(to_calendar_event)] | None = Field(
-        None, description="'*-*-* 00/6:00:00' as in systemd, or '0 */6 * * *' as in cron; default: on demand only"
+    schedule: Schedule = Field(
+        None,
+        description="'*-*-* 00/6:00:00' as in systemd, '0 */6 * * *' as in cron, or off, which also stops the"
+        " snapshots; default: daily",
     )
     recipients: tuple[Annotated[str, AfterValidator(recipient)], ...] = Field(
         (), description="age public keys; any one recipient can decrypt. The private keys stay off the cluster"
@@ -198,7 +212,11 @@ class Backup(Section):
     continuous: bool = Field(
         False, description="also save etcd's changes every 15 s, so that any moment can be restored"
     )
-    volumes: bool = Field(False, description="also back up the volumes of the add-on local-path to the targets")
+    volumes: bool = Field(
+        False,
+        description="also back up the volumes of the add-on local-path to the targets;"
+        " default: to those that are not `local`, if there are any",
+    )
     keep: Keep = Keep()
     upload: Literal["all", "one"] = Field(
         "all", description="one: only the etcd leader's host uploads its backup to the targets"
@@ -218,6 +236,36 @@ class Backup(Section):
     def on(self) -> bool:
         """Whether backups are enabled."""
         return bool(self.recipients)
+
+    @property
+    def has_snapshots(self) -> bool:
+        """Whether the etcd hosts take unencrypted snapshots instead of backups."""
+        return not self.on and "schedule" not in self.model_fields_set
+
+    def with_defaults(self, *, has_volumes: bool) -> Self:
+        """Return the section with the defaults that depend on other keys.
+
+        An explicit `schedule: null` means off. Continuous backups take their own snapshot every day.
+        """
+        defaults: dict[str, Any] = {
+            "schedule": "daily" if self.on and not self.continuous else None,
+            "volumes": has_volumes and any(target.type != "local" for target in self.targets.values()),
+        }
+        written = {name: getattr(self, name) for name in self.model_fields_set}
+        return self.model_construct({*written}, **(defaults | written))
+
+    def is_default(self, key: Literal["schedule", "volumes"]) -> bool:
+        """Whether a key is on although the inventory does not set it."""
+        return bool(getattr(self, key)) and key not in self.model_fields_set
+
+    def for_volumes(self) -> Self:
+        """Return the section as nodes use it. A default leaves out `local` targets, which would fill their disks."""
+        targets = {
+            name: target.for_volumes()
+            for name, target in self.targets.items()
+            if target.type != "local" or not self.is_default("volumes")
+        }
+        return self.model_copy(update={"targets": targets})
 
     @model_validator(mode="after")
     def _reject_conflicts(self) -> Self:

@@ -7,6 +7,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from kbootstrap.errors import InvalidInput
+from kbootstrap.model.sections.backup import OFF, none_if_off
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.document import BYTE_ORDER_MARK, Document, encoding_of, parse_document, read_text
 
@@ -56,18 +57,24 @@ def _set_version(document: Document, lines: list[str], version: Version) -> list
 
 
 def with_schedule(path: Path, schedule: str | None) -> str | None:
-    """Return an inventory file's text with this backup schedule (None: on demand only); None if it already has it.
+    """Return an inventory file's text with this backup schedule (None: off); None if it already has it.
 
-    Raises InvalidInput if there is no `backup` section, or `backup.schedule` cannot be edited on its own line.
+    Raises InvalidInput if `backup.schedule` cannot be edited on its own line.
     """
     document = parse_document(read_text(path), path)
-    section = document.value.get("backup")
-    if not isinstance(section, dict) or not section:
-        raise InvalidInput(f"{path} has no backup section", hint="write backup: {recipients: [age1…]}")
-    if section.get("schedule") == schedule:
+    written = document.value.get("backup")
+    section = written if isinstance(written, dict) else {}
+    if "schedule" in section and none_if_off(section["schedule"]) == schedule:
         return None
     head, lines = read_raw_lines(path)
-    value = "null" if schedule is None else f"'{schedule}'"
+    value = OFF if schedule is None else f"'{schedule}'"
+    if "backup" not in document.value:  # before another section, since a file may end with `...`
+        mark = document.position(("hosts",), of_key=True)
+        if not lines[mark.line - 1].startswith("hosts"):
+            raise InvalidInput(f"{path} has no backup section", hint=f"write backup: {{schedule: {value}}}")
+        end = "\r" if lines[mark.line - 1].endswith("\r") else ""
+        lines[mark.line - 1 : mark.line - 1] = [f"backup:{end}", f"  schedule: {value}{end}"]
+        return head + "\n".join(lines)
     if "schedule" in section:
         number = document.position(("backup", "schedule"), of_key=True).line - 1
         match = _SCHEDULE.fullmatch(lines[number])
@@ -75,7 +82,7 @@ def with_schedule(path: Path, schedule: str | None) -> str | None:
     else:
         number = document.position(("backup",), of_key=True).line - 1
         match = _SECTION.fullmatch(lines[number])
-        indent = " " * (document.position(("backup", next(iter(section))), of_key=True).column - 1)
+        indent = " " * (document.position(("backup", next(iter(section))), of_key=True).column - 1 if section else 2)
         changed = [lines[number], f"{indent}schedule: {value}{match['end']}"] if match else []
     if not changed:
         raise InvalidInput(f"{path} does not have backup.schedule on its own line", hint=f"write schedule: {value}")

@@ -6,7 +6,7 @@ For volumes, the nodes apply the retention policy; at append-only targets, they 
 import re
 import time
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import TypeVar
@@ -20,6 +20,7 @@ from kbootstrap.backups.hosts import etcd_hosts, reachable_members, require_conf
 from kbootstrap.backups.volumes.checks import verify_volumes
 from kbootstrap.backups.volumes.index import parse_indexes
 from kbootstrap.backups.volumes.runs import back_up_volumes, run_on_nodes
+from kbootstrap.components.cluster import volume_default
 from kbootstrap.components.cluster.volume_backup import orphan_days
 from kbootstrap.engine.selectors import apply_limit
 from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapError
@@ -28,6 +29,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import by_latest_data
 from kbootstrap.hosts import backup_program
 from kbootstrap.hosts.backup_program import BACKUPS
+from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.hosts.leaders import leads_etcd
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
@@ -70,6 +72,10 @@ class TakeBackups:
 
     def propose(self, run: Run) -> Proposal[dict[str, str]]:
         created: dict[str, str] = {}
+        facts = gather_facts_over(run.cluster, run.connections, partial(volume_default.facts, run.cluster)).seen
+        if objection := volume_default.objection(run.cluster, facts):
+            run.emit(Note(f"withheld: {objection}", level="warning"))
+            run = replace(run, cluster=volume_default.decline(run.cluster))
         return Proposal(
             run, [action("backup", "take a backup", partial(self._take, created), reported=False)], summary=created
         )

@@ -31,7 +31,7 @@ _NEXT = "Next elapse: "
 
 @dataclass(frozen=True, slots=True)
 class ScheduleBackups:
-    """Writes a schedule (None: on demand only) to the inventory file, and applies it to the hosts.
+    """Writes a schedule (None: off) to the inventory file, and applies it to the hosts.
 
     The summary is the time of the next backup.
     """

@@ -14,8 +14,11 @@ from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.archives.moments import REVISION
 from kbootstrap.backups.archives.opening import OpenBackup, open_backup
 from kbootstrap.backups.archives.pinning import pinned
+from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.volumes.restore import VolumeRestore, is_set_up
+from kbootstrap.components.cluster import volume_default
+from kbootstrap.components.node.markers import VOLUME_BACKUPS, markers_of
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import (
     Advice,
@@ -33,7 +36,7 @@ from kbootstrap.operations.restore.fork import begun_fork, describe_fork, with_f
 from kbootstrap.operations.restore.installation import installation_of
 from kbootstrap.operations.restore.original import plan_isolation, searching_original
 from kbootstrap.operations.restore.own import apply_playbook
-from kbootstrap.operations.restore.snapshots import open_snapshot
+from kbootstrap.operations.restore.snapshots import open_snapshot, snapshot_name
 from kbootstrap.operations.restore.stages import (
     UNDO,
     abandoning,
@@ -100,7 +103,7 @@ class Restore:
     """None if no age key was given. Only a resumed run, or the restore of a plain `snapshot`, works without one."""
     without: tuple[str, ...] = ()
     snapshot: str = ""
-    """A snapshot on the etcd hosts to restore instead, with the version of Kubernetes that it was taken with."""
+    """A snapshot on the etcd hosts to restore instead, or `latest`. That of an upgrade brings its version back."""
     suspend_cronjobs: bool = False
     force: bool = False
     """Whether to restore a database that no API server has read."""
@@ -133,9 +136,13 @@ class Restore:
         installation, archive = installation_of(run.cluster), backup.archive
         run = with_backup_identity(run, archive.manifest.cluster_uid, archive.keys)
         run = run if self.snapshot else with_fork(run, backup, self._record(run, backup).arguments)
-        version = archive.manifest.kubernetes if self.snapshot else version_for(run, archive.manifest)
+        version = archive.manifest.kubernetes
+        if version and not self.snapshot.startswith("before-"):  # only that name asks for the return from an upgrade
+            version = version_for(run, archive.manifest)
         original = run.resources.enter_context(searching_original(run, archive))
         run, facts = installation.gather(run, goes_back=True, version=version)
+        if VOLUME_BACKUPS not in (*archive.markers, *markers_of(run.cluster, facts)):
+            run = replace(run, cluster=volume_default.decline(run.cluster))
         manifest = _compatible_manifest(run, archive.manifest)
         pki, is_bare = installation.restored_keys(run, facts, archive, force=self.force), installation.is_bare(run)
         with served(run, backup, pki, force=self.force) as (database, api):
@@ -190,8 +197,8 @@ class Restore:
         return self.snapshot or (_describe(self.selection) if self.selection else "")
 
     def _open(self, run: Run, target: str) -> OpenBackup:
-        if self.snapshot:
-            return open_snapshot(run, self.snapshot)
+        if name := snapshot_name(target) if self.snapshot == LATEST and target else self.snapshot:
+            return open_snapshot(run, name)
         if self.selection is None:
             raise InvalidInput(
                 "the unfinished restore needs the backups' private key, which is not stored on the cluster",

@@ -1,8 +1,10 @@
-"""Open one of the unencrypted snapshots that `upgrade` and `rotate` leave on the etcd hosts, as if it were a backup."""
+"""Open one of the unencrypted snapshots on the etcd hosts, as if it were a backup."""
 
 import json
 import re
+from collections.abc import Sequence
 from datetime import datetime, timedelta
+from operator import attrgetter
 from pathlib import Path
 
 from kbootstrap.agent.backup.config import KIND
@@ -10,14 +12,16 @@ from kbootstrap.backups.archives.archive import DATABASE, Archive, read_members,
 from kbootstrap.backups.archives.errors import BackupMissing
 from kbootstrap.backups.archives.manifest import Manifest
 from kbootstrap.backups.archives.opening import OpenBackup
-from kbootstrap.backups.archives.sources import HostDirectory
+from kbootstrap.backups.archives.sources import LATEST, HostDirectory
 from kbootstrap.backups.serving.etcd import READ_SECONDS
-from kbootstrap.components.etcd.snapshot import DIRECTORY
+from kbootstrap.backups.snapshots import HostSnapshot, list_snapshots
+from kbootstrap.components.etcd.snapshot import DIRECTORY, SCHEDULED
 from kbootstrap.components.node.markers import MARKERS
 from kbootstrap.engine.journal import parse_entries
 from kbootstrap.errors import Advice, InvalidInput
 from kbootstrap.events import Note, reported_phase
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
+from kbootstrap.grouping import grouped
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.versions import UpgradePath
@@ -25,7 +29,8 @@ from kbootstrap.private import private_dir
 from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 
-_NAME = re.compile(rf"(?:{DIRECTORY}/)?((?:before|after)-(?:[0-9.]+[0-9]|rotation)(?:-\d{{8}}T\d{{6}}Z)?)(?:\.db)?")
+_KINDS = rf"(?:before|after)-(?:[0-9.]+[0-9]|rotation)|{SCHEDULED}"
+_NAME = re.compile(rf"(?:{DIRECTORY}/)?((?:{_KINDS})(?:-\d{{8}}T\d{{6}}Z)?)(?:\.db)?")
 _SAME_RUN = timedelta(hours=1)
 """An upgrade takes its snapshots at once; this allows for clocks that differ."""
 
@@ -38,29 +43,38 @@ def snapshot_name(argument: str) -> str:
 def open_snapshot(run: Run, name: str) -> OpenBackup:
     """Fetch a snapshot for the run, from the first host with an intact one. Raises InvalidInput or BackupMissing.
 
-    Its manifest has no cluster ID, and a version of Kubernetes only if the host's journal has the upgrade.
+    `latest` is the cluster's newest. Its manifest has a version of Kubernetes if it was scheduled, or if the host's
+    journal has the upgrade.
     """
-    sources = [HostDirectory(run.connections[host.name], DIRECTORY) for host in run.cluster.etcd_members]
-    listed = [
-        [file.removesuffix(".sha256") for file in source.names() if file.endswith(".sha256")] for source in sources
-    ]
-    matching = [sorted(snapshot for snapshot in names if f"{snapshot}-".startswith(f"{name}-")) for names in listed]
-    if len(most := max(matching, key=len)) > 1:
-        hint = f"pass one of them: {', '.join(most)}; a later one may be from the middle of the operation"
-        raise InvalidInput(f"several snapshots are named {name}", hint=hint)
-    for source, stem in ((source, names[0]) for source, names in zip(sources, matching, strict=True) if names):
-        check = f"cd {DIRECTORY} && sha256sum --check --status {quote(stem)}.sha256"
+    listed = list_snapshots(run.connections_to(run.cluster.etcd_members))
+    for snapshot in _candidates(listed, name):
+        source = HostDirectory(run.connections[snapshot.host], DIRECTORY)
+        check = f"cd {DIRECTORY} && sha256sum --check --status {quote(snapshot.id)}.sha256"
         if source.connection.run(check, timeout=READ_SECONDS).ok:
             with reported_phase(run.emit, "fetch"):
-                return OpenBackup(_fetch(run, source, stem, run.resources.enter_context(private_dir())), source.name)
-        run.emit(Note(f"{stem} is corrupt: its SHA-256 does not match", source.connection.name, "warning"))
+                archive = _fetch(run, source, snapshot.id, run.resources.enter_context(private_dir()))
+            return OpenBackup(archive, source.name)
+        run.emit(Note(f"{snapshot.id} is corrupt: its SHA-256 does not match", snapshot.host, "warning"))
     raise BackupMissing(
-        f"no etcd host has an intact snapshot {name}",
+        f"no etcd host has an intact snapshot {'of this cluster' if name == LATEST else name}",
         output="\n".join(
-            f"{source.name}: {', '.join(names) or 'none'}" for source, names in zip(sources, listed, strict=True)
+            f"{host.name}:{DIRECTORY}: {', '.join(one.id for one in listed if one.host == host.name) or 'none'}"
+            for host in run.cluster.etcd_members
         ),
-        hint=Advice("pass another one, or one of the backups that {} shows", "backup list"),
+        hint=Advice("pass another one, or with --identity one of the backups that {} shows", "backup list"),
     )
+
+
+def _candidates(listed: Sequence[HostSnapshot], name: str) -> list[HostSnapshot]:
+    """Return the snapshots that a name selects, the best first. Raises InvalidInput if a host has several of them."""
+    if name == LATEST:
+        return [snapshot for snapshot in listed if not snapshot.of_other_cluster]
+    matching = [snapshot for snapshot in reversed(listed) if f"{snapshot.id}-".startswith(f"{name}-")]
+    if len(most := max(grouped(matching, attrgetter("host")).values(), key=len, default=())) > 1:
+        names = ", ".join(snapshot.id for snapshot in most)
+        hint = f"pass one of them: {names}; a later one may be from the middle of an operation"
+        raise InvalidInput(f"several snapshots are named {name}", hint=hint)
+    return matching
 
 
 def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archive:
@@ -73,6 +87,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "id": name,
             "cluster": run.cluster.name,
             "cluster_id": "",
+            "cluster_uid": status.get("cluster_uid", ""),
             "forks": run.cluster.forks or (),
             "host": source.connection.name,
             "made": made,
@@ -81,7 +96,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "hash": status["hash"],
             "db_bytes": status["totalSize"],
             "etcd": release_of(run.cluster).etcd,
-            "kubernetes": _version_before(source.connection, name, made),
+            "kubernetes": status.get("kubernetes") or _version_before(source.connection, name, made),
             "files": {},
         }
     )

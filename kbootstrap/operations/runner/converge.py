@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from kbootstrap.components.cluster import volume_default
 from kbootstrap.components.etcd.bootstrap import JOIN_FACTS
 from kbootstrap.components.etcd.members import HAS_DATA
 from kbootstrap.components.etcd.unknown_hosts import NODES
@@ -76,6 +77,8 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
     require_changeable(cluster, facts, wanted - {*request.including})
     cluster = keep_versions(cluster, connections, facts, emit, fresh=request.including, repairs=request.repairs)
     report_former_settings(cluster, facts, emit)
+    if announcement := volume_default.announcement(cluster, facts):
+        emit(Note(announcement))
     api = next(filter(None, (of_host.get(NODES, None) for of_host in facts.values())), None)
     scope = Scope(
         cluster,

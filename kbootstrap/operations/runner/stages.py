@@ -57,6 +57,8 @@ def apply_late_plan(run: Run, cluster: Cluster, plan_ctx: PlanContext) -> Plan:
     """Apply a plan that was made during the run. Nobody has confirmed it, so its changes that lose data are skipped."""
     stage = playbook_stage(run, cluster, plan_ctx)
     plan = confirm_losses(stage.plan, decline)
+    for default in plan.undecided:
+        run.emit(Note(f"withheld: {default}", level="warning"))
     claim_hosts(run, {task.host: run.connections[task.host] for task in plan.tasks if task.changes})
     stage.apply(with_current_history(run), plan)
     return plan

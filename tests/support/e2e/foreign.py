@@ -50,7 +50,7 @@ def enable_backups(testbed: Testbed) -> None:
     key = pyrage.x25519.Identity.generate()
     (testbed.directory / "backup.key").write_text(f"{key}\n")
     (testbed.directory / "backup.key").chmod(0o600)
-    testbed.change({"backup": {"recipients": [str(key.to_public())]}})
+    testbed.change({"backup": {"recipients": [str(key.to_public())], "schedule": "off"}})
 
 
 def install(cluster: Kubeadm) -> Testbed:

@@ -29,9 +29,8 @@ class Life:
 
 def bare_hosts(testbeds: TestbedFactory, spec: LabSpec, **environment: str) -> Life:
     """Boot the hosts, with an inventory that enables backups."""
-    testbed = testbeds(
-        spec, {"timeouts": {"scale": SLOWDOWN}, "backup": {"recipients": [str(KEY.to_public())]}}, **environment
-    )
+    backup = {"recipients": [str(KEY.to_public())], "schedule": "off"}  # the default would fire in a run over midnight
+    testbed = testbeds(spec, {"timeouts": {"scale": SLOWDOWN}, "backup": backup}, **environment)
     identity = testbed.directory / IDENTITY
     identity.touch(0o600)
     identity.write_text(f"{KEY}\n")

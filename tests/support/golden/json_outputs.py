@@ -25,12 +25,14 @@ from kbootstrap.health.preflight import report
 from kbootstrap.health.status import certificates as check
 from kbootstrap.health.status import status as cluster_status
 from kbootstrap.lab.lab import Lab
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.backup import operations
 from kbootstrap.planning import saved_plan
 from kbootstrap.probes.reports import report as probe_report
 from kbootstrap.records import history as run_history
 from kbootstrap.records.access import listing as access_operations
 from tests.support.drills import examples
+from tests.support.golden import contexts
 from tests.support.golden.screens import SCREENS
 from tests.support.status.basic import CLUSTER
 
@@ -44,10 +46,16 @@ def _fixture(screen: str, module: ModuleType, show: Callable[..., object]) -> An
     return mock.call_args.args[0]
 
 
-def _printed(command: Callable[..., object], owner: object, workflow: Callable[..., object], result: object) -> str:
+def _printed(
+    command: Callable[..., object],
+    owner: object,
+    workflow: Callable[..., object],
+    result: object,
+    of: Cluster = CLUSTER,
+) -> str:
     """Run a command with `--json`, with a workflow replaced by its result, and return the standard output."""
     with ExitStack() as stack:
-        stack.enter_context(patch.object(options, options.load.__name__, return_value=CLUSTER))
+        stack.enter_context(patch.object(options, options.load.__name__, return_value=of))
         stack.enter_context(patch.object(owner, workflow.__name__, return_value=result))
         output = stack.enter_context(redirect_stdout(io.StringIO()))
         command(json_=True)
@@ -117,7 +125,11 @@ OUTPUTS: Mapping[str, Callable[[], str]] = {
         _fixture("access-list", access, access.show),
     ),
     "backup-list": lambda: _printed(
-        backup.list_, listing, listing.list_backups, _fixture("backup-list", backup, backup.show)
+        backup.list_,
+        listing,
+        listing.list_backups,
+        _fixture("backup-list", backup, backup.show),
+        contexts.cluster(CLUSTER.hosts, {"backup": contexts.SECTION}),
     ),
     "backup-verify": lambda: _printed(
         backup.verify, operations, operations.verify_backups, _fixture("backup-verify", backup, backup.show_copies)

@@ -111,8 +111,17 @@ def test_reset_removes_every_released_unit() -> None:
 
 def test_restore_stops_the_api_clients_and_backups() -> None:
     clients = "kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy flanneld kube-router"
-    services = {f"{name}.service" for name in (*clients.split(), "etcd-backup-changes", "volume-backup")}
-    assert {*STOPPED_UNITS} == {TIMER, SERVICE, FAILURE_SERVICE, "volume-backup.timer", *services}
+    services = {
+        f"{name}.service" for name in (*clients.split(), "etcd-backup-changes", "volume-backup", "etcd-snapshot")
+    }
+    assert {*STOPPED_UNITS} == {
+        TIMER,
+        SERVICE,
+        FAILURE_SERVICE,
+        "volume-backup.timer",
+        "etcd-snapshot.timer",
+        *services,
+    }
 
 
 def test_validation_knows_the_ports_of_optional_daemons() -> None:

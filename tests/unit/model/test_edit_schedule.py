@@ -36,9 +36,19 @@ def test_rest_of_the_file_is_unchanged(was: str, now: str, file: Path) -> None:
     assert with_schedule(file, NEW) is None
 
 
-def test_schedule_can_be_removed(file: Path) -> None:
-    file.write_text("backup:\n  schedule: hourly\n  keep: {last: 3}\n")
-    assert with_schedule(file, None) == "backup:\n  schedule: null\n  keep: {last: 3}\n"
+@pytest.mark.parametrize(
+    ("was", "now"),
+    [
+        ("backup:\n  schedule: hourly\n  keep: {last: 3}\n", "backup:\n  schedule: off\n  keep: {last: 3}\n"),
+        ("backup:\n  keep: {last: 3}\n", "backup:\n  schedule: off\n  keep: {last: 3}\n"),
+        ("backup:\nhosts: {}\n", "backup:\n  schedule: off\nhosts: {}\n"),
+        ("a: 1\r\nhosts: {}\r\n...\r\n", "a: 1\r\nbackup:\r\n  schedule: off\r\nhosts: {}\r\n...\r\n"),
+        *((f"backup:\n  schedule: {no}\n", None) for no in ("off", "false", "null")),
+    ],
+)
+def test_off_is_written_out(was: str, now: str | None, file: Path) -> None:
+    file.write_bytes(was.encode())
+    assert with_schedule(file, None) == now
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from kbootstrap.cli.arguments import options
+from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import ignore
 from kbootstrap.facts.fact import Facts
@@ -49,7 +50,7 @@ class Site:
         monkeypatch.setattr(planner, "host_steps", lambda book, steps: {one.phase: steps(one) for one in book.phases})
         monkeypatch.setattr(planner, "on_all_streamed", lambda steps, _: {name: Facts() for name, _ in steps})
         for name in ("make_plan", "with_deferrals", "leaders_last", "require_space"):
-            monkeypatch.setattr(planner, name, lambda *_: None)
+            monkeypatch.setattr(planner, name, lambda *_: Plan(builtin_playbook("up"), ()))
         monkeypatch.setattr(local_files, "read_facts", self._read)
 
     def _fetch(self, hosts, facts, *_, **__):
@@ -120,7 +121,7 @@ def test_bare_hosts_need_only_the_files_of_the_daemons(site):
     for name in OPTIONAL:
         Path(name).unlink()
     lacking = {path.name for _, path in before.keys() - files_of(site.plan()).keys()}
-    assert lacking == {"shop.crt", "shop.key", "hosts.toml", "ca.crt", "rclone.conf"}
+    assert lacking == {"shop.crt", "shop.key", "hosts.toml", "ca.crt", "rclone.conf", "volume-backup.conf"}
     site.installed = {("lb1", path): file for (_, path), file in before.items()}  # not trusted with the daemons' files
     Path("audit.yml").unlink()
     with pytest.raises(InvalidInput) as raised:

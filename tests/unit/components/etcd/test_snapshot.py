@@ -1,5 +1,6 @@
 """The snapshot before an upgrade: its script is run with fakes of etcd's binaries."""
 
+import json
 import os
 import signal
 import subprocess
@@ -9,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from kbootstrap.components.etcd.snapshot import MAX_SNAPSHOTS, _Snapshot, snapshot, snapshot_script
+from kbootstrap.components.etcd.snapshot import MAX_SNAPSHOTS, _Snapshot, scheduled_script, snapshot, snapshot_script
+from kbootstrap.model.versions import Version
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Result
@@ -33,6 +35,7 @@ class Host:
     """A directory that stands in for a host."""
 
     root: Path
+    text: str = snapshot_script("before-1.37.1")
 
     def __post_init__(self) -> None:
         for name in ("bin", "path", "etcd", "pki"):
@@ -52,11 +55,12 @@ class Host:
     @property
     def script(self) -> str:
         where = {name: self.root / name for name in ("pki", "etcd", "bin", "encryption.yaml")}
-        text = snapshot_script("before-1.37.1")
+        text = self.text
         real = _Snapshot("")
         for path, here in (
             (real.directory, self.directory),
             (real.encryption, where["encryption.yaml"]),
+            (real.identity, self.root / "identity.json"),
             (real.keys, where["pki"]),
             (real.data, where["etcd"]),
             (real.commands, where["bin"]),
@@ -142,6 +146,43 @@ def test_unrelated_files_are_kept(host: Host, monkeypatch: pytest.MonkeyPatch) -
     assert host.run(monkeypatch).ok
     assert len(host.complete) == MAX_SNAPSHOTS + 2
     assert (host.directory / "mine.db").exists()
+
+
+@pytest.fixture
+def scheduled(tmp_path: Path) -> Host:
+    (tmp_path / "identity.json").write_text('{"id":"0a-1","cluster":"demo"}\n')
+    host = Host(tmp_path, scheduled_script(Version(1, 37, 1)))
+    host.program("path/df", "echo Filesystem; echo /dev/vda 4000000 2990000 1010000 75% /\n")
+    return host
+
+
+def test_two_scheduled_snapshots_are_kept_beside_all_others(scheduled: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    others = [f"before-1.36.{number}" for number in range(MAX_SNAPSHOTS)]
+    for name in others:
+        scheduled.earlier(name, 5000)
+    for number in (1, 2):
+        scheduled.earlier(f"scheduled-{number}", -100 * number)  # the clock was set back since
+    (running := scheduled.directory / ".new").mkdir()
+    assert scheduled.run(monkeypatch).ok
+    *kept, new = scheduled.complete
+    assert (kept, running.exists()) == ([*others, "scheduled-2"], True)
+    record = json.loads((scheduled.directory / f"{new}.json").read_text())
+    assert record == {"cluster_uid": "0a-1", "kubernetes": "1.37.1", "hash": 1}
+
+
+def test_the_snapshots_of_another_cluster_stay(scheduled: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    for number in range(3):
+        scheduled.earlier(f"scheduled-{number}", 1000)
+        (scheduled.directory / f"scheduled-{number}.json").write_text('{"cluster_uid":"0b-2","hash":1}')
+    assert scheduled.run(monkeypatch).ok
+    assert len(scheduled.files) == 4 * len(PARTS)
+
+
+def test_a_scheduled_snapshot_leaves_a_quarter_of_the_disk(scheduled: Host, monkeypatch: pytest.MonkeyPatch) -> None:
+    scheduled.program("path/df", "echo Filesystem; echo /dev/vda 4000000 3010000 990000 76% /\n")
+    result = scheduled.run(monkeypatch)
+    assert (result.ok, scheduled.files) == (False, set())
+    assert "and 976 MiB to spare" in result.errors
 
 
 def test_no_snapshot_is_started_without_free_space(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,37 @@
+"""What a cluster gets without being asked: the scheduled snapshots, and the new defaults that are withheld."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from kbootstrap.components.etcd.snapshot_schedule import SERVICE
+from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.system.units import NO_UNIT, UnitState
+from kbootstrap.model.cluster import Cluster, Host, takes_snapshots
+from kbootstrap.planning.withholding import withhold, withholding_facts
+
+_SNAPSHOT = UnitState(SERVICE)
+
+
+@dataclass(frozen=True, slots=True)
+class DefaultsState:
+    """The defaults that a cluster has, and those that it lacks."""
+
+    snapshots: Mapping[str, bool] = field(default_factory=dict)
+    """The hosts that take scheduled snapshots; False for one whose last has failed."""
+    withheld: tuple[str, ...] = ()
+    """What `up` leaves out until the inventory says yes or no."""
+
+
+def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
+    """The facts to read from a host."""
+    yield from withholding_facts(cluster, host)
+    if takes_snapshots(cluster, host):
+        yield _SNAPSHOT
+
+
+def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsState:
+    """Evaluate the facts of the hosts that could be read."""
+    units = {name: of_host.get(_SNAPSHOT, NO_UNIT) for name, of_host in facts.items()}
+    snapshots = {name: unit.active != "failed" for name, unit in units.items() if unit.loaded}
+    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()))
