@@ -16,11 +16,16 @@ import pytest
 
 from kbootstrap.backups.archives.targets import TargetDirectory, target_sources
 from kbootstrap.backups.listing import list_from_here
+from kbootstrap.engine.lock import new_owner
 from kbootstrap.errors import CommandFailed
 from kbootstrap.facts.installed.backups import BackupListing
 from kbootstrap.facts.installed.changes import RecordedChanges
 from kbootstrap.health.status.backups import summarize
-from tests.support.backup_history import OTHER, History
+from kbootstrap.hosts.identity import ClusterIdentity
+from kbootstrap.operations.backup.operations import _prune_append_only
+from kbootstrap.operations.runner.run import Run
+from kbootstrap.records.request import Kind, Request
+from tests.support.backup_history import OTHER, OWN, History
 from tests.support.contracts.backups import RECIPIENT, backed_up
 from tests.support.forks import fork
 from tests.support.golden.contexts import cluster
@@ -160,6 +165,24 @@ def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(tmp_path: 
     own = {file for file in top.rglob("*") if file.is_file()} - before.keys()
     subprocess.run(shlex.split(parent.deletion.replace("vault:", f"{tmp_path}/")), check=True)
     assert {file for file in top.rglob("*") if file.is_file()} == own
+
+
+def test_this_machine_prunes_only_its_own_line(tmp_path: Path) -> None:
+    record, top = fork(), tmp_path / "prod/demo"
+    for directory, suffix in ((top, ""), (top / "forks" / record.id, f"-fork-{record.id}")):
+        history = History(directory)
+        for file in [file for step in (1, 2) for file in directory.glob(f"{history.snapshot(step)}.*")]:
+            file.rename(file.with_name(file.name.replace("-cp1", f"-cp1{suffix}")))
+    target = {"type": "alias", "path": "prod", "options": {"remote": str(tmp_path)}, "append_only": True}
+    target["prune_account"] = {"options": {"remote": str(tmp_path)}}
+    keep = {"last": 1, "daily": 0, "weekly": 0, "monthly": 0, "protected_days": 1}
+    of = cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": target}, "keep": keep}})
+    for forks, left in (((record,), [2, 1]), ((), [1, 1])):
+        identity = ClusterIdentity(OWN, forks=forks)
+        _prune_append_only(
+            Run(replace(of, forks=forks), {}, Request(Kind.BACKUP), new_owner(""), print, identity=identity)
+        )
+        assert [len([*top.glob(pattern)]) for pattern in ("*.tar.age", "forks/*/*.tar.age")] == left
 
 
 def test_this_machine_lists_a_target_for_a_bare_host(tmp_path: Path) -> None:
