@@ -70,6 +70,7 @@ def test_off_stops_the_snapshots_and_deletes_none(plain):
     assert not is_active(plain, "cp1", snapshot_schedule.TIMER)
     for command in ("plan", "status", "backup list"):
         plain.ok(command)
+    assert "the unencrypted snapshots of etcd" in " ".join(plain.run("reset --dry-run --json").json["losses"])
 
 
 def test_recipients_mean_daily_backups_until_they_are_off():
