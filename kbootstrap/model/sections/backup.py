@@ -12,7 +12,6 @@ from kbootstrap.model.values.passwords import SecretSource
 from kbootstrap.model.values.section import Section
 from kbootstrap.model.values.units import short_size
 
-OFF = "off"
 _RECIPIENT = re.compile(r"age1[02-9ac-hj-np-z]{58}")
 """An X25519 key: bech32 of 32 bytes (age's specification, C2SP age.md)."""
 SECRET_OPTION = re.compile(
@@ -84,15 +83,15 @@ def target_path(text: str) -> str:
     return text.rstrip("/") or "/"
 
 
-def none_if_off(written: object) -> object:
+def _none_if_off(written: object) -> object:
     """Return None for `off`, and for the `false` into which a tool that rewrites YAML turns it."""
-    is_off = written is False or (isinstance(written, str) and written.strip().lower() in (OFF, "false", "no"))
+    is_off = written is False or (isinstance(written, str) and written.strip().lower() in ("off", "false", "no"))
     return None if is_off else written
 
 
 Schedule = Annotated[
     Annotated[str, AfterValidator(to_calendar_event)] | None,
-    BeforeValidator(none_if_off),
+    BeforeValidator(_none_if_off),
     WithJsonSchema({"anyOf": [{"type": "string"}, {"const": False, "type": "boolean"}, {"type": "null"}]}),
 ]
 OptionName = Annotated[str, AfterValidator(option_name)]
@@ -242,7 +241,7 @@ class Backup(Section):
         """Whether the etcd hosts take unencrypted snapshots instead of backups."""
         return not self.on and "schedule" not in self.model_fields_set
 
-    def with_defaults(self, *, has_volumes: bool) -> Self:
+    def with_defaults(self, *, has_volumes: bool) -> "Backup":
         """Return the section with the defaults that depend on other keys.
 
         An explicit `schedule: null` means off. Continuous backups take their own snapshot every day.
@@ -252,7 +251,7 @@ class Backup(Section):
             "volumes": has_volumes and any(target.type != "local" for target in self.targets.values()),
         }
         written = {name: getattr(self, name) for name in self.model_fields_set}
-        return self.model_construct({*written}, **(defaults | written))
+        return Backup.model_construct({*written}, **(defaults | written))
 
     def is_default(self, key: Literal["schedule", "volumes"]) -> bool:
         """Whether a key is on although the inventory does not set it."""

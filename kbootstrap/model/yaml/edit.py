@@ -7,7 +7,6 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from kbootstrap.errors import InvalidInput
-from kbootstrap.model.sections.backup import OFF, none_if_off
 from kbootstrap.model.versions import Version
 from kbootstrap.model.yaml.document import BYTE_ORDER_MARK, Document, encoding_of, parse_document, read_text
 
@@ -64,10 +63,10 @@ def with_schedule(path: Path, schedule: str | None) -> str | None:
     document = parse_document(read_text(path), path)
     written = document.value.get("backup")
     section = written if isinstance(written, dict) else {}
-    if "schedule" in section and none_if_off(section["schedule"]) == schedule:
+    if section.get("schedule") == (schedule or "off"):
         return None
     head, lines = read_raw_lines(path)
-    value = OFF if schedule is None else f"'{schedule}'"
+    value = "off" if schedule is None else f"'{schedule}'"
     if "backup" not in document.value:  # before another section, since a file may end with `...`
         mark = document.position(("hosts",), of_key=True)
         if not lines[mark.line - 1].startswith("hosts"):

@@ -5,6 +5,7 @@ from functools import cache
 
 import pyrage
 
+from kbootstrap.components.etcd.backup import DIRECTORY
 from tests.support.simulated.simulation import INVENTORY, Simulation
 
 OLD, NEW = "1.36.8", "1.37.3"
@@ -56,6 +57,8 @@ def running(hosts=HOSTS):
 def _running(hosts):
     simulation = bare(hosts)
     simulation.ok("up")
+    for host in hosts:
+        simulation[host].sh(f"rm -f {DIRECTORY}/*.json {DIRECTORY}/*.tar.age")  # the backup that `up` has taken
     add_application(simulation)
     return simulation
 

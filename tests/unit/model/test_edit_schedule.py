@@ -43,7 +43,8 @@ def test_rest_of_the_file_is_unchanged(was: str, now: str, file: Path) -> None:
         ("backup:\n  keep: {last: 3}\n", "backup:\n  schedule: off\n  keep: {last: 3}\n"),
         ("backup:\nhosts: {}\n", "backup:\n  schedule: off\nhosts: {}\n"),
         ("a: 1\r\nhosts: {}\r\n...\r\n", "a: 1\r\nbackup:\r\n  schedule: off\r\nhosts: {}\r\n...\r\n"),
-        *((f"backup:\n  schedule: {no}\n", None) for no in ("off", "false", "null")),
+        ("backup:\n  schedule: null\n", "backup:\n  schedule: off\n"),
+        ("backup:\n  schedule: off\n", None),
     ],
 )
 def test_off_is_written_out(was: str, now: str | None, file: Path) -> None:
