@@ -64,6 +64,7 @@ nav:
       - explanation/hangs.md
       - explanation/agent.md
       - explanation/continuous-backups.md
+      - explanation/signed-backups.md
       - explanation/drift.md
       - explanation/rollouts.md
       - explanation/upgrades.md

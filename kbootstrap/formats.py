@@ -86,10 +86,11 @@ JSON_FIELDS = {
     "operations.certificates.revocation.Revocation": "revoked irrevocable unrecorded",
     "operations.backup.operations.CopyCheck": "place=location id ok reason",
     "health.status.backups.StoredBackup": (
-        "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients"
+        "id host made=created revision keys bytes good=valid damaged verified rehearsed doubt recipients signer"
     ),
     "health.status.backups.Overview": (
-        "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters fork other_lines"
+        "seen_at backups runs next revision pause=interval windows recorders volumes other_clusters fork other_lines "
+        "vanished"
     ),
     "health.status.backups.OtherLine": "target fork is_ancestor bytes newest deletion",
     "health.status.backups.Window": "since until first_revision last_revision locations",

@@ -109,7 +109,7 @@ SUITES = {
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
         45,
-        "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy",
+        "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy signed_backups",
     ),
     "services": Suite(
         "Cilium, the ingress, monitoring, the registry and load-balancer hosts",
@@ -168,7 +168,7 @@ NEEDS = {
     "data": Needs(artifacts=("age", *VOLUMES)),
     "etcd_versions isolated_copy": Needs(artifacts=("age",)),
     "outdated": Needs(versions=PATH, artifacts=("age",)),
-    "backup backup_members unattended": Needs(artifacts=BACKUPS),
+    "backup backup_members unattended signed_backups": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
     "continuous bad_day drills_total_loss forks": Needs(artifacts=(*BACKUPS, *VOLUMES)),
     "objects control_machine volumes": Needs(artifacts=(*JOURNEY, *BACKUPS), packages=("postgresql",)),

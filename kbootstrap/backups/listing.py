@@ -20,6 +20,7 @@ from kbootstrap.facts.installed.changes import RecordedChanges, unbroken_chains
 from kbootstrap.health.status.backups import OtherLine, Overview, summarize
 from kbootstrap.hosts.backup_program import BACKUPS, CHANGES, refresh
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.records.signers import known_signers
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -67,14 +68,15 @@ def list_from_here(
     A bare host has no record. It gets the line that `restore` would choose, or else the original's.
     """
     locations, chains, others = dict(listing.locations), dict(recorded.chains), []
+    signers = known_signers(cluster).union(listing.key.trusted if listing.key else ())
     with target_sources(cluster, emit) as targets:
         line = listing.fork
         with suppress(KbootstrapError):
-            line = select_line(cluster, LATEST, None, targets, ignore)
+            line = select_line(cluster, LATEST, None, targets, signers, ignore)
         for target in targets:
             try:
                 own = target.of_line(line)
-                copies, history = own.location().copies(), History((), own.segments(), recorded.owner)
+                copies, history = own.location().copies(signers), History((), own.segments(), recorded.owner)
                 if listing.forks is None and copies:
                     listing = replace(listing, forks=copies[0].forks)
                 others += other_lines_at(replace(cluster, forks=listing.forks), target, line)

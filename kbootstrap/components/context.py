@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path, PurePosixPath
 
+from kbootstrap.agent.storage.signatures import KeyFile
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.artifacts.releases import ReleaseSet
@@ -31,6 +32,7 @@ class HostContext:
     - `facts`: gathered on connecting to the host (see facts/system/identity.py); not the facts that steps request.
     - `artifacts`: by name, e.g. "kubelet".
     - `keys`: the cluster's CAs and keys; None on another tool's hosts, which keep their own.
+    - `signing_key`: the key that signs backups; None if the plan installs none.
     - `pulls`: the references of the system images that this node pulls itself.
     - `chart_images`: the references of the images of the add-ons' charts; None if the charts are unavailable.
     - `packages`: the .debs that this host would need from the artifact server; None if it has its own package sources.
@@ -73,6 +75,7 @@ class HostContext:
     dns_port: int = dns.PORT
     pulls: frozenset[str] = frozenset()
     chart_images: tuple[str, ...] | None = ()
+    signing_key: KeyFile | None = None
     installed_copy: Callable[[Host, PurePosixPath, str], bytes | None] = lambda _host, _path, _section: None
 
     def content(self, path: PurePosixPath, section: str, source: Path | Callable[[], bytes]) -> bytes:

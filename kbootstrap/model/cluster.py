@@ -176,6 +176,8 @@ class Cluster:
     """Certificates issued before this time are reissued. None: only expiring certificates are."""
     inventory: str = field(default="", repr=False, compare=False)
     """The inventory's source text, which is stored on hosts and in backups."""
+    file: Path | None = field(default=None, compare=False)
+    """The inventory's file, if a command may add to it."""
     all_pairs: bool = field(default=False, compare=False)
     """Whether checks probe every pair of hosts, regardless of cluster size."""
     away: frozenset[str] = field(default=frozenset(), compare=False)

@@ -1,6 +1,7 @@
 """Every component that a playbook can name, with what it declares."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
@@ -34,6 +35,7 @@ from kbootstrap.components.etcd.backup_sandbox import backup_test
 from kbootstrap.components.etcd.defrag import scheduled_defrag
 from kbootstrap.components.etcd.joining import member
 from kbootstrap.components.etcd.leaving import failed_member, former_member
+from kbootstrap.components.etcd.signing_key import signing_facts, signing_key
 from kbootstrap.components.etcd.snapshot import snapshot
 from kbootstrap.components.etcd.snapshot_schedule import scheduled_snapshots
 from kbootstrap.components.footprint import ALL_UNITS, cleanup
@@ -59,7 +61,7 @@ from kbootstrap.components.registry.registry import registry
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.facts.fact import Fact
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.planning.component import Component
+from kbootstrap.planning.component import Component, Draft
 from kbootstrap.planning.isolation import check_isolation
 from kbootstrap.planning.kms import check_kms
 from kbootstrap.planning.needs import (
@@ -86,6 +88,10 @@ def _former_pod_cidr(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     return pod_cidr_facts(host) if host.is_node and cluster.settings.network.former_pods else ()
 
 
+def _with_signing_key(draft: Draft) -> Draft:
+    return replace(draft, signing_key=signing_key(draft.scope.cluster, draft.scope.facts))
+
+
 COMPONENTS: Mapping[str, Component] = MappingProxyType(
     {
         "host": Component(host, prepare=(with_packages,), is_core=True),
@@ -104,7 +110,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "former-etcd-member": Component(former_member),
         "snapshot": Component(snapshot),
         "scheduled-snapshots": Component(scheduled_snapshots),
-        "backup": Component(backup, settings=("backup.recipients",)),
+        "backup": Component(backup, facts=signing_facts, prepare=(_with_signing_key,), settings=("backup.recipients",)),
         "backup-test": Component(backup_test),
         "volume-backup": Component(volume_backup, settings=("backup.volumes",)),
         "control-plane-binaries": Component(control_plane_binaries),

@@ -5,6 +5,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from pathlib import Path
 from typing import Any
 
+from kbootstrap.agent.storage.signatures import KeyFile
 from kbootstrap.artifacts.images.layout import PublishedImage
 from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.context import HostContext
@@ -94,6 +95,7 @@ class Draft:
     dns_port: int
     secrets: Mapping[StoredPassword, bytes] = field(default_factory=dict, repr=False)
     manifests: Mapping[str, tuple[Object, ...]] = field(default_factory=dict, repr=False)
+    signing_key: KeyFile | None = None
     chart_planner: ChartPlanner | None = None
     charts: tuple[Step, ...] = ()
     chart_images: tuple[ImageName, ...] | None = None

@@ -7,6 +7,7 @@ from functools import cache, partial
 from itertools import chain
 from typing import Any
 
+from kbootstrap.agent.storage.signatures import KeyFile
 from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
@@ -61,6 +62,11 @@ class PlanContext:
     """All facts read from each host."""
     skipped: InvalidInput | None = None
     """Why a part of the inventory is not in the plan, and stays as it is on the cluster."""
+
+    @property
+    def signing_key(self) -> KeyFile | None:
+        """The key for backups that its etcd hosts have afterward, if the plan configures backups."""
+        return next((ctx.signing_key for ctx in self.contexts.values() if ctx.host.is_etcd), None)
 
 
 REUSED_FACTS: tuple[Fact[Any], ...] = (InstalledPackages(), Resolver(), *cni_plugins.FACTS)
@@ -175,6 +181,7 @@ def _contexts(draft: Draft, artifacts: ClusterArtifacts, now: datetime) -> dict[
             files=artifacts.files,
             installed_copy=copies.read,
             secrets=draft.secrets,
+            signing_key=draft.signing_key,
             manifests=draft.manifests,
             charts=draft.charts,
             http_proxy=artifacts.http_proxy,

@@ -33,6 +33,7 @@ _ALL_LEVELS = 8
 
 _NOT_A_SETTING = re.compile(
     r"(apiVersion|ssh|drills|power|upgrades|hooks|verify)(\..*)?|artifacts\.(?!versions).*|timeouts\.connect_seconds"
+    r"|backup\.signers"
     r"|(hosts|groups)\.[^.]*\.(ssh|vars)\..*|(hosts|groups)\..*\.(ssh|ssh_address|vars|address|roles|hosts)"
 )
 """Matches the keys that concern only the control machine, and those that `Member` covers."""

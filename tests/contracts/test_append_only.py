@@ -52,8 +52,8 @@ def test_hosts_only_add_and_this_machine_prunes(seaweed, tmp_path):
     unaware = world.configure(targets={"vault": world.program.targets["vault"] | {"append_only": False}})
     assert "set its `append_only: true`" in unaware.run("prune", "vault")[2]
     with from_here(target, pruning=True) as (vault,):
-        assert prune_target(vault, OWN, ONLY_LAST, now, dry_run=False) == []
-        assert prune_target(vault, OWN, ONLY_LAST, now + timedelta(days=12), dry_run=False)[0] == old
+        assert prune_target(vault, OWN, (), ONLY_LAST, now, dry_run=False) == []
+        assert prune_target(vault, OWN, (), ONLY_LAST, now + timedelta(days=12), dry_run=False)[0] == old
         assert {name.partition(".")[0] for name in vault.files("")} == {base, foreign, made}
 
 

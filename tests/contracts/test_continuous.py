@@ -13,12 +13,12 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from ipaddress import IPv4Address
 from pathlib import Path
 
 import pyrage
 import pytest
 
+from kbootstrap.agent.storage.signatures import UNSIGNED
 from kbootstrap.backups.archives.errors import BackupUnusable, Unproven
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.opening import open_backup
@@ -28,20 +28,17 @@ from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.events import ignore
 from kbootstrap.facts.installed.changes import HostChanges, parse_segment
 from kbootstrap.kube.etcd import EtcdClient
-from kbootstrap.model.cluster import Cluster, Host, Role
-from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
-from kbootstrap.model.versions import Version
+from kbootstrap.pki.backup_signing import new_signing_key, successor_of
 from kbootstrap.pki.create import create_pki
 from kbootstrap.pki.files import pki_files
-from tests.support.backup_world import World, make_world, target
+from tests.support.backup_world import World, make_world, target, trusting_cluster
 from tests.support.contracts.cached import program
 from tests.support.e2e.waiting import wait_until
+from tests.support.forgery import forge_segment
 
 pytestmark = pytest.mark.long
 
-CLUSTER = Cluster(
-    "demo", Version.parse(EXAMPLE_VERSION), (Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD})),)
-)
+CLUSTER = trusting_cluster(())
 PKI = create_pki("demo", datetime.now(UTC), 1)
 KEY = pyrage.x25519.Identity.generate()
 SYSTEMCTL = '#!/bin/sh\n"$WORLD/etcd-backup" run unattended >>"$WORLD/runs" 2>&1 &\n'
@@ -57,6 +54,7 @@ class Recording:
     peer_port: int
     etcd: subprocess.Popen | None = None
     recorder: subprocess.Popen | None = None
+    signers: tuple = ()
 
     @property
     def target(self) -> Path:
@@ -125,11 +123,18 @@ class Recording:
     def state(self):
         return HostChanges(Path()).value(self.world.run("show-changes")[1].encode()).recorder
 
+    def sign_with(self, key):
+        (self.world.root / "signing.key").write_bytes(key.content)
+        self.signers = key.trusted
+        self.restart(signing_key=f"{self.world.root}/signing.key")
+        wait(lambda: any(key.signer in str(one) for one in self.snapshots()), what="a signed snapshot")
+        self.settle()
+
     def open(self, to=None):
         selection = BackupSelection(
             self.world.root / "key", origin=str(self.target), to=f"rev:{to}" if isinstance(to, int) else to
         )
-        return open_backup(CLUSTER, selection, ignore)
+        return open_backup(trusting_cluster(self.signers), selection, ignore)
 
     @contextmanager
     def replayed(self, to=None):
@@ -400,3 +405,27 @@ def test_the_chains_of_a_release_restore_and_are_continued(recording, tmp_path, 
     for revision in (old, between):
         with recording.replayed(revision) as (_, client):
             require_same_keys(client, recording.client, revision)
+
+
+def test_signed_changes_restore_across_a_rotation_and_a_rewritten_one_is_refused(recording):
+    first, revisions = new_signing_key([UNSIGNED]), [recording.put("/unsigned")]
+    recording.settle()
+    for key in (first, successor_of(first)):
+        recording.sign_with(key)
+        revisions.append(recording.put("/signed", key.signer))
+        recording.settle()
+    recording.stop()
+    recording.signers = first.trusted
+    for revision in revisions:
+        with recording.replayed(revision) as (_, client):
+            require_same_keys(client, recording.client, revision)
+    segment = next(one for one in recording.segments() if one.after < revisions[-1] <= one.last)
+    file = recording.target / "changes" / segment.path
+    plain = pyrage.decrypt(file.read_bytes(), [KEY])
+    assert subprocess.run(["gunzip"], input=plain, capture_output=True, check=True).stdout.endswith(b"}\n")
+    for tag in (b"", plain[plain.rindex(b"\x1f\x8b\x08\x10") :]):
+        file = forge_segment(file, KEY.to_public(), tag)
+        with pytest.raises(BackupUnusable) as refusal, recording.open(revisions[-1]):
+            pass
+        assert f"{file.name} was not written by the cluster's hosts" in refusal.value.output
+        assert "the last good moment" in refusal.value.hint

@@ -10,8 +10,17 @@ import pytest
 from kbootstrap.backups.serving import placement
 from kbootstrap.records.record import RECORD
 from kbootstrap.records.restore_record import DONE, IN_PROGRESS
-from tests.support.simulated.clusters import KEY_FILE, NEW, OLD, add_application, add_secret, bare, running, secrets
-from tests.support.simulated.connection import SimulatedConnection
+from tests.support.simulated.clusters import (
+    KEY_FILE,
+    NEW,
+    OLD,
+    add_application,
+    add_secret,
+    bare,
+    copy_backups,
+    running,
+    secrets,
+)
 from tests.support.simulated.outcomes import CONTROL_PLANES, RESTORE
 
 HOSTS = tuple(CONTROL_PLANES)
@@ -50,14 +59,6 @@ def lose_quorum(sim):
 
 def backup_host(sim):
     return next(host for host in CONTROL_PLANES if any(n.startswith(host) and n.endswith(".age") for n in sim.state()))
-
-
-def copy_backups(sim, directory, hosts=HOSTS):
-    for host in map(sim.__getitem__, hosts):
-        for path, entry in host.disk.items():
-            if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
-                content = SimulatedConnection(host.name, host).run(f"cat {path}").stdout
-                (directory / path.rpartition("/")[2]).write_bytes(content)
 
 
 @cache

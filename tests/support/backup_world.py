@@ -5,16 +5,22 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Any
 
 from kbootstrap.agent.backup.config import Config
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
+from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.reference.topologies import EXAMPLE_VERSION
+from kbootstrap.model.sections.backup import Backup
+from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.versions import Version
 from tests.support.agent_servers import install
-from tests.support.e2e.releases import released_template
+from tests.support.e2e.releases import RELEASES, export_release, released_template
 
 ETCDCTL = """#!/bin/bash
 # Members are directories; their hashes and faults are files in them.
@@ -116,7 +122,9 @@ class World:
         return self
 
     def write_release(self, commit: str) -> "World":
-        """Install the shell program of a release instead, with the same settings."""
+        """Install the program of a release instead, with the same settings."""
+        if commit in RELEASES[RELEASES.index("e959c26c") :]:
+            return self._write_agent_of(commit)
         files = {"seen": ".targets", "last": "last.json"} | {
             name: f".{name}" for name in ("lock", "reserve", "running")
         }
@@ -125,9 +133,21 @@ class World:
         variables |= {"targets": {name: one["path"] for name, one in self.program.targets.items()}, "bandwidth": "40M"}
         variables |= {"rclone": self.root / "rclone.conf", "retention": self.root / "retention.awk"}
         variables |= {"answer_seconds": 5, "copy_seconds": 60, "stale": 1440, "changes": "changes"}
+        variables |= {"folder": self.directory}
         for template, file in (("etcd-backup.sh", "etcd-backup"), ("retention.awk", "retention.awk")):
             text = released_template(commit, f"backup/{template}.j2", variables)
             (self.root / file).write_text(text.replace("/proc/$$/autogroup", "/dev/null"))  # it would starve the test
+        return self
+
+    def _write_agent_of(self, commit: str) -> "World":
+        source = self.root / commit
+        source.mkdir()
+        export_release(commit, source, "kbootstrap/__init__.py", "kbootstrap/agent")
+        released = (source / "kbootstrap/agent/backup/config.py").read_text()
+        config = {key: value for key, value in self.program._asdict().items() if f"\n    {key}: " in released}
+        (source / "backup.json").write_text(json.dumps({"config": config}))
+        command = f"{sys.executable} -S -m kbootstrap.agent backup backup.json"
+        (self.root / "etcd-backup").write_text(f'#!/bin/sh\ncd {source} && PYTHONPATH= exec {command} "$@"\n')
         return self
 
     def configure(self, **changes) -> "World":
@@ -189,6 +209,13 @@ class World:
         path = self.root / name
         path.write_text(text)
         return path
+
+
+def trusting_cluster(signers) -> Cluster:
+    """The cluster of the host, with these `backup.signers`."""
+    settings = Settings(backup=Backup(signers=tuple(signers)))
+    host = Host("cp1", IPv4Address("198.18.0.11"), frozenset({Role.ETCD}))
+    return Cluster("demo", Version.parse(EXAMPLE_VERSION), (host,), settings)
 
 
 def target(root, path, timeout=60):

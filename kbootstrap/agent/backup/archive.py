@@ -8,6 +8,7 @@ import time
 from pathlib import Path
 
 from kbootstrap.agent.backup.config import COPY_SECONDS, KIND, Config
+from kbootstrap.agent.backup.signing import sign
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.backup.tar import tar_stream
@@ -68,9 +69,9 @@ def seal(config: Config, work: Path, manifest: Json) -> Json:
         tar = tar_stream(work, ("manifest.json", *_MEMBERS))
         call(("age", "--encrypt", "--recipients-file", work / "recipients", "--output", archive), COPY_SECONDS, tar)
     (work / "etcd.db").unlink()
-    listing = {**manifest, "file": {"name": archive.name, **_measure(archive)}}
-    add_backup(config, archive, json_line(listing))
-    return listing
+    listing = sign(config, {**manifest, "file": {"name": archive.name, **_measure(archive)}}, work)
+    add_backup(config, archive, listing)
+    return parse_object(listing)
 
 
 def add_backup(config: Config, archive: Path, listing: bytes) -> None:

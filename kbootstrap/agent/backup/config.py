@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from kbootstrap.agent.batch import ERRORS, warn
 from kbootstrap.agent.etcd import EtcdMember
-from kbootstrap.agent.files import Json
+from kbootstrap.agent.files import Json, content
 from kbootstrap.agent.programs import call
 from kbootstrap.agent.storage.names import CHANGES, cluster_uid, owner_of
 from kbootstrap.agent.storage.rclone import TargetConfig
+from kbootstrap.agent.storage.signatures import KeyFile, parse_key_file
 
 PREFIX = "etcd-backup: "
 SERVICE = "etcd-backup.service"
@@ -28,6 +29,8 @@ LAST = "last.json"
 LOCK = ".lock"
 CACHE = ".targets"
 """For each target, its JSON files, the sizes of its files and its chains."""
+SEEN = ".seen"
+"""In a target's cache: the backups of its last listing, and those that have vanished."""
 STATE = f"{CHANGES}/.state"
 QUEUES = f"{CHANGES}/.queues"
 """For each target, hard links to the segments that it lacks."""
@@ -75,6 +78,8 @@ class Config(NamedTuple):
     """The HTTPS servers of other hosts, with whose clocks this host's is compared."""
     forks: Sequence[Json] = ()
     """The records of the cluster's fork, of its parent's, and so on."""
+    signing_key: str = ""
+    """The KeyFile. Without it, nothing is signed or checked."""
     spare: int = 128 * 2**20
     """The space that a snapshot leaves free."""
     record_spare: int = 512 * 2**20
@@ -95,6 +100,10 @@ class Config(NamedTuple):
     def path(self, *names: str) -> Path:
         """Return a path in the directory of the backups."""
         return Path(self.directory, *names)
+
+    def key(self) -> KeyFile | None:
+        """Read the signing key; None if there is none."""
+        return parse_key_file(content(self.signing_key)) if self.signing_key else None
 
     def member(self, host: str = "") -> EtcdMember:
         """Return a host's etcd member; by default, the local one."""

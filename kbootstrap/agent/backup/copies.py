@@ -12,11 +12,12 @@ from kbootstrap.agent.backup.config import Config, report
 from kbootstrap.agent.backup.index import Backup, damaged_segments, index, list_backups
 from kbootstrap.agent.backup.locations import Location, Target
 from kbootstrap.agent.backup.outcome import verdict
+from kbootstrap.agent.backup.signing import signature_faults
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
 from kbootstrap.agent.batch import ERRORS, collected, explained
 from kbootstrap.agent.files import Json, chunks, content, digest, json_line, timestamp
-from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, parse_segments
+from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, owns, parse_segments
 from kbootstrap.agent.system import Failure, log
 
 
@@ -24,8 +25,12 @@ def verify(source: Source, location: Location, only: str = "") -> None:
     """Compare and record the digests of one backup, or of all and the changes. Print `ok|damaged LOCATION ID WHY`."""
     damage: dict[str, str] = {}
     problems: list[str] = []
-    for backup in list_backups(source.config.cluster, location).values():
-        if backup.is_complete and only in ("", backup.id):
+    complete = [backup for backup in list_backups(source.config.cluster, location).values() if backup.is_complete]
+    forged = signature_faults(source.config, location, (backup.id for backup in complete))
+    for backup in (backup for backup in complete if only in ("", backup.id)):
+        if backup.id in forged and owns(source.config.owner(), backup.snapshot().origin.owner):
+            damage[backup.id] = forged[backup.id]  # without a record, by which earlier releases would delete it
+        else:
             with collected(problems), explained(f"{location.name}: {backup.id} could not be verified"):
                 damage[backup.id] = reason = _damage_of(backup)
                 record = {"id": backup.id, "at": timestamp(), **verdict(reason)}
@@ -90,9 +95,11 @@ def fetch(config: Config, name: str, target_name: str, work: Path) -> None:
     """Download a backup to the host. A restore is urgent, so the bandwidth is not limited."""
     unlimited = config._replace(targets={target_name: {**config.targets[target_name], "bandwidth": "off"}})
     target = Target(unlimited, target_name, work)
-    backup = list_backups(config.cluster, target).get(name)
-    if backup is None or not backup.is_complete:
+    complete = {backup.id: backup for backup in list_backups(config.cluster, target).values() if backup.is_complete}
+    if (backup := complete.get(name)) is None:
         raise Failure(f"target {target.name} has no complete backup {name}")
+    if fault := signature_faults(config, target, complete).get(name):
+        raise Failure(f"{name} at {target.name} is refused: {fault}")
     needed, file = backup.sizes.get(backup.archive, 0) + config.spare, work / backup.archive
     if (free := shutil.disk_usage(config.directory).free) <= needed:
         raise Failure(f"{config.directory} has {free >> 20} MiB free, and {name} needs {needed >> 20}")

@@ -8,11 +8,13 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from kbootstrap.agent.backup.locations import Location, Target
+from kbootstrap.agent.backup.signing import signature_faults
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.backup.state import State
+from kbootstrap.agent.backup.vanished import record_vanished
 from kbootstrap.agent.files import Json, content, parse_object, unix_time
 from kbootstrap.agent.storage.moments import SAVING, History, Snapshot
-from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, SegmentName, fork_of, owner_tag
+from kbootstrap.agent.storage.names import BACKUP_ID, Origin, SegmentName, fork_of, owner_tag
 from kbootstrap.agent.storage.recency import NO_QUORUM
 from kbootstrap.agent.system import write
 
@@ -90,12 +92,15 @@ def index(source: Source, location: Location) -> tuple[dict[str, Backup], Histor
     """Read a location. Also cache a target's chains, and have the recorder replace a snapshot that they have lost."""
     config, state = source.config, State(source.config)
     backups = list_backups(config.cluster, location)
-    snapshots = [*snapshots_of(backups)]
+    complete = [backup.id for backup in backups.values() if backup.is_complete]
+    forged = signature_faults(config, location, complete)  # they neither count nor expire
+    snapshots = [snapshot for snapshot in snapshots_of(backups) if snapshot.id not in forged]
     if isinstance(location, Target) and location.is_append_only:
         history = _recent_history(source, location, snapshots)
     else:
         history = History(snapshots, location.segments(), config.owner())
-    if location.name != LOCAL:
+    if isinstance(location, Target):
+        record_vanished(config, location.records, location.path, complete, history.snapshots)
         write(str(location.records / CHAINS), "".join(f"{chain}\n" for chain in history.chains()))
         state.set(f"listed.{location.name}", int(time.time()))
     position = state.position() if state.has(f"based.{location.name}") else None

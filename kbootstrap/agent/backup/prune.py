@@ -27,6 +27,8 @@ def prune(source: Source, location: Location, *, dry_run: bool = False) -> Expir
     config, now = source.config, source.clock.earliest()
     if os.path.exists(config.identity) and not cluster_uid(config.identity):
         raise Failure(f"{config.identity} is damaged, so {NOT_PRUNED}; {source.remedy}")
+    if config.signing_key and not config.key():
+        raise Failure(f"{config.signing_key} is missing or damaged, so {NOT_PRUNED}; {source.remedy}")
     local = list_backups(config.cluster, Local(config)).values()
     own = {backup.id: backup.made for backup in local if backup.host == config.id_host and backup.is_complete}
     future = [name for name, made in own.items() if made > source.clock.now() + FUTURE_SECONDS]

@@ -10,6 +10,7 @@ import gzip
 import os
 import shutil
 import time
+from itertools import chain
 from math import ceil
 from pathlib import Path
 from typing import NamedTuple
@@ -22,6 +23,7 @@ from kbootstrap.agent.batch import explained
 from kbootstrap.agent.files import chunks, digest, lines, parse_object, publish
 from kbootstrap.agent.programs import TIMED_OUT, ProgramError, call, stream
 from kbootstrap.agent.storage.names import CHANGES, Origin, SegmentName, segment_path
+from kbootstrap.agent.storage.signatures import segment_tag
 from kbootstrap.agent.system import Failure
 
 _NO_ANCHOR = "-"
@@ -115,14 +117,16 @@ def _anchors(response: bytes) -> dict[int, str]:
 
 def _write_segment(source: Source, plain: Path, start: Position, end: Position) -> None:
     config, tags, file = source.config, source.tags(), plain.with_suffix(".age")
+    segment = SegmentName(
+        start.time, end.time, start.revision, end.revision, "", config.host, Origin(start.etcd_id, *tags)
+    )
+    tag = segment_tag(key.changes_key, segment, digest(chunks(plain))) if (key := config.key()) else b""
     with explained("the changes could not be encrypted"):
-        call(
-            ("age", "--encrypt", "--recipients-file", config.recipients, "--output", file), COPY_SECONDS, chunks(plain)
-        )
+        age = ("age", "--encrypt", "--recipients-file", config.recipients, "--output", file)
+        call(age, COPY_SECONDS, chain(chunks(plain), [tag]))
     if tags != source.tags():
         raise Failure("the keys or recipients changed during the encryption")  # the round is repeated
-    origin, sha256 = Origin(start.etcd_id, *tags), digest(chunks(file))
-    name = str(SegmentName(start.time, end.time, start.revision, end.revision, sha256[:16], config.host, origin))
+    name = str(segment._replace(digest=digest(chunks(file))[:16]))
     publish(file, config.path(CHANGES, name))
     for target in config.targets:
         link = config.path(QUEUES, target, segment_path(name))

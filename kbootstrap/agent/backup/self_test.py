@@ -10,6 +10,7 @@ from kbootstrap.agent.backup.archive import seal
 from kbootstrap.agent.backup.source import Source
 from kbootstrap.agent.batch import explained
 from kbootstrap.agent.programs import call
+from kbootstrap.agent.system import Failure
 
 _SECONDS = 60
 
@@ -37,7 +38,8 @@ def _back_up_placeholder(source: Source, work: Path) -> None:
     shutil.copyfile(config.recipients, work / "recipients")
     for name in ("etcd.db", "inventory.yml"):
         (work / name).touch()
-    seal(config._replace(directory=str(work / "backups")), work, {"id": "self-test"})
+    if problem := seal(config._replace(directory=str(work / "backups")), work, {"id": "self-test"}).get("problem"):
+        raise Failure(problem)
     if config.targets:
         with explained("rclone cannot copy a file"):
             call(("rclone", "copyto", work / "recipients", work / "copy"), _SECONDS, env={"RCLONE_CONFIG": os.devnull})

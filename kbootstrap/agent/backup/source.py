@@ -34,7 +34,8 @@ class Source:
 
     def tags(self) -> tuple[str, str]:
         """Return the `owner` and the `basis` of the backups' origin."""
-        words = (self.kubernetes(), *sorted(read(self.config.recipients).splitlines()))
+        signers = [key.signer] if (key := self.config.key()) else []
+        words = (self.kubernetes(), *sorted(read(self.config.recipients).splitlines()), *signers)
         basis = digest([*(f"{word}\n".encode() for word in words), self._key_material()])
         return owner_tag(cluster_uid(self.config.identity), self.config.fork), basis[:8]
 

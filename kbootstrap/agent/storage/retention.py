@@ -62,6 +62,11 @@ def expire(history: History, keep: Mapping[str, int], limit: float, now: float) 
     return Expired([snapshot.id for snapshot in snapshots if snapshot not in kept], sorted(names))
 
 
+def kept_by_policy(snapshots: Iterable[Snapshot], keep: Mapping[str, int]) -> Iterator[Snapshot]:
+    """Yield the snapshots that the counts of a policy keep by their dates alone. `expire` keeps at least these."""
+    return _by_policy(sorted(snapshots, key=lambda snapshot: (snapshot.made, snapshot.id), reverse=True), keep)
+
+
 def _readings(snapshots: Sequence[Snapshot], now: float) -> Iterator[list[Snapshot]]:
     """Yield the groups in which snapshots may displace each other. Those from the future displace none of the past."""
     yield [snapshot for snapshot in snapshots if snapshot.made > now + FUTURE_SECONDS]

@@ -43,6 +43,14 @@ def read_identities(path: Path) -> list[Any]:
         ) from None
 
 
+def decrypt_bytes(encrypted: bytes, identities: list[Any]) -> bytes | None:
+    """Decrypt a small age file in memory; None if it is damaged, or for other keys."""
+    try:
+        return bytes(pyrage.decrypt(encrypted, identities))
+    except (pyrage.DecryptError, OSError):
+        return None
+
+
 def decrypt(encrypted: Path, plain: Path, identity: Path) -> None:
     """Decrypt an age file to `plain`, which must be in a directory that only its owner can access.
 

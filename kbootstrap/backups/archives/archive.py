@@ -28,6 +28,7 @@ from kbootstrap.backups.archives.manifest import Listing, Manifest, parse_manife
 from kbootstrap.components.etcd.backup import SEALED_KEYS
 from kbootstrap.components.node.markers import DNS_PORT, KUBEADM_DEFAULTS, MARKERS
 from kbootstrap.errors import CommandFailed
+from kbootstrap.facts.installed.signing import SIGNING_KEY
 from kbootstrap.layouts.catalogue import OWN, layout_in
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.pki.encryption import parse_encryption
@@ -58,6 +59,8 @@ class Archive:
     """The files from which the cluster takes its defaults."""
     layout: Layout = OWN
     """The cluster's layout when the backup was taken."""
+    signing_key: bytes = field(default=b"", repr=False)
+    """The content of the file with the key that signs backups; empty if the cluster had none."""
 
     @property
     def database(self) -> Path:
@@ -143,7 +146,8 @@ def open_archive(
         markers = tuple(marker for marker in MARKERS if str(marker.path.relative_to("/")) in members)
         layout = layout_in((unpacked / INVENTORY).read_text(encoding="utf-8", errors="replace"))
         markers = (KUBEADM_DEFAULTS, DNS_PORT) if layout.tool else markers
-        yield Archive(listing.manifest, unpacked, keys, markers, layout)
+        signing_key = members.get(str(SIGNING_KEY.relative_to("/")), b"")
+        yield Archive(listing.manifest, unpacked, keys, markers, layout, signing_key)
 
 
 def _unpack(tar: Path, unpacked: Path, listing: Listing) -> None:

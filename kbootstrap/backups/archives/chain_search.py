@@ -9,6 +9,7 @@ from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.names import owns
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.backups.archives.archive import check_archive
+from kbootstrap.backups.archives.authenticity import Authenticator
 from kbootstrap.backups.archives.chains import Chain, ChainIndex, Route, describe_gaps, saved_states
 from kbootstrap.backups.archives.errors import BackupIncomplete, BackupMissing, BackupUnusable
 from kbootstrap.backups.archives.moments import Moment, describe_moment, describe_time
@@ -37,7 +38,10 @@ _MAX_FAULTS = 10
 class ChainSearch:
     """The snapshots and recorded changes of a cluster at some locations. Files are fetched into `directory`."""
 
-    def __init__(self, cluster: str, sources: Sequence[Source], directory: Path, emit: Sink) -> None:
+    def __init__(
+        self, cluster: str, sources: Sequence[Source], directory: Path, authors: Authenticator, emit: Sink
+    ) -> None:
+        self._authors = authors
         self._cluster, self._sources, self._directory, self._emit = cluster, sources, directory, emit
         self._faults: list[str] = []
         self._sizes = on_all(
@@ -45,7 +49,8 @@ class ChainSearch:
         )
         names = {name for sizes in self._sizes.values() for name in sizes}
         self._segments = {segment for segment in map(parse_segment, names) if segment}
-        self._fetched: set[Segment] = set()
+        self._fetched: dict[Segment, str] = {}
+        """The name of the source of each segment that is here."""
 
     def fetch(self, backup_id: str, moment: Moment | None, *, ask: bool) -> tuple[FetchedBackup, Chain] | None:
         """Fetch a snapshot (`backup_id`, or any for `latest`) and the segments from it to a moment, or the newest.
@@ -77,7 +82,7 @@ class ChainSearch:
                     break
                 if backup_id == LATEST and (rivals := index.rivals(chain)):
                     raise concurrent_clusters([chain.segments[-1], *rivals], snapshots.values())
-                if not self._fetch_segments(chain.segments):
+                if not self._is_replayable(chain):
                     continue
                 name = chain.snapshot.id
                 if backup := self._fetch_snapshot(name, [source for source, copy in listed if copy.id == name]):
@@ -121,6 +126,17 @@ class ChainSearch:
                 return backup
         return None
 
+    def _is_replayable(self, chain: Route) -> bool:
+        """Fetch a chain's segments, and return whether all are intact and authentic. The others are forgotten."""
+        if not self._fetch_segments(chain.segments):
+            return False
+        for segment in chain.segments:
+            place = self._fetched[segment]
+            if fault := self._authors.segment_fault(chain.snapshot.id, self._directory / segment.name, place):
+                self._report(f"{place}: {segment.name} {fault}")
+                self._segments.remove(segment)
+        return self._segments.issuperset(chain.segments)
+
     def _fetch_segments(self, segments: Sequence[Segment]) -> bool:
         """Fetch an intact copy of each segment, and return whether all have one. The others are forgotten."""
         for source in self._sources:
@@ -131,11 +147,11 @@ class ChainSearch:
             for segment in due:
                 file = self._directory / segment.name
                 if file.exists() and sha256_of(file).startswith(segment.digest):
-                    self._fetched.add(segment)
+                    self._fetched[segment] = source.name
                 else:
                     self._report(f"{source.name}: {segment.name} is {'corrupt' if file.exists() else 'missing'}")
                     file.unlink(missing_ok=True)
-        lost = set(segments) - self._fetched
+        lost = set(segments).difference(self._fetched)
         self._segments -= lost
         return not lost
 
@@ -143,7 +159,7 @@ class ChainSearch:
         """Return the chain that ends last before a time, among those whose segments are intact."""
         while True:
             chain = ChainIndex(snapshots.values(), self._segments).newest_chain(until)
-            if chain is None or self._fetch_segments(chain.segments):
+            if chain is None or self._is_replayable(chain):
                 return chain
 
     def _unreachable(self, snapshots: Mapping[str, BackupCopy], moment: Moment) -> BackupUnusable:

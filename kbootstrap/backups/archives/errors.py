@@ -27,6 +27,10 @@ class BackupDamaged(BackupUnusable):
     """A backup is corrupt: truncated, altered or empty."""
 
 
+class BackupForged(BackupUnusable):
+    """A backup lacks a valid signature of the cluster's hosts."""
+
+
 class WrongKey(BackupUnusable):
     """A backup was not encrypted for this key, or the key cannot be read."""
 

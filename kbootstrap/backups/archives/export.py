@@ -6,7 +6,7 @@ It has the cluster's keys, which the backups of some dedicated etcd hosts lack, 
 import json
 import os
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -21,6 +21,7 @@ from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 from kbootstrap.events import Note, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.pki import gather_pki
+from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.hosts.connect import connect_reachable, require_all
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.kubeadm import ClusterKey
@@ -30,6 +31,7 @@ from kbootstrap.pki.recover import PKI_PATHS
 from kbootstrap.planning.artifacts import read_inventory_files
 from kbootstrap.planning.initial_facts import gather_initial_facts
 from kbootstrap.private import private_dir
+from kbootstrap.records.signers import known_signers
 from kbootstrap.steps.sealed import seal
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -71,9 +73,11 @@ def _collect_members(cluster: Cluster, now: datetime, emit: Sink) -> dict[str, b
             emit(Note(f"cannot be queried: {failure.message}", host=failure.host, level="warning"))
         keys = _foreign_keys(connections) if layout_of(cluster).tool else _keys(cluster, connections, now)
     metadata = {"kind": KIND, "cluster": cluster.name, "made": now.isoformat(timespec="seconds")}
+    with connect_reachable(cluster, cluster.etcd_members, strict=False) as (members, _):
+        signers = sorted(known_signers(cluster) | signers_on(members))
     files = read_inventory_files(cluster)
     return {
-        METADATA: json.dumps(metadata).encode(),
+        METADATA: json.dumps({**metadata, "signers": signers}).encode(),
         **{str(path).lstrip("/"): content for path, content in keys.items()},
         INVENTORY: cluster.inventory.encode(),
         **{
@@ -121,6 +125,15 @@ def _write_private(path: Path, content: bytes) -> None:
 
 def read_exported_keys(file: Path, identity: Path, cluster: str, *former_names: str) -> dict[PurePosixPath, bytes]:
     """Read the cluster's keys from an export, by path on a host. Raises InvalidInput and BackupUnusable."""
+    return select_keys(_read_export(file, identity, (cluster, *former_names)))
+
+
+def read_exported_signers(file: Path, identity: Path, cluster: str, *former_names: str) -> list[str]:
+    """Read the signers of the cluster's backups from an export. Raises InvalidInput and BackupUnusable."""
+    return [*json.loads(_read_export(file, identity, (cluster, *former_names))[METADATA]).get("signers", ())]
+
+
+def _read_export(file: Path, identity: Path, names: Sequence[str]) -> dict[str, bytes]:
     if not (file.is_file() and os.access(file, os.R_OK)):
         raise InvalidInput(f"{file} is not a readable file", hint="name the file that `backup export-keys` wrote")
     with private_dir() as directory:
@@ -135,6 +148,6 @@ def read_exported_keys(file: Path, identity: Path, cluster: str, *former_names: 
             raise BackupDamaged(
                 f"{file} is not a key export: {error}", hint="`backup export-keys` creates one"
             ) from None
-    if metadata["cluster"] not in (cluster, *former_names):
-        raise WrongCluster(f"{file} has the keys of the cluster {metadata['cluster']!r}, not of {cluster!r}")
-    return select_keys(members)
+    if metadata["cluster"] not in names:
+        raise WrongCluster(f"{file} has the keys of the cluster {metadata['cluster']!r}, not of {names[0]!r}")
+    return members

@@ -1,19 +1,22 @@
 """Find and fetch the backup that a user selects: a snapshot, or a moment between snapshots."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kbootstrap.backups.archives.authenticity import Authenticator
 from kbootstrap.backups.archives.chain_search import ChainSearch
 from kbootstrap.backups.archives.chains import Chain
 from kbootstrap.backups.archives.errors import BackupMissing
+from kbootstrap.backups.archives.export import read_exported_signers
 from kbootstrap.backups.archives.lines import select_line
 from kbootstrap.backups.archives.moments import Moment, parse_moment
 from kbootstrap.backups.archives.sources import (
     LATEST,
     FetchedBackup,
+    HostDirectory,
     Source,
     backup_time,
     choose_backup,
@@ -23,9 +26,11 @@ from kbootstrap.backups.archives.sources import (
 )
 from kbootstrap.backups.archives.targets import TargetDirectory
 from kbootstrap.events import Sink, ignore, reported_phase
+from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.forks import Lineage
 from kbootstrap.private import private_dir
+from kbootstrap.records.signers import known_signers
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,6 +53,10 @@ class BackupSelection:
     """Whether to refuse to choose between clusters of the same name, instead of taking the newest."""
     forks: Lineage = ()
     """The lineage of the opened backup, which says where its volumes are. See `OpenBackup.narrow`."""
+    signers: Collection[str] = ()
+    """More keys to trust than those that this machine knows, and the hosts that are searched."""
+    force: bool = False
+    """Whether to accept a backup that is named by its ID whatever its signature."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +76,14 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
     moment = None if selection.to is None else parse_moment(selection.to, datetime.now(UTC))
     with open_sources(cluster, selection.origin, selection.targets, emit) as sources, private_dir() as directory:
         with reported_phase(emit, "fetch"):
-            line = select_line(cluster, selection.backup_id, moment, sources, emit)
+            signers = _signers(cluster, selection, sources)
+            line = select_line(cluster, selection.backup_id, moment, sources, signers, emit)
             name = _name_in_backup(cluster, line, selection.backup_id, sources)
             places, fetched = _of_line(sources, name if name != cluster.name else "", line), None
+            authors = Authenticator(places, signers, selection.identity, emit)
+            places = authors.screen(selection.backup_id, moment, force=selection.force)
             if moment is not None or selection.backup_id == LATEST:
-                fetched = ChainSearch(name, places, directory, emit).fetch(
+                fetched = ChainSearch(name, places, directory, authors, emit).fetch(
                     selection.backup_id, moment, ask=selection.ask
                 )
             if fetched is None:
@@ -79,10 +91,18 @@ def find_backup(cluster: Cluster, selection: BackupSelection, emit: Sink) -> Ite
                 backup = FoundBackup(fetch_backup(source, backup_id, directory, emit))
             else:
                 backup = FoundBackup(*fetched, moment)
+            authors.report(backup.fetched)
             if cluster.forks is None:
                 times = (backup_time(name, other) for other in list_complete(backup.fetched.source, ignore))
                 backup = replace(backup, newest=max(filter(None, times), default=None))
         yield backup
+
+
+def _signers(cluster: Cluster, selection: BackupSelection, sources: Sequence[Source]) -> frozenset[str]:
+    names = (cluster.name, *cluster.former_names)
+    exported = read_exported_signers(selection.keys, selection.identity, *names) if selection.keys else ()
+    hosts = {source.name: source.connection for source in sources if isinstance(source, HostDirectory)}
+    return known_signers(cluster).union(selection.signers, exported, signers_on(hosts))
 
 
 def _choose(cluster: Cluster, name: str, wanted: str, places: Sequence[Source], emit: Sink) -> tuple[Source, str]:

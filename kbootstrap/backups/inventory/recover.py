@@ -27,6 +27,7 @@ from kbootstrap.model.cluster import Cluster, Ssh
 from kbootstrap.model.forks import describe_line
 from kbootstrap.model.load import resolve_leniently
 from kbootstrap.model.yaml.document import read_document
+from kbootstrap.model.yaml.edit_signers import with_signers
 from kbootstrap.private import private_dir
 from kbootstrap.records.generations import HISTORY, parse_history
 from kbootstrap.transport.connection import Connection
@@ -71,10 +72,10 @@ def from_backup(path: Path, identity: Path, emit: Sink) -> InventoryCopy:
     *newer, oldest = _newest_first(path) if os.access(path, os.R_OK) and path.is_dir() else [path]
     for file in newer:
         try:
-            return _read_archive(file, identity)
+            return _read_archive(file, identity, emit)
         except BackupDamaged as error:
             emit(Note(f"{error.message}; trying an older one", level="warning"))
-    return _read_archive(oldest, identity)
+    return _read_archive(oldest, identity, emit)
 
 
 def cluster_in(archive: Archive) -> Cluster | None:
@@ -106,7 +107,24 @@ def _newest_first(directory: Path) -> list[Path]:
     return files_by_time
 
 
-def _read_archive(file: Path, identity: Path) -> InventoryCopy:
+def _without_signers(inventory: bytes, file: Path, emit: Sink) -> bytes:
+    """Remove the signers from an archive's inventory: a forged backup would vouch for itself with them."""
+    text = inventory.decode(errors="replace")
+    try:
+        edited, outcome = with_signers(text, ()), "`backup.signers` is left out"
+    except InvalidInput:
+        edited, outcome = text, "remove `backup.signers`"
+    else:
+        if edited == text:
+            return inventory
+    warning = f"{outcome}: whoever can write to a target could have made {file.name}"
+    emit(
+        Note(f"{warning}. Read the inventory before you use it, and take the signers from the runbook", level="warning")
+    )
+    return edited.encode()
+
+
+def _read_archive(file: Path, identity: Path, emit: Sink) -> InventoryCopy:
     """Read the inventory in an encrypted archive. age detects damage, so a backup's `ID.json` is not needed."""
     if not os.access(file, os.R_OK) or not file.is_file():
         raise BackupMissing(f"{file} is not a readable file or directory", hint=_ARCHIVE_HINT)
@@ -119,7 +137,8 @@ def _read_archive(file: Path, identity: Path) -> InventoryCopy:
                 )
                 members = {member.name: content.read() for member in small if (content := archive.extractfile(member))}
             made = json.loads(members.get(MANIFEST) or members[METADATA])["made"]
-            return InventoryCopy(members[INVENTORY], str(file), datetime.fromisoformat(made).astimezone(UTC))
+            saved = datetime.fromisoformat(made).astimezone(UTC)
+            return InventoryCopy(_without_signers(members[INVENTORY], file, emit), str(file), saved)
         except BackupDamaged as error:
             raise BackupDamaged(error.message, output=error.output, hint=_ARCHIVE_HINT) from None
         except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):

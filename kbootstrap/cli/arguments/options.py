@@ -129,7 +129,7 @@ def read_inventory(
         document, environ=os.environ, known=known, local=local, emit=emit, files=files, strict=strict, pedantic=pedantic
     )
     emit_warnings(advise(cluster), document, emit)
-    return cluster
+    return cluster if inventory == STDIO else replace(cluster, file=inventory)
 
 
 def display_name(inventory: Path) -> str:

@@ -19,7 +19,7 @@ from kbootstrap.cli.terminal.formatting import format_duration, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
-from kbootstrap.grouping import grouped
+from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Cell, Column, Table
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
 
 
 def _describe_origins(overview: "Overview") -> "Iterator[str]":
-    """Yield rich markup about backups that need a former private key, or that belong to another cluster."""
+    """Yield rich markup about backups that need a former private key, are unsigned or lost, or of another cluster."""
     from kbootstrap.model.forks import describe_line
 
     by_recipients = grouped(
@@ -149,6 +149,12 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
     for recipients, (newest, *_) in by_recipients.items():
         if recipients.isdisjoint(next(iter(by_recipients))):
             yield escape(f"Backups up to {newest.id} need the private key of {' or '.join(sorted(recipients))}.")
+    if unsigned := [backup.id for backup in overview.backups if backup.valid and not backup.signer]:
+        yield escape(
+            f"Unverified, as no known key has signed them: {pluralize(len(unsigned), 'backup')} up to {unsigned[0]}."
+        )
+    for target, lost in overview.vanished.items():
+        yield f"[red]✗[/] [bold]{escape(target)}[/] has lost {escape(named(lost))}."
     if others := overview.other_clusters:
         yield escape(
             f"Not listed or pruned: {pluralize(len(others), 'backup')} of another cluster with this name."

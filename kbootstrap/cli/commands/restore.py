@@ -79,7 +79,9 @@ def restore(
     force: Annotated[
         bool,
         typer.Option(
-            "--skip-validation", "--force", help="Do not test the backup with a temporary apiserver, or compare its CA."
+            "--skip-validation",
+            "--force",
+            help="Skip the test with a temporary apiserver, the comparison of the CA and, for an ID, the signature.",
         ),
     ] = False,
     without: Annotated[

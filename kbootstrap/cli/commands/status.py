@@ -51,7 +51,7 @@ def status(
     cluster = options.load(inventory, foreign=True)
     report = _read_status(cluster)
 
-    from kbootstrap.health.rules.backups import claims_without_backup, live_copies
+    from kbootstrap.health.rules.backups import claims_without_backup, live_copies, tampered_targets, unlisted_signer
     from kbootstrap.health.rules.diagnosis import diagnose
     from kbootstrap.health.rules.objects import ignored_annotations
     from kbootstrap.health.rules.versions import running_versions
@@ -61,6 +61,7 @@ def status(
     problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
     weak += claims_without_backup(report, cluster.settings)
     weak += live_copies(report.backups)
+    weak += (*tampered_targets(report), *unlisted_signer(report, cluster.settings))
     weak += (
         *ignored_annotations(report, cluster.settings),
         *version_warnings(cluster, running_versions(report)),
@@ -352,7 +353,7 @@ def _backups(status: "Status") -> Iterator[str]:
     if point is None:
         yield f"{UNKNOWN if status.hosts.unreachable else BAD} no valid backup is known"
     else:
-        proven = "proven" if point.proven else "unproven"
+        proven = ("proven" if point.proven else "unproven") + ("" if point.signer else ", unverified")
         old = format_duration((status.seen_at - point.created).total_seconds())
         late = ", [red]overdue[/]" if status.backups.overdue else ""
         mark = BAD if status.backups.overdue else GOOD

@@ -27,6 +27,7 @@ from kbootstrap.errors import ArtifactError, UnusableFiles
 from kbootstrap.facts.installed.inventory import FORMER_INVENTORY, INVENTORY
 from kbootstrap.facts.installed.membership import BACKUP_JOB, IDENTITY
 from kbootstrap.facts.installed.pki import RELOAD_FLAG
+from kbootstrap.facts.installed.signing import SIGNING_KEY
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.forks import line_of
@@ -84,6 +85,8 @@ _DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
     }
 )
 
+_SAVED_FILES = (*KEY_FILES, SEALED_KEYS, SIGNING_KEY, *(marker.path for marker in MARKERS))
+
 _CHECKS_HOST_KEYS = Version(1, 54, 0)
 """Earlier versions of rclone ignore `known_hosts_file`."""
 
@@ -136,7 +139,7 @@ def install_binaries(ctx: HostContext) -> list[Step]:
 
 
 def uninstall() -> list[Step]:
-    """Remove the backup timer, script and configuration from a host. Its backups stay."""
+    """Remove the backup timer, script and configuration from a host. Its backups and their signing key stay."""
     return [
         *_remove_recorder(),
         *_retire(TIMER, SERVICE, FAILURE_SERVICE),
@@ -161,6 +164,7 @@ def _files(ctx: HostContext, wanted: Backup) -> list[Step]:
     return [
         Directory(CONFIG, 0o700),
         Directory(DIRECTORY, 0o700),
+        *([File(SIGNING_KEY, ctx.signing_key.content, 0o600, secret=True)] if ctx.signing_key else []),
         File(RECIPIENTS, "".join(f"{key}\n" for key in wanted.recipients).encode(), 0o600),
         _key_digests(ctx),
         *_sealed_keys(ctx, wanted),
@@ -211,7 +215,8 @@ def config_of(ctx: HostContext, wanted: Backup) -> job.Config:
         recipients=str(RECIPIENTS),
         inventory=str(INVENTORY),
         identity=str(IDENTITY),
-        keys=[str(path.relative_to("/")) for path in (*KEY_FILES, SEALED_KEYS, *(marker.path for marker in MARKERS))],
+        keys=[str(path.relative_to("/")) for path in _SAVED_FILES],
+        signing_key=str(SIGNING_KEY),
         key_digests=str(KEY_DIGESTS),
         sealed_digest=str(SEALED_DIGEST),
         encryption=str(paths.ENCRYPTION_CONFIG),

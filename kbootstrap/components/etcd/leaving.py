@@ -29,12 +29,14 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.components.shell.scripts import inline_script
 from kbootstrap.errors import Advice, PreflightFailed, Problem
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.installed.signing import SIGNING_KEY
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Leaving, MemberState
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Keeps, RemovesMember
+from kbootstrap.steps.file import Absent
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.steps.unit import RetiredUnit
 
@@ -92,6 +94,7 @@ def former_member(ctx: HostContext) -> list[Step]:
 def _removal(ctx: HostContext) -> list[Step]:
     return [
         *backup.uninstall(),
+        Absent(SIGNING_KEY),
         *snapshot_schedule.uninstall(),
         *defrag.uninstall(),
         RemoveMember(etcd.peer_url(ctx.host)),

@@ -1,20 +1,24 @@
 """Backups on an etcd host, and its record of the backups at the targets (see components/etcd/backup.py)."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.backup.config import SEEN
 from kbootstrap.agent.files import parse_object
 from kbootstrap.agent.storage.moments import Snapshot
 from kbootstrap.agent.storage.names import BACKUP_ID, LOCAL, Origin, fork_of, owner_tag
 from kbootstrap.agent.storage.recency import NO_QUORUM, latest_first
+from kbootstrap.agent.storage.signatures import KeyFile, Verdict, judge, parse_key_file
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.installed.membership import IDENTITY, Membership
+from kbootstrap.facts.installed.signing import PUBLIC_PART
 from kbootstrap.facts.system.schedules import longest_pause, parse_runs
 from kbootstrap.grouping import grouped
 from kbootstrap.model.forks import Fork, Lineage, line_of
+from kbootstrap.pki.backup_signing import verify
 
 _INDEX = re.compile(rf"(?P<id>{BACKUP_ID.pattern})\.json")
 _UPCOMING_RUNS = 10
@@ -58,11 +62,12 @@ class BackupCopy:
     confirmed: bool = False
     """Whether etcd's quorum has confirmed its data, and another clock its date."""
     forks: Lineage = ()
+    author: Verdict = Verdict()  # noqa: RUF009 - it is immutable
 
     @property
     def usable(self) -> bool:
-        """Whether the backup copy is complete and has not failed verification. Its digest was checked on writing."""
-        return self.complete and (self.verified is None or self.verified.ok)
+        """Whether the backup copy is complete and has failed no verification. Its digest was checked on writing."""
+        return self.complete and (self.verified is None or self.verified.ok) and not self.author.fault
 
     @property
     def doubt(self) -> str:
@@ -118,6 +123,10 @@ class BackupListing:
     """The longest interval between the timer's upcoming runs; None without a timer."""
     forks: Lineage | None = None
     """The lineage in the host's identity, if it has one."""
+    key: KeyFile | None = None
+    """The public part of the host's signing key."""
+    vanished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The IDs of the backups that a target has lost lately, by its name."""
 
     @property
     def fork(self) -> str:
@@ -143,6 +152,7 @@ schedule=$(echo "$schedule" | sed -n 's/^{{ OnCalendar=\\(.*\\) ; .*/\\1/p')
 [ -z "$schedule" ] || TZ=UTC LC_ALL=C systemd-analyze calendar --iterations={_UPCOMING_RUNS} -- "$schedule"
 printf 'last %s\\n' "$(cat {self.last})"
 printf 'identity %s\\n' "$(cat {IDENTITY})"
+printf 'key %s\\n' "$({PUBLIC_PART})"
 show() {{
   cd "$1" || return
   printf 'place %s\\n' "$2"
@@ -150,12 +160,12 @@ show() {{
 }}
 ( show {self.directory} {LOCAL}; stat --format='size %s %n' -- *.tar.age )
 for dir in {self.listings}/*/; do
-  ( show "$dir" "$(basename "$dir")"; sed 's/^/size /' .sizes )
+  ( show "$dir" "$(basename "$dir")"; sed 's/^/size /' .sizes; sed 's/^/seen /' {SEEN} )
 done"""
 
     def value(self, output: bytes) -> BackupListing:
         locations: dict[str, Location] = {}
-        last, next_run, location, identity = None, "", Location(), None
+        last, next_run, location, identity, key = None, "", Location(), None, None
         text = output.decode(errors="replace")
         for line in text.splitlines():
             word, _, rest = line.partition(" ")
@@ -165,6 +175,10 @@ done"""
                 last = _parse_last_run(rest)
             elif word == "identity":
                 identity = Membership({IDENTITY: rest.encode()}).stored
+            elif word == "key":
+                key = parse_key_file(rest.encode())
+            elif word == "seen":
+                location.vanished = tuple(parse_object(rest).get("vanished", ()))
             elif word == "place":
                 location = locations.setdefault(rest, Location())
             elif word == "size":
@@ -174,8 +188,10 @@ done"""
                 name, _, content = rest.partition(":")
                 location.records[name] = content
         pause = longest_pause(parse_runs(text))
-        copies = {name: entry.copies() for name, entry in locations.items()}
-        return BackupListing(copies, last, next_run, pause, identity.forks if identity else None)
+        trusted = key.trusted if key else ()
+        copies = {name: entry.copies(trusted, is_host=name == LOCAL) for name, entry in locations.items()}
+        vanished = {name: entry.vanished for name, entry in locations.items() if entry.vanished}
+        return BackupListing(copies, last, next_run, pause, identity.forks if identity else None, key, vanished)
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,11 +214,22 @@ class Location:
 
     sizes: dict[str, int] = field(default_factory=dict)
     records: dict[str, str] = field(default_factory=dict)
+    vanished: tuple[str, ...] = ()
 
-    def copies(self) -> tuple[BackupCopy, ...]:
-        """Return the backup copies at this location, newest first."""
+    def verdicts(self, trusted: Collection[str]) -> dict[str, Verdict]:
+        """Judge each backup's signature, by ID."""
+        listings = {
+            match["id"]: text.encode() for name, text in self.records.items() if (match := _INDEX.fullmatch(name))
+        }
+        return judge(listings, trusted, verify)
+
+    def copies(self, trusted: Collection[str] = (), *, is_host: bool = False) -> tuple[BackupCopy, ...]:
+        """Return the backup copies at this location, newest first. Only root writes to a host's directory."""
         checks = grouped(sorted(self.records, reverse=True), lambda name: tuple(name.split(".")[:2]))
-        copies = [self._copy(match["id"], checks) for name in self.records if (match := _INDEX.fullmatch(name))]
+        copies = [
+            self._copy(backup, checks, verdict._replace(fault="") if is_host else verdict)
+            for backup, verdict in self.verdicts(trusted).items()
+        ]
         return tuple(sorted((copy for copy in copies if copy), key=lambda copy: (copy.created, copy.id), reverse=True))
 
     def _latest(self, names: Sequence[str]) -> BackupCheck | None:
@@ -210,7 +237,7 @@ class Location:
         checks = filter(None, (_parse_record(self.records[name]) for name in names))
         return max(checks, key=lambda check: check.at, default=None)
 
-    def _copy(self, backup: str, checks: Mapping[tuple[str, ...], Sequence[str]]) -> BackupCopy | None:
+    def _copy(self, backup: str, checks: Mapping[tuple[str, ...], Sequence[str]], author: Verdict) -> BackupCopy | None:
         data = parse_object(self.records[f"{backup}.json"])
         size = self.sizes.get(f"{backup}.tar.age", 0)
         try:
@@ -233,6 +260,7 @@ class Location:
                 recipients=tuple(map(str, data.get("recipients", ()))),
                 confirmed=data.get("confirmed") is True,
                 forks=tuple(map(Fork.model_validate, data.get("forks", ()))),
+                author=author,
             )
         except (LookupError, ValueError, TypeError):
             return None  # not written by the backup script, so it cannot be trusted

@@ -9,11 +9,13 @@ from kbootstrap.components.cluster.volume_backup import SERVICE, TIMER, schedule
 from kbootstrap.components.etcd import backup
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.installed.volume_backups import LIVE_COPY_ADVICE
-from kbootstrap.grouping import grouped
+from kbootstrap.grouping import grouped, named
 from kbootstrap.health.status.backups import OVERDUE, Overview
 from kbootstrap.health.status.status import Status
 from kbootstrap.model.reference.thresholds import MAX_WAITING_SECONDS
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.model.yaml.edit_signers import signers_entry
+from kbootstrap.records.signers import signers_to_list
 
 
 def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
@@ -49,6 +51,40 @@ def diagnose_backups(status: Status, settings: Settings) -> Iterator[Problem]:
         yield Problem.of(
             "backups", "backup-missing", "the hosts know of none", Advice("{}, or wait for the schedule", "backup run")
         )
+
+
+def tampered_targets(status: Status) -> Iterator[Problem]:
+    """Warn of backups at targets that the hosts have not made, and those that someone else has deleted."""
+    if (overview := status.backups) is None:
+        return
+    forged = [(target, stored.damaged[target], stored.id) for stored in overview.backups for target in stored.forged]
+    for (target, fault), copies in grouped(forged, lambda copy: copy[:2]).items():
+        names = [name for *_, name in copies]
+        hint = Advice(
+            "find out who can write there, delete these files, and run {}; for a key of this cluster, or `unsigned`,"
+            " add it to `backup.signers`, and run {}",
+            "backup run",
+            "up",
+        )
+        what = f"{named(names)} will not be restored from there: {fault}"
+        yield Problem.of(target, "backup-forged", what, hint, warning=True)
+    for target, lost in overview.vanished.items():
+        what = f"it has lost {named(lost)}, which `backup.keep` keeps"
+        advice = (
+            "check its lifecycle rules, and who can delete there; see `kbootstrap manual backups` for `append_only`"
+        )
+        yield Problem.of(target, "backup-vanished", what, advice, warning=True)
+
+
+def unlisted_signer(status: Status, settings: Settings) -> Iterator[Problem]:
+    """Warn if the inventory, which may be all that is left after a disaster, lacks the key that signs the backups."""
+    key = status.backups.key if status.backups else None
+    if key and (signers := signers_to_list(settings.backup.signers, key)):
+        what, hint = (
+            "it lacks the public key that signs the backups",
+            f"write this under `backup`: {signers_entry(signers)}",
+        )
+        yield Problem.of("inventory", "backup-signer-unlisted", what, hint, warning=True)
 
 
 def unmounted_targets(status: Status, _: Settings) -> Iterator[Problem]:

@@ -10,12 +10,14 @@ from kbootstrap.agent.backup.config import ROUND_SECONDS
 from kbootstrap.agent.storage.moments import History
 from kbootstrap.agent.storage.names import LOCAL, fork_of, owner_of, owns
 from kbootstrap.agent.storage.recency import NO_QUORUM
+from kbootstrap.agent.storage.signatures import KeyFile
 from kbootstrap.components.etcd.local_targets import local_directories
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.backups import BackupCheck, BackupCopy, BackupListing, LastRun, by_latest_data
 from kbootstrap.facts.installed.changes import RecordedChanges, Recorder, Segment, from_milliseconds
 from kbootstrap.facts.installed.etcd import MemberStatus
 from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
+from kbootstrap.grouping import grouped
 from kbootstrap.hosts.backup_program import BACKUPS, CHANGES, UNMOUNTED
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 
@@ -99,6 +101,10 @@ class StoredBackup:
     doubt: str = ""
     """Why it is not offered, although its copies may be intact."""
     recipients: tuple[str, ...] = ()
+    signer: str = ""
+    """The trusted key that has signed it; empty if it is unverified."""
+    forged: tuple[str, ...] = ()
+    """The locations of the damaged copies that fail the check of their signature."""
 
     @property
     def is_stale(self) -> bool:
@@ -149,6 +155,10 @@ class Overview:
     fork: str = ""
     """The ID of the cluster's fork; empty for an original."""
     other_lines: tuple[OtherLine, ...] = ()
+    vanished: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The IDs of the backups that retention keeps, and that a target has lost lately, by its name."""
+    key: KeyFile | None = None
+    """The public part of the hosts' latest signing key."""
 
     @property
     def intact(self) -> list[StoredBackup]:
@@ -163,11 +173,16 @@ class Overview:
 
     @property
     def unreplaced_damage(self) -> list[tuple[StoredBackup, str]]:
-        """The damaged copies, with their locations, that have no newer valid copy in the same location."""
+        """The damaged copies, with their locations, that have no newer valid copy in the same location.
+
+        Forged ones are left out: they may have any date.
+        """
         replaced: set[str] = set()
         damaged = []
         for stored in self.backups:
-            damaged += [(stored, location) for location in stored.damaged if location not in replaced]
+            damaged += [
+                (stored, location) for location in stored.damaged if location not in {*replaced, *stored.forged}
+            ]
             replaced.update(stored.valid)
         return damaged
 
@@ -222,12 +237,15 @@ def summarize(
         location: [by_location[location] for by_location in copies.values() if location in by_location]
         for location in chains
     }
+    keys = (view.key for view in listings.values() if view.key)
     return Overview(
         seen_at=now,
         backups=_newest_first(copies),
         fork=max((view.fork for view in listings.values()), default=""),
         other_clusters=_newest_first(others),
-        ranking=tuple(by_latest_data((next(iter(places.values())) for places in copies.values()), now)),
+        ranking=_ranking(copies, listings, now),
+        vanished=_vanished([view for host, view in listings.items() if refreshed in (None, host)]),
+        key=max(keys, key=lambda key: len(key.endorsements), default=None),
         runs={host: view.last_run for host, view in listings.items() if view.last_run is not None},
         next={host: view.next_run for host, view in listings.items()},
         revision=max((member.revision for member in members if member is not None), default=None),
@@ -237,6 +255,24 @@ def summarize(
     )
 
 
+def _ranking(copies: Mapping[str, Mapping[str, BackupCopy]], hosts: Collection[str], now: datetime) -> tuple[str, ...]:
+    """Sort the backups by their data. As in a restore, an unsigned one at a target never precedes a signed one."""
+    listed = [(location, copy) for places in copies.values() for location, copy in places.items()]
+    has_verified = any(copy.author.is_verified for _, copy in listed)
+    preferred = {
+        copy.id: copy
+        for location, copy in reversed(listed)
+        if location in hosts or copy.author.is_verified or not (has_verified or copy.author.fault)
+    }
+    others = {copy.id: copy for _, copy in listed if copy.id not in preferred}
+    return (*by_latest_data(preferred.values(), now), *by_latest_data(others.values(), now))
+
+
+def _vanished(listings: Collection[BackupListing]) -> dict[str, tuple[str, ...]]:
+    lost = sorted({(target, name) for view in listings for target, names in view.vanished.items() for name in names})
+    return {target: tuple(name for _, name in pairs) for target, pairs in grouped(lost, lambda pair: pair[0]).items()}
+
+
 def _newest_first(copies: Mapping[str, Mapping[str, BackupCopy]]) -> tuple[StoredBackup, ...]:
     return tuple(
         sorted(map(_merge_copies, copies.values()), key=lambda backup: (backup.created, backup.id), reverse=True)
@@ -244,8 +280,9 @@ def _newest_first(copies: Mapping[str, Mapping[str, BackupCopy]]) -> tuple[Store
 
 
 def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
-    any_copy = next(iter(by_location.values()))
-    records = [copy.rehearsed for copy in by_location.values() if copy.rehearsed is not None]
+    genuine = [copy for copy in by_location.values() if not copy.author.fault] or [*by_location.values()]
+    any_copy = genuine[0]
+    records = [copy.rehearsed for copy in genuine if copy.rehearsed is not None]
     return StoredBackup(
         id=any_copy.id,
         host=any_copy.host,
@@ -259,12 +296,16 @@ def _merge_copies(by_location: Mapping[str, BackupCopy]) -> StoredBackup:
             (copy.verified.at for copy in by_location.values() if copy.verified and copy.verified.ok), default=""
         ),
         rehearsed=max(records, key=lambda record: record.at, default=None),
-        doubt=max(by_location.values(), key=lambda copy: copy.rehearsed.at if copy.rehearsed else "").doubt,
+        doubt=max(genuine, key=lambda copy: copy.rehearsed.at if copy.rehearsed else "").doubt,
         recipients=any_copy.recipients,
+        signer=next((copy.author.signer for copy in genuine if copy.author.is_verified), ""),
+        forged=tuple(location for location, copy in by_location.items() if copy.author.fault),
     )
 
 
 def _describe_damage(copy: BackupCopy) -> str:
+    if copy.author.fault:
+        return copy.author.fault
     if not copy.complete:
         return "its file is missing" if copy.bytes == 0 else "its file has the wrong size"
     return copy.verified.error if copy.verified else ""

@@ -157,7 +157,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 backup backup.schedule backup.recipients backup.targets backup.targets.type backup.targets.path
                 backup.targets.options backup.targets.secrets backup.targets.secrets.file backup.targets.known_hosts
                 backup.keep backup.keep.last backup.keep.hourly backup.keep.daily backup.keep.weekly backup.keep.monthly
-                backup.keep.changes_hours backup.continuous
+                backup.keep.changes_hours backup.continuous backup.signers
                 backup.volumes backup.targets.volume_account backup.targets.volume_account.options
                 backup.targets.volume_account.secrets backup.targets.volume_account.secrets.file
                 backup.targets.append_only backup.targets.prune_account backup.targets.prune_account.options

@@ -6,6 +6,7 @@ from typing import Annotated, Any, Literal, Self
 
 from pydantic import AfterValidator, BeforeValidator, Field, WithJsonSchema, model_validator
 
+from kbootstrap.agent.storage.signatures import SIGNER, UNSIGNED
 from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import InvalidValue, ScalarText, one_line, printable_path
 from kbootstrap.model.values.passwords import SecretSource
@@ -37,6 +38,15 @@ def recipient(text: str) -> str:
         )
     if _RECIPIENT.fullmatch(text) is None:
         raise InvalidValue("this is not an age public key", "age1 and 58 characters, as printed by age-keygen")
+    return text
+
+
+def signer(text: str) -> str:
+    """Validate a public key that signs backups."""
+    if text != UNSIGNED and SIGNER.fullmatch(text) is None:
+        raise InvalidValue(
+            "this is not a public key that signs backups", "66 hexadecimal digits, as `kbootstrap status` prints"
+        )
     return text
 
 
@@ -204,6 +214,10 @@ class Backup(Section):
     )
     recipients: tuple[Annotated[str, AfterValidator(recipient)], ...] = Field(
         (), description="age public keys; any one recipient can decrypt. The private keys stay off the cluster"
+    )
+    signers: tuple[Annotated[str, AfterValidator(signer)], ...] = Field(
+        (),
+        description="written by kbootstrap: the public keys that sign the backups, and `unsigned` if some precede them",
     )
     targets: dict[Annotated[str, AfterValidator(target_name)], Target] = Field(
         {}, description="remote storage for copies, by a name of your choice"

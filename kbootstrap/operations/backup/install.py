@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
+from kbootstrap.agent.storage.signatures import KeyFile
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.releases import ReleaseSet
@@ -16,6 +17,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.etcd.backup import SCRIPT, backup
 from kbootstrap.components.etcd.backup_sandbox import backup_test
 from kbootstrap.components.etcd.etcd_tools import FALLBACK, etcd_tools
+from kbootstrap.components.etcd.signing_key import signing_facts, signing_key
 from kbootstrap.components.host.packages import backup_packages
 from kbootstrap.distros.catalogue import distro_of
 from kbootstrap.distros.facts import InstalledPackages
@@ -48,6 +50,8 @@ from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 _HAS_BACKUPS = Succeeds(f"[ -x {SCRIPT} ]")
+_SIGNING = "openssl"
+"""The package that signs backups. On kbootstrap's own hosts, it comes with the basic ones."""
 PHASE = "backup-tools"
 PLAYBOOK = Playbook(name="backup", phases=(Phase(phase=PHASE, hosts="etcd", components=("backup",)),))
 
@@ -68,9 +72,13 @@ class InstallBackups:
 
 def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -> PlanContext:
     wanted = (Identity(), InstalledPackages(), layout_of(cluster).etcd_status, HAS_PYTHON, _HAS_BACKUPS)
-    facts = on_all(connections, lambda _name, host: read_facts(host, wanted))
+    facts = on_all(
+        connections, lambda name, host: read_facts(host, (*wanted, *signing_facts(cluster, cluster.host(name))))
+    )
     distros = {name: distro_of(host_facts[Identity()]) for name, host_facts in facts.items()}
-    packages = {name: distros[name].package_names(backup_packages(cluster, cluster.host(name))) for name in facts}
+    packages = {
+        name: distros[name].package_names({_SIGNING, *backup_packages(cluster, cluster.host(name))}) for name in facts
+    }
     missing = {
         name: [package for package in packages[name] if package not in facts[name][InstalledPackages()]]
         for name in facts
@@ -93,7 +101,7 @@ def _plan(cluster: Cluster, connections: Mapping[str, Connection], emit: Sink) -
         test = backup_test(ctx) if ctx.facts[layout_of(cluster).etcd_status] else []
         return [*etcd_tools(ctx), tools, *backup(ctx), *test]
 
-    return plan_foreign(cluster, connections, facts, fetched, PLAYBOOK, steps)
+    return plan_foreign(cluster, connections, facts, fetched, PLAYBOOK, steps, signing_key(cluster, facts))
 
 
 def foreign_artifacts(cluster: Cluster, *, asks_hosts: bool) -> tuple[ReleaseSet, list[ArtifactRef]]:
@@ -132,6 +140,7 @@ def plan_foreign(
     fetched: artifacts.ClusterArtifacts,
     playbook: Playbook,
     steps_of: ExtraSteps,
+    key: KeyFile | None = None,
 ) -> PlanContext:
     """Plan a playbook with `steps_of` instead of its components, which would write kbootstrap's keys and units."""
     now = datetime.now(UTC)
@@ -139,7 +148,7 @@ def plan_foreign(
     for name, host_facts in facts.items():
         host, binaries = cluster.host(name), fetched.artifacts.get(name, {})
         contexts[name] = HostContext(
-            cluster, host, host_facts, fetched.release, binaries, None, now, files=fetched.files
+            cluster, host, host_facts, fetched.release, binaries, None, now, files=fetched.files, signing_key=key
         )
         phases = (phase for phase in playbook.phases if is_selected(phase.hosts, cluster, host))
         steps[name] = {phase.phase: steps_of(phase, contexts[name]) for phase in phases}

@@ -27,6 +27,7 @@ from kbootstrap.errors import Advice, CommandFailed, InvalidInput, KbootstrapErr
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.backups import by_latest_data
+from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.hosts import backup_program
 from kbootstrap.hosts.backup_program import BACKUPS
 from kbootstrap.hosts.gather import gather_facts_over
@@ -37,6 +38,7 @@ from kbootstrap.model.forks import line_of
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.records.signers import known_signers
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all, raise_failures
 
@@ -148,6 +150,7 @@ def _newest_id(connections: Mapping[str, Connection]) -> str:
     listings = on_all(connections, lambda _name, connection: read_facts(connection, (BACKUPS,))[BACKUPS])
     copies = [copy for view in listings.values() for place in view.locations.values() for copy in place]
     copies = [copy for copy in copies if fork_of(copy.id) in {view.fork for view in listings.values()}]
+    copies = [copy for copy in copies if not copy.author.fault] or copies
     if not copies:
         raise CommandFailed("the hosts report no backups", hint=Advice("{} takes one", "backup run"))
     return by_latest_data(copies, datetime.now(UTC))[0]
@@ -197,8 +200,9 @@ def _prune_append_only(run: Run) -> list[tuple[str, str]]:
             run.emit(Note(f"the append-only target {name} keeps all of the last {days} days (`keep.protected_days`)"))
     with target_sources(run.cluster, run.emit, pruning=True) as targets:
         for target in (directory.of_line(fork) for directory in targets):
+            signers = known_signers(run.cluster) | signers_on(run.connections_to(run.cluster.etcd_members))
             expired = prune_target(
-                target, owner_of(run.identity.id, fork), settings.keep, datetime.now(UTC), dry_run=run.dry_run
+                target, owner_of(run.identity.id, fork), signers, settings.keep, datetime.now(UTC), dry_run=run.dry_run
             )
             dropped += [(target.name, name) for name in expired]
     return dropped

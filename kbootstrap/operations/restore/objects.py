@@ -24,6 +24,7 @@ from kbootstrap.backups.volumes.restore import VolumeRestore, plan_volume_restor
 from kbootstrap.engine.plan import Plan
 from kbootstrap.errors import Advice, KbootstrapError, Problem, Unhealthy
 from kbootstrap.events import HERE, Note, PhaseFinished, PhaseStarted, reported_phase
+from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.kube.client import Object
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.restore.claims import volume_stage
@@ -84,10 +85,11 @@ class ObjectRestore:
     def _read(self, run: Run) -> tuple[OpenBackup, Listing, set[Key]]:
         """Return the selected backup, its objects, and those of them that are in the scope."""
         cluster, emit = run.cluster, run.emit
+        signers = signers_on(run.connections_to(cluster.etcd_members))
         selection = pinned(self.selection, run.resumed.target if run.resumed else "")
         with (
             target_sources(cluster, emit) as targets,
-            open_backup(cluster, replace(selection, targets=targets), emit) as backup,
+            open_backup(cluster, replace(selection, targets=targets, signers=signers), emit) as backup,
         ):
             listing = read_backup(cluster, backup, self.scope, emit)
             for problem in describe_unreadable(listing, "the backup"):

@@ -27,7 +27,9 @@ from kbootstrap.errors import (
     PreflightFailed,
 )
 from kbootstrap.events import Note
+from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.backup.signing_key import restore_key_stages
 from kbootstrap.operations.restore.claims import plan_volumes, volume_stage
 from kbootstrap.operations.restore.database import served
 from kbootstrap.operations.restore.decision import Action, RestoreWanted, next_action
@@ -106,7 +108,7 @@ class Restore:
     """A snapshot on the etcd hosts to restore instead, or `latest`. That of an upgrade brings its version back."""
     suspend_cronjobs: bool = False
     force: bool = False
-    """Whether to restore a database that no API server has read."""
+    """Whether to restore a database that no API server has read, or a named backup without a valid signature."""
 
     @property
     def request(self) -> Request:
@@ -172,6 +174,7 @@ class Restore:
             early_volumes,
             binaries,
             sending,
+            restore_key_stages(run, archive),
             replacement,
             defaults,
             suspension,
@@ -204,7 +207,7 @@ class Restore:
                 "the unfinished restore needs the backups' private key, which is not stored on the cluster",
                 hint=Advice("add `-- --identity FILE` to `resume`; {} needs no key", self.request.rollback),
             )
-        return _open_selected(run, self.selection, target)
+        return _open_selected(run, replace(self.selection, force=self.force), target)
 
     def _record(self, run: Run, backup: OpenBackup) -> RestoreRecord:
         return RestoreRecord(
@@ -257,10 +260,9 @@ def _open_selected(run: Run, selection: BackupSelection, target: str) -> OpenBac
     """Open the selected backup for the run, or else the `target` of an unfinished restore. Raises BackupUnusable."""
     targets = selection.targets or run.resources.enter_context(target_sources(run.cluster, run.emit))
     cluster = replace(run.cluster, forks=None) if begun_fork(run) else run.cluster  # it has no backups of its own yet
+    selection = replace(selection, targets=targets, signers=signers_on(run.connections_to(run.cluster.etcd_members)))
     try:
-        return run.resources.enter_context(
-            open_backup(cluster, pinned(replace(selection, targets=targets), target), run.emit)
-        )
+        return run.resources.enter_context(open_backup(cluster, pinned(selection, target), run.emit))
     except BackupUnusable as error:
         if target or run.resumed:
             undo = Advice("{} returns to the data from before the unfinished restore", run.request.rollback)

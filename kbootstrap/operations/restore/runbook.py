@@ -14,6 +14,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.kms import Kms, backup_notice
 from kbootstrap.pki import paths
 from kbootstrap.planning.artifacts import release_of
+from kbootstrap.records.signers import known_signers
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
 
@@ -32,6 +33,7 @@ def runbook(cluster: Cluster, inventory: Path) -> str:
         "members": [{"name": host.name, "url": peer_url(host)} for host in cluster.etcd_members],
         "control_planes": [host.name for host in cluster.control_planes],
         "recipients": backup.recipients,
+        "signers": ", ".join(sorted(known_signers(cluster))),
         "schedule": backup.schedule,
         "targets": list(_target_rows(cluster)),
         "directory": DIRECTORY,

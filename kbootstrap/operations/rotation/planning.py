@@ -18,7 +18,7 @@ from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
 from kbootstrap.pki.kms import configured_encryption, former_plugins
-from kbootstrap.pki.replacement import begin_rotation, keys_named
+from kbootstrap.pki.replacement import ALL, begin_rotation, keys_named
 from kbootstrap.pki.rotation_record import RotationRecord
 from kbootstrap.pki.supplied import replacement_cas
 from kbootstrap.planning.playbooks import builtin_playbook
@@ -73,6 +73,8 @@ def plan_rotation(run: Run, hosts: RotationHosts, pki: Pki, name: str) -> Planne
     except KbootstrapError as error:  # the rotation may be what brings the API back
         affected, stranded = (f"unknown clients: {error.message}",), ()
     replaced = (*_replaced(record), *(_plugin_changes(pki, cluster) if record.encryption_secret else ()))
+    if name == ALL and cluster.settings.backup.on:
+        replaced += ("the key that signs backups; the former ones stay trusted",)
     return PlannedRotation(record, pki.rotation.in_progress, replaced, affected, pending, stranded)
 
 

@@ -20,6 +20,7 @@ from kbootstrap.hosts.backup_program import RUN_SECONDS
 from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.backup.operations import take_backups
+from kbootstrap.operations.backup.signing_key import replace_key
 from kbootstrap.operations.certificates.unlisted import membership_facts, unlisted_hosts
 from kbootstrap.operations.etcd_maintenance import Maintenance, maintenance_stage
 from kbootstrap.operations.rotation import dependents
@@ -32,7 +33,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import SECRETS, secretbox
 from kbootstrap.pki.kms import former_plugins, without_plugins
-from kbootstrap.pki.replacement import next_stage, retire_encryption
+from kbootstrap.pki.replacement import ALL, next_stage, retire_encryption
 from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import PAIRS, Key, RotationRecord, Stage
 from kbootstrap.records.maintenance import maintenance_error
@@ -84,12 +85,14 @@ class Rotate:
             rotation = Rotation(self, hosts, planned, planned.record, planned.clients)
         stage, is_new = rotation.record.stage, not (is_closing or pki.rotation.in_progress)
         seals = run.cluster.settings.backup.on and any(not host.is_control_plane for host in run.cluster.etcd_members)
+        signs = run.cluster.settings.backup.on and self.name == ALL and not self.pause
         steps = (
             ("backup", "back up the cluster", rotation.back_up_before, self.backup and is_new),
             ("trust", "trust the old and the new keys", rotation.trust, stage == Stage.TRUST),
             ("switch", "switch to the new keys", rotation.switch, stage in (Stage.TRUST, Stage.SWITCH)),
             ("drop", "drop the old keys", rotation.drop, not (self.pause or is_closing)),
-            ("seal", "update the keys that dedicated etcd hosts back up", _seal_keys, seals and not self.pause),
+            ("signing-key", "sign backups with a new key", replace_key, signs),
+            ("seal", "update the keys of the backups", _seal_keys, signs or (seals and not self.pause)),
             ("final-backup", "back up the new keys", rotation.back_up_after, self.backup and not self.pause),
         )
         return Proposal(
@@ -234,7 +237,10 @@ class Rotation:
 
 
 def _seal_keys(run: Run) -> Plan:
-    """Give dedicated etcd hosts the record of the finished rotation, so that their backups do not resume it."""
+    """Give dedicated etcd hosts the record of the finished rotation, so that their backups do not resume it.
+
+    This also records a new signing key in the inventory.
+    """
     return converge_now(run, PlaybookRequest(_SEALING))
 
 

@@ -31,6 +31,7 @@ from kbootstrap.operations.runner.trials import trying, with_trials
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.access.store import sync_records
 from kbootstrap.records.admission import RESTORES
+from kbootstrap.records.signers import listing_signers, record_signers
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
@@ -128,7 +129,7 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
 
     with (
         serve_to_cluster(cluster, connections, _copies(plan_ctx), run.emit) as deliver,
-        storing_inventory(run, cluster, connections, plan_ctx.plan.playbook),
+        storing_inventory(run, listing_signers(cluster, plan_ctx.signing_key), connections, plan_ctx.plan.playbook),
         updating_baseline(connections, plan_ctx, run.settled),
         registering_certificates(cluster, connections, plan_ctx, run.emit, run.settled),
         trying(run, cluster, connections, plan_ctx) as (emit, rollout),
@@ -145,6 +146,8 @@ def _apply(run: Run, cluster: Cluster, connections: Mapping[str, Connection], pl
             delivery_seconds=deliver.extra_seconds,
             settled=run.settled,
         ).run()
+    if plan_ctx.signing_key:
+        record_signers(cluster, plan_ctx.signing_key, run.emit)
     for loss in plan_ctx.plan.skipped_losses:
         run.emit(Note(f"skipped, requires `kbootstrap up {ALLOW_DATA_LOSS}`: {loss}", level="warning"))
 

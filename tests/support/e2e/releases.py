@@ -64,7 +64,7 @@ def install_release(commit: str) -> Path:
         shutil.rmtree(environment, ignore_errors=True)
         with TemporaryDirectory() as directory:
             source = Path(directory)
-            _export(commit, source)
+            export_release(commit, source)
             # As constraints, so that the lock file's development tools are left out.
             pins = re.findall(r"^[a-z]\S*==[^\\\n]+", (source / "requirements.lock").read_text(), re.MULTILINE)
             (source / "constraints.txt").write_text("\n".join(pins))
@@ -76,8 +76,9 @@ def install_release(commit: str) -> Path:
     return environment / "bin/kbootstrap"
 
 
-def _export(commit: str, directory: Path) -> None:
-    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
+def export_release(commit: str, directory: Path, *paths: str) -> None:
+    """Write a release's files to a directory; by default, all."""
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit, *paths], capture_output=True, check=False)
     if archive.returncode != 0:
         pytest.fail(
             f"the release {commit} is not in the git history of {ROOT}: {archive.stderr.decode().strip()}\n"

@@ -6,6 +6,7 @@ from functools import cache
 import pyrage
 
 from kbootstrap.components.etcd.backup import DIRECTORY
+from tests.support.simulated.connection import SimulatedConnection
 from tests.support.simulated.simulation import INVENTORY, Simulation
 
 OLD, NEW = "1.36.8", "1.37.3"
@@ -79,3 +80,12 @@ def add_secret(simulation, name):
 def secrets(simulation):
     """The names of the application's Secrets. Raises OSError if one cannot be decrypted."""
     return {item["metadata"]["name"] for item in simulation.api.list("secrets", "shop")}
+
+
+def copy_backups(sim, directory, hosts=HOSTS):
+    """Copy the backups of these hosts to a directory of this machine."""
+    for host in map(sim.__getitem__, hosts):
+        for path, entry in host.disk.items():
+            if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
+                content = SimulatedConnection(host.name, host).run(f"cat {path}").stdout
+                (directory / path.rpartition("/")[2]).write_bytes(content)

@@ -184,7 +184,7 @@ class Simulation:
                 patches.setenv(name, str(directory / "home"))
             patches.setenv("KBOOTSTRAP_INVENTORY", INVENTORY)
             patches.delenv("KUBECONFIG", raising=False)
-            patches.setattr("sys.stdin", io.StringIO(f"{typed}\n"))
+            patches.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(f"{typed}\n".encode())))
             with boundaries, redirect_stdout(stdout), redirect_stderr(stderr), suppress(_Killed):
                 outcome.code = main.run(shlex.split(outcome.command))
         outcome.stdout, outcome.stderr = stdout.getvalue(), stderr.getvalue()

@@ -46,9 +46,9 @@ def test_disabled_backups_are_not_reported_missing() -> None:
 
 
 def test_last_valid_backup() -> None:
-    assert "last good 3 h ago: demo-20261121T010000Z-cp1 on cp1 (unproven)" in shown(overview(GOOD))
+    assert "last good 3 h ago: demo-20261121T010000Z-cp1 on cp1 (unproven, unverified)" in shown(overview(GOOD))
     proven = replace(GOOD, rehearsed=BackupCheck(True, "2026-11-21T02:00:00Z"))
-    assert "(proven)" in shown(overview(proven))
+    assert "(proven, unverified)" in shown(overview(proven))
     assert problems(overview(GOOD)) == []
 
 
@@ -77,7 +77,7 @@ def test_overdue_backup() -> None:
     assert "overdue" not in shown(in_time)
     (problem,) = problems(late, "hourly")
     assert problem.message == "overdue: the last valid one is 3:00:00 old, and one is due every 1:30:00"
-    assert "(unproven), overdue" in shown(late)
+    assert "(unproven, unverified), overdue" in shown(late)
 
 
 def continuous(*lines: str, copy: BackupCopy = GOOD) -> Overview:

@@ -2,11 +2,14 @@
 
 import json
 import re
+from functools import partial
 
 import pyrage
 
+from kbootstrap.agent.storage.signatures import parse_key_file, signed_listing
 from kbootstrap.components.etcd.backup import JOB, LAST_RESULT
 from kbootstrap.layouts.kubeadm import FUNCTIONS
+from kbootstrap.pki.backup_signing import sign
 from tests.support.simulated.shell.disk import Entry, to_bytes, to_text
 from tests.support.simulated.shell.files import archive
 from tests.support.simulated.shell.filters import digest
@@ -52,6 +55,13 @@ def _measure(text):
     return {"sha256": digest(text), "bytes": len(text)}
 
 
+def _signed(shell, settings, listing):
+    file = settings.get("signing_key", "")
+    if not (file and shell.disk.find(file) and (key := parse_key_file(to_bytes(shell.read(file))))):
+        return json.dumps(listing) + "\n"
+    return to_text(signed_listing(listing, key, partial(sign, key)))
+
+
 def _back_up(shell, settings):
     host, disk = shell.host, shell.disk
     if not (process := host.running("etcd")):
@@ -72,12 +82,13 @@ def _back_up(shell, settings):
     identity = shell.read(settings["identity"]) if disk.find(settings["identity"]) else ""
     manifest["cluster_uid"] = "".join(re.findall(r'"id":"(.*?)"', identity)[:1])
     manifest["forks"] = settings.get("forks", [])
+    manifest["recipients"] = re.findall(r"age1\w+", shell.read(settings["recipients"]))
     manifest["files"] = {file: _measure(text) for file, text in files.items()}
     plain = archive((file, Entry("f", text)) for file, text in {"manifest.json": json.dumps(manifest), **files}.items())
-    recipients = map(pyrage.x25519.Recipient.from_str, re.findall(r"age1\w+", shell.read(settings["recipients"])))
+    recipients = map(pyrage.x25519.Recipient.from_str, manifest["recipients"])
     encrypted = to_text(pyrage.encrypt(to_bytes(plain), [*recipients]))
     listing = manifest | {"file": {"name": f"{name}.tar.age", **_measure(encrypted)}}
     disk.put(f"{settings['directory']}/{name}.tar.age", encrypted, modified=host.now)
-    disk.put(f"{settings['directory']}/{name}.json", json.dumps(listing) + "\n", modified=host.now)
+    disk.put(f"{settings['directory']}/{name}.json", _signed(shell, settings, listing), modified=host.now)
     disk.put(str(LAST_RESULT), json.dumps({"at": made, "ok": True, "id": name}))
     return f"begin snapshot\n{name}\n"

@@ -38,7 +38,7 @@ class FakeSource:
         return self.files
 
     def records(self) -> dict[str, str]:
-        return {}
+        return {name: "" for name in self.files if name.endswith(".json")}
 
     def fetch(self, name: str, target: Path) -> None:
         target.write_bytes(b"")
