@@ -19,6 +19,7 @@ import pyrage
 import pytest
 
 from kbootstrap.agent.storage.signatures import UNSIGNED
+from kbootstrap.backups.archives import archive
 from kbootstrap.backups.archives.errors import BackupUnusable, Unproven
 from kbootstrap.backups.archives.finding import BackupSelection
 from kbootstrap.backups.archives.opening import open_backup
@@ -153,8 +154,6 @@ def recording_host(tmp_path, port, **settings):
             pytest.skip(f"{name} is not installed")
     (tmp_path / "bin/systemctl").write_text(SYSTEMCTL)
     (tmp_path / "bin/systemctl").chmod(0o755)
-    (tmp_path / "bin/tar").write_text(f'#!/bin/sh\nexec /bin/tar --transform="s|^{str(tmp_path)[1:]}/root/||" "$@"\n')
-    (tmp_path / "bin/tar").chmod(0o755)
     keys = {tmp_path / "root" / file.path.relative_to("/"): file.content for file in pki_files(PKI)}
     for path, content in keys.items():
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -171,6 +170,15 @@ def recording_host(tmp_path, port, **settings):
     )
     environment = {**world.environment, "ETCDCTL_ENDPOINTS": f"127.0.0.1:{port}"}
     return World(tmp_path, script._replace(**settings), environment).write()
+
+
+@pytest.fixture(autouse=True)
+def _keys_at_their_usual_paths(monkeypatch):
+    """A host here has its keys below a temporary directory, and archives them by those paths."""
+    read = archive.read_members
+    monkeypatch.setattr(
+        archive, "read_members", lambda tar: {name.rpartition("/root/")[2]: data for name, data in read(tar).items()}
+    )
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from kbootstrap.model.yaml.edit_signers import with_signers
 from tests.support.e2e.continuous import Continuous
 from tests.support.e2e.testbed import Outcome, Testbed
 
@@ -74,5 +75,6 @@ def test_backups_and_key_exports_have_the_inventory(continuous: Continuous, lost
     for source in (continuous.directory if continuous.fork else continuous.directory.parent, export):
         new = replace(continuous, testbed=replace(lost, directory=tmp_path))
         lost.note(new.run("inventory", "recover", str(source)).expect().text)
-        assert new.testbed.inventory.read_text() == lost.inventory.read_text()
+        text = lost.inventory.read_text()
+        assert new.testbed.inventory.read_text() == (text if source == export else with_signers(text, ()))
         new.testbed.inventory.unlink()

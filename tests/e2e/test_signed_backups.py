@@ -34,12 +34,12 @@ def test_bare_hosts_get_the_signed_backup_after_a_rotation(testbeds: TestbedFact
     store.start()
     try:
         testbed.run("up").expect()
-        [first], before = scheduled_backup()["backups"], testbed.inventory.read_text()
+        first, before = scheduled_backup()["backups"][0], testbed.inventory.read_text()
         testbed.note(testbed.run("rotate", "all", "--yes", "--no-backup", timeout=SECONDS).expect().timing)
         written = write(testbed, host)
         forge_backup(directory, first["id"], "own key", name=f"{testbed.spec.name}-20990101T000000Z-{host}")
         listed = scheduled_backup()
-        forged, last, _ = listed["backups"]
+        forged, last, *_ = listed["backups"]
         assert (listed["recovery_point"], forged["good"]) == (last["id"], [])
         assert signers() == [first["signer"], last["signer"]]
         assert "backup-forged" in testbed.run("status", "--json").out

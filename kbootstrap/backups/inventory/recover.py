@@ -4,6 +4,7 @@ import json
 import os
 import re
 import tarfile
+from collections.abc import Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -34,6 +35,7 @@ from kbootstrap.transport.connection import Connection
 
 _ARCHIVE = re.compile(r"(?P<cluster>.+?)(?:-keys(?=-\w+\.tar))?-(?P<time>\d{8}T\d{6}Z)(?:-[a-z0-9-]+)?\.tar\.age")
 """The file name of a backup, CLUSTER-TIME-HOST, or of a key export, CLUSTER-keys-TIME."""
+_EXPORT = re.compile(r".+-keys-\d{8}T\d{6}Z\.tar\.age")
 _ARCHIVE_HINT = "pass a backup's ID.tar.age, the directory that has it, or the file from `backup export-keys`"
 
 
@@ -69,13 +71,20 @@ def read_copy(connection: Connection) -> InventoryCopy:
 
 def from_backup(path: Path, identity: Path, emit: Sink) -> InventoryCopy:
     """Read the copy in a backup or key export, or in the newest intact one of a directory. Raises BackupUnusable."""
-    *newer, oldest = _newest_first(path) if os.access(path, os.R_OK) and path.is_dir() else [path]
+    is_directory = os.access(path, os.R_OK) and path.is_dir()
+    copy = _read_first(_newest_first(path) if is_directory else [path], identity, emit)
+    is_named_export = not is_directory and _EXPORT.fullmatch(path.name)
+    return copy if is_named_export else replace(copy, content=_without_signers(copy, emit))
+
+
+def _read_first(files: Sequence[Path], identity: Path, emit: Sink) -> InventoryCopy:
+    *newer, oldest = files
     for file in newer:
         try:
-            return _read_archive(file, identity, emit)
+            return _read_archive(file, identity)
         except BackupDamaged as error:
             emit(Note(f"{error.message}; trying an older one", level="warning"))
-    return _read_archive(oldest, identity, emit)
+    return _read_archive(oldest, identity)
 
 
 def cluster_in(archive: Archive) -> Cluster | None:
@@ -107,24 +116,24 @@ def _newest_first(directory: Path) -> list[Path]:
     return files_by_time
 
 
-def _without_signers(inventory: bytes, file: Path, emit: Sink) -> bytes:
+def _without_signers(copy: InventoryCopy, emit: Sink) -> bytes:
     """Remove the signers from an archive's inventory: a forged backup would vouch for itself with them."""
-    text = inventory.decode(errors="replace")
+    text = copy.content.decode(errors="replace")
     try:
         edited, outcome = with_signers(text, ()), "`backup.signers` is left out"
     except InvalidInput:
         edited, outcome = text, "remove `backup.signers`"
     else:
         if edited == text:
-            return inventory
-    warning = f"{outcome}: whoever can write to a target could have made {file.name}"
+            return copy.content
+    warning = f"{outcome}: whoever can write to a target could have made this backup"
     emit(
         Note(f"{warning}. Read the inventory before you use it, and take the signers from the runbook", level="warning")
     )
     return edited.encode()
 
 
-def _read_archive(file: Path, identity: Path, emit: Sink) -> InventoryCopy:
+def _read_archive(file: Path, identity: Path) -> InventoryCopy:
     """Read the inventory in an encrypted archive. age detects damage, so a backup's `ID.json` is not needed."""
     if not os.access(file, os.R_OK) or not file.is_file():
         raise BackupMissing(f"{file} is not a readable file or directory", hint=_ARCHIVE_HINT)
@@ -137,8 +146,7 @@ def _read_archive(file: Path, identity: Path, emit: Sink) -> InventoryCopy:
                 )
                 members = {member.name: content.read() for member in small if (content := archive.extractfile(member))}
             made = json.loads(members.get(MANIFEST) or members[METADATA])["made"]
-            saved = datetime.fromisoformat(made).astimezone(UTC)
-            return InventoryCopy(_without_signers(members[INVENTORY], file, emit), str(file), saved)
+            return InventoryCopy(members[INVENTORY], str(file), datetime.fromisoformat(made).astimezone(UTC))
         except BackupDamaged as error:
             raise BackupDamaged(error.message, output=error.output, hint=_ARCHIVE_HINT) from None
         except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
