@@ -8,11 +8,13 @@ import pytest
 from kbootstrap.components.etcd.snapshot import DIRECTORY
 from kbootstrap.components.etcd.snapshot_schedule import SERVICE, TIMER
 from tests.support.e2e.backups import CHECK_FAILED
+from tests.support.e2e.journey import KEY
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.topology import SINGLE
 
 HOST = "cp1"
+COST = "CPUUsageNSec,ExecMainStartTimestampMonotonic,ExecMainExitTimestampMonotonic"
 
 
 @pytest.fixture(scope="module")
@@ -35,7 +37,7 @@ def test_the_unit_keeps_two_snapshots_for_root(testbed: Testbed) -> None:
     assert len(json.loads(testbed.run("backup", "list", "--json").expect().out)["snapshots"]) == 2
     assert set(testbed.ssh(HOST, f"stat -c %a:%U {DIRECTORY} {DIRECTORY}/*").split()) == {"700:root", "600:root"}
     testbed.note(testbed.run("backup", "list").expect().out)
-    testbed.note(testbed.ssh(HOST, f"du -sk {DIRECTORY}; journalctl --unit={SERVICE} --lines=4 --output=short-precise"))
+    testbed.note(testbed.ssh(HOST, f"du -sk {DIRECTORY}; systemctl show --property={COST} {SERVICE}"))
 
 
 def test_a_failed_snapshot_is_a_weak_point(testbed: Testbed) -> None:
@@ -65,3 +67,10 @@ def test_off_removes_the_timer_and_keeps_the_snapshots(testbed: Testbed) -> None
     testbed.run("backup", "list").expect()
     testbed.run("status").expect(0, "healthy")
     testbed.require_converged()
+
+
+def test_recipients_alone_mean_a_first_backup_and_a_daily_timer(testbed: Testbed) -> None:
+    testbed.write({"backup": {"recipients": [str(KEY.to_public())]}})
+    testbed.run("up").expect(0, "created backup", "is ready")
+    assert "00:00:00" in testbed.ssh(HOST, "systemctl list-timers --no-legend etcd-backup.timer")
+    testbed.run("status").expect(0, "healthy")
