@@ -12,9 +12,9 @@ for kind in $kinds; do
   done
 done
 used=$(du -Hsk "$data" | cut -f1)
-size=$(df -Pk . | awk 'END { print $2 }')
+taken=$(df -Pk . | awk 'END { print $3 }')
 free=$(df -Pk . | awk 'END { print $4 }')
-spare=$(( size * spare_percent / 100 ))
+spare=$(( (taken + free) * spare_percent / 100 ))  # without reserved blocks, as in df's Use%
 [ "$spare" -gt 102400 ] || spare=102400
 [ "$free" -gt $(( used + spare )) ] || { echo "$directory has $free KiB left; a snapshot needs $used, and $(( spare / 1024 )) MiB to spare" >&2; exit 1; }
 cluster=$(sed -n 's/.*"id": *"\([0-9a-f-]*\)".*/\1/p' "$identity" 2>/dev/null) || cluster=

@@ -152,7 +152,7 @@ def test_unrelated_files_are_kept(host: Host, monkeypatch: pytest.MonkeyPatch) -
 def scheduled(tmp_path: Path) -> Host:
     (tmp_path / "identity.json").write_text('{"id":"0a-1","cluster":"demo"}\n')
     host = Host(tmp_path, scheduled_script(Version(1, 37, 1)))
-    host.program("path/df", "echo Filesystem; echo /dev/vda 4000000 2990000 1010000 75% /\n")
+    host.program("path/df", "echo Filesystem; echo /dev/vda 9000000 2990000 1010000 75% /\n")  # with reserved blocks
     return host
 
 
