@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import select
 import subprocess
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from time import monotonic
 
@@ -33,8 +33,12 @@ def stream(
     stdin: Iterable[bytes] = (),
     env: Mapping[str, str] | None = None,
     cwd: str | None = None,
+    watch: Callable[[], None] = lambda: None,
 ) -> Iterator[bytes]:
-    """Yield a program's output as it arrives. `env` adds to the environment. Raises ProgramError at the end."""
+    """Yield a program's output as it arrives. `env` adds to the environment. Raises ProgramError at the end.
+
+    `watch` is called at least every second, and ends the program by raising an error.
+    """
     pipe, errors, deadline = subprocess.PIPE, bytearray(), monotonic() + timeout
     try:
         process = subprocess.Popen(
@@ -43,7 +47,7 @@ def stream(
     except (OSError, ValueError) as error:
         raise ProgramError(127, str(error)) from error
     try:
-        yield from _communicate(process, filter(None, stdin), errors, deadline)
+        yield from _communicate(process, filter(None, stdin), errors, deadline, watch)
         code = process.wait(deadline - monotonic())
     except subprocess.TimeoutExpired:
         code = TIMED_OUT
@@ -69,7 +73,11 @@ def run(*command: str, scale: float, stdin: str = "") -> str:
 
 
 def _communicate(
-    process: subprocess.Popen[bytes], source: Iterator[bytes], errors: bytearray, deadline: float
+    process: subprocess.Popen[bytes],
+    source: Iterator[bytes],
+    errors: bytearray,
+    deadline: float,
+    watch: Callable[[], None],
 ) -> Iterator[bytes]:
     stdin, stdout, stderr = filter(None, (process.stdin, process.stdout, process.stderr))
     os.set_blocking(stdin.fileno(), False)
@@ -77,9 +85,10 @@ def _communicate(
     while readers:
         if (seconds := deadline - monotonic()) <= 0:
             raise subprocess.TimeoutExpired(process.args, 0)
+        watch()
         if not stdin.closed and not (unsent := unsent or memoryview(next(source, b""))):
             stdin.close()
-        readable, writable, _ = select.select(readers, [] if stdin.closed else [stdin], [], seconds)
+        readable, writable, _ = select.select(readers, [] if stdin.closed else [stdin], [], min(seconds, 1))
         if writable:
             try:
                 unsent = unsent[os.write(stdin.fileno(), unsent) :]

@@ -5,9 +5,10 @@ from __future__ import annotations
 import os
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import TypeVar
 
 from kbootstrap.agent.backup.config import CACHE, QUEUES, Config
 from kbootstrap.agent.backup.state import State
@@ -15,10 +16,11 @@ from kbootstrap.agent.batch import explained
 from kbootstrap.agent.files import chunks, content, digest, store
 from kbootstrap.agent.programs import TIMED_OUT, ProgramError
 from kbootstrap.agent.storage.names import CHANGES, DAMAGED, LOCAL, directories_from, segment_path
-from kbootstrap.agent.storage.rclone import Rclone
+from kbootstrap.agent.storage.rclone import Rclone, responsive_first
 from kbootstrap.agent.system import Failure, write
 
 MISMATCH = "differs from the original"
+L = TypeVar("L", bound="Location")
 
 
 class Mismatch(Failure):
@@ -200,3 +202,10 @@ class Target(Location):
             self.delete([f"{CHANGES}/{segment_path(name)}" for name in names])
             with suppress(ProgramError):
                 self.rclone.call("rmdirs", "--leave-root", self.changes)
+
+
+def responsive_order(locations: Sequence[L]) -> Iterator[L]:
+    """Yield the host's own location, and then the targets as they respond."""
+    targets = {location.name: location for location in locations if isinstance(location, Target)}
+    yield from (location for location in locations if location.name not in targets)
+    yield from map(targets.__getitem__, responsive_first([target.rclone for target in targets.values()]))

@@ -15,7 +15,7 @@ from kbootstrap.agent.backup.copies import fetch, note, verify
 from kbootstrap.agent.backup.images import fetch_images
 from kbootstrap.agent.backup.index import index
 from kbootstrap.agent.backup.kubeadm import KubeadmSource
-from kbootstrap.agent.backup.locations import Local, Location, Target
+from kbootstrap.agent.backup.locations import Local, Location, Target, responsive_order
 from kbootstrap.agent.backup.others import show_other_lines
 from kbootstrap.agent.backup.outcome import BackupOutcome, record_killed_run
 from kbootstrap.agent.backup.prune import prune
@@ -120,7 +120,7 @@ def _dispatch(source: Source, work: Path, command: str, first: str = "", second:
 def _for_each(locations: list[Location], action: Callable[[Location], object]) -> None:
     """Apply an action to all locations, and exit with 1 if it has failed for any."""
     has_failed = False
-    for location in locations:
+    for location in responsive_order(locations):
         try:
             action(location)
         except ERRORS as error:

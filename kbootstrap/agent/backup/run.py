@@ -13,7 +13,7 @@ from kbootstrap.agent.backup.config import LAST, report
 from kbootstrap.agent.backup.hashes import compare_members
 from kbootstrap.agent.backup.images import send_images
 from kbootstrap.agent.backup.index import list_backups
-from kbootstrap.agent.backup.locations import MISMATCH, Local, Mismatch, Target
+from kbootstrap.agent.backup.locations import MISMATCH, Local, Mismatch, Target, responsive_order
 from kbootstrap.agent.backup.outcome import BackupOutcome
 from kbootstrap.agent.backup.prune import NOT_PRUNED, announce_deletion, prune
 from kbootstrap.agent.backup.source import Source
@@ -141,7 +141,7 @@ class BackupRun:
     def _deliver(self, names: Sequence[str]) -> None:
         config, manifest, copies = self._config, self._outcome.manifest, self._outcome.copies
         targets, problems = [Target(config, name, self._work) for name in names], []
-        for target in targets:
+        for target in responsive_order(targets):
             log(f"begin copy-{target.name}")
             copies[target.name] = self._copy(target)
             if copies[target.name]:

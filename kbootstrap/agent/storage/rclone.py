@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
+import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import TypedDict
@@ -12,12 +14,15 @@ from typing import TypedDict
 from kbootstrap.agent.files import content, parse_object, store
 from kbootstrap.agent.programs import ProgramError, call, stream
 from kbootstrap.agent.storage.mounts import Mount, require_mounted
+from kbootstrap.agent.storage.silence import Probe, describe_silence
 from kbootstrap.agent.system import Failure, log
 
 _NO_DIRECTORY = 3
 """rclone's exit code."""
 _MOUNT_SECONDS, _CHECK_SECONDS = 60, 5
 """How long a directory may take to respond: for a command, and for `status`, which reads other facts with it."""
+_HEAD_START_SECONDS = 3
+"""How long the inventory's order of the targets outweighs their speed."""
 _REFUSALS = ("Forbidden", "AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "unable to authenticate")
 
 
@@ -59,6 +64,8 @@ class Rclone:
         self._config, self._work = config, work
         self.path, self.is_append_only, self.timeout = config["path"], config["append_only"], config["timeout"]
         self.name = self.path.partition(":")[0]
+        self.is_silent = False
+        """Once it is, all commands fail at once."""
 
     @cached_property
     def environment(self) -> Mapping[str, str]:
@@ -84,11 +91,30 @@ class Rclone:
             return
         command = ("rclone", *arguments, *(("--files-from", "-") if files else ()))
         listed = "".join(f"{file}\n" for file in files or ()).encode()
-        self._require_mounted()
+        if not self.is_silent:
+            self._require_mounted()
         try:
-            yield from stream(command, self.timeout, [listed], {**self.environment, **env})
+            yield from self.watched(command, listed, env)
         except ProgramError as error:
             raise ProgramError(error.code, error.errors, self._cause(error)) from error
+
+    def watched(
+        self, command: Sequence[object], stdin: bytes, env: Mapping[str, str], cwd: str | None = None
+    ) -> Iterator[bytes]:
+        """Yield the output of a program that uses the target through rclone, unless the target falls silent."""
+
+        def watch() -> None:
+            self.is_silent = self.is_silent or probe.is_silent()
+            if self.is_silent:
+                raise ProgramError(1, describe_silence(self.name))
+
+        with closing(self.probe()) as probe:
+            watch()
+            yield from stream(command, self.timeout, [stdin], {**self.environment, **env}, cwd, watch)
+
+    def probe(self, *, at_once: bool = False) -> Probe:
+        """Return a probe of the target. Raises OSError."""
+        return Probe(("rclone",), self.path, {**os.environ, **self.environment}, at_once=at_once)
 
     def call(self, *arguments: object, files: Sequence[str] | None = None, **env: str) -> str:
         """Return the output of a command as text."""
@@ -156,3 +182,24 @@ class Rclone:
             file = self._config["known_hosts"]
             return f"the server's host key does not match those in {file}; if it was replaced, remove that ({message})"
         return message
+
+
+def responsive_first(targets: Sequence[Rclone]) -> Iterator[str]:
+    """Yield each target's name once it has responded or has proved silent, so that none holds up another."""
+    probes: dict[Rclone, Probe] = {}
+    with ExitStack() as stack:
+        for target in targets if len(targets) > 1 else ():
+            with suppress(OSError):  # its first command reports that
+                probes[target] = stack.enter_context(closing(target.probe(at_once=True)))
+        waiting, in_order_until = [*targets], time.monotonic() + _HEAD_START_SECONDS
+        while waiting:
+            for target, probe in [*probes.items()]:
+                target.is_silent = probe.is_silent()
+                if target.is_silent or probe.has_responded:
+                    del probes[target]
+            candidates = waiting[:1] if time.monotonic() < in_order_until else waiting
+            if due := next((target for target in candidates if target not in probes), None):
+                waiting.remove(due)
+                yield due.name
+            else:
+                time.sleep(0.05)

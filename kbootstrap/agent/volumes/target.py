@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from kbootstrap.agent.batch import ERRORS
-from kbootstrap.agent.programs import stream
 from kbootstrap.agent.storage.rclone import Rclone
 from kbootstrap.agent.system import Failure
 from kbootstrap.agent.volumes.config import Config
@@ -35,7 +34,7 @@ class Target(Rclone):
 
     def restic(self, place: str, password: bytes, *arguments: object, cwd: str | None = None) -> Iterator[bytes]:
         """Yield the output of restic for the repository at an rclone path. Raises ProgramError."""
-        env = {**self.environment, "RESTIC_CACHE_DIR": str(self.job.path("cache"))}
+        env = {"RESTIC_CACHE_DIR": str(self.job.path("cache"))}
         env.update(dict.fromkeys(("RCLONE_APPEND_ONLY", "RCLONE_INPLACE"), str(self.is_append_only).lower()))
         # Otherwise a write to a full target is retried for 15 minutes, while a pre hook may block the application.
         env["RESTIC_FEATURES"] = "" if arguments[0] == "--no-lock" else "backend-error-redesign=false"
@@ -45,7 +44,7 @@ class Target(Rclone):
             place = "the_view:"
         command = ("restic", f"--repo=rclone:{place}", "--password-file=/dev/stdin", "--cleanup-cache", *arguments)
         with summarized():
-            yield from stream(command, self.timeout, [password], env, cwd)
+            yield from self.watched(command, password, env, cwd)
 
     def _view_with_local_locks(self, place: str) -> dict[str, str]:
         """Return the settings of the remote `the_view`. restic must delete its locks, so they stay on this host."""

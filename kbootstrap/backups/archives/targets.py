@@ -6,13 +6,16 @@ import shutil
 import subprocess
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
+from threading import Event
 from urllib.parse import quote
 
 from kbootstrap.agent.storage.lines import FORKS, line_directory, parse_forks, volume_directory
 from kbootstrap.agent.storage.names import CHANGES
+from kbootstrap.agent.storage.silence import Probe, describe_silence
 from kbootstrap.backups.archives.sources import RECORDS
 from kbootstrap.components.etcd.backup import rclone_config, remote_path
 from kbootstrap.engine.journal import state_dir
@@ -26,7 +29,7 @@ from kbootstrap.planning.artifacts import LocalFiles, release_of
 from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
 
-LIST_SECONDS = 60.0
+LIST_SECONDS = 120.0
 COPY_SECONDS = 3600.0
 _OPTIONS = ("--contimeout=10s", "--timeout=60s", "--retries=2", "--low-level-retries=2")
 _NO_SUCH_DIRECTORY = 3
@@ -52,6 +55,8 @@ class TargetDirectory:
     host_keys: Path | None = None
     """The known_hosts file of an SFTP server."""
     append_only: bool = False
+    _silent: Event = field(default_factory=Event, compare=False, repr=False)
+    """Shared with the target's other directories, whose commands then fail at once."""
 
     def of_cluster(self, name: str) -> "TargetDirectory":
         """Return the directory of another cluster name at the same target."""
@@ -173,15 +178,43 @@ class TargetDirectory:
     def _rclone(
         self, *arguments: str, stdin: bytes = b"", timeout: float = COPY_SECONDS
     ) -> subprocess.CompletedProcess[bytes]:
-        command = [self.binary, *_OPTIONS, "--config", str(self.config), *arguments]
-        if self.host_keys:  # as a flag: rclone before 1.54 refuses it, but would ignore it in the configuration
-            command.append(f"--sftp-known-hosts-file={self.host_keys}")
+        command = [*self._command(), *_OPTIONS, *arguments]
         env = rclone_environment()
         env["RCLONE_INPLACE"] = str(self.append_only)  # not a flag, which rclone before 1.63 would refuse
-        try:
-            return subprocess.run(command, input=stdin, capture_output=True, timeout=timeout, check=False, env=env)
-        except subprocess.TimeoutExpired:
-            raise CommandFailed(f"the backup target {self.name} did not respond within {timeout:.0f} s") from None
+        return self.watched(command, stdin, env, timeout)
+
+    def _command(self) -> list[str]:
+        # As a flag: rclone before 1.54 refuses it, but would ignore it in the configuration.
+        keys = [f"--sftp-known-hosts-file={self.host_keys}"] if self.host_keys else []
+        return [self.binary, f"--config={self.config}", *keys]
+
+    def watched(
+        self, command: Sequence[str], stdin: bytes, env: Mapping[str, str], timeout: float, *, quiet: bool = False
+    ) -> subprocess.CompletedProcess[bytes]:
+        """Run a program that uses the target through rclone, unless the target falls silent. `quiet` drops stdout."""
+        hint = "repair it, or remove it from `backup.targets`; a restore or rehearsal can use another with --from"
+        silence, pipe = CommandFailed(describe_silence(self.name), hint=hint), subprocess.PIPE
+        if self._silent.is_set():
+            raise silence
+        with (
+            subprocess.Popen(
+                command, stdin=pipe, stdout=subprocess.DEVNULL if quiet else pipe, stderr=pipe, env=env
+            ) as process,
+            ThreadPoolExecutor(1) as pool,
+            closing(Probe(self._command(), self.path, rclone_environment())) as probe,
+        ):
+            try:
+                output = pool.submit(process.communicate, stdin, timeout)
+                while not wait([output], 1).done:
+                    if probe.is_silent():
+                        self._silent.set()
+                        raise silence
+                stdout, stderr = output.result()
+            except subprocess.TimeoutExpired:
+                raise CommandFailed(f"the backup target {self.name} did not respond within {timeout:.0f} s") from None
+            finally:
+                process.kill()
+        return subprocess.CompletedProcess(command, process.returncode, stdout, stderr)
 
     def _require_success(self, result: subprocess.CompletedProcess[bytes], what: str) -> str:
         if result.returncode != 0:

@@ -1,7 +1,6 @@
 """Read the backups of volumes back: on their hosts for `backup verify`, and on this machine for `backup rehearse`."""
 
 import shutil
-import subprocess
 from collections.abc import Sequence
 from datetime import datetime
 from functools import cache
@@ -75,18 +74,12 @@ def _read_snapshot(restic: Path, target: TargetDirectory, backup: VolumeBackup, 
     env |= {"RCLONE_SFTP_KNOWN_HOSTS_FILE": str(target.host_keys)} if target.host_keys else {}
     with private_dir() as directory:
         (directory / "rclone").symlink_to(Path(shutil.which(target.binary) or target.binary).absolute())
+        env |= {"PATH": f"{directory}:{env.get('PATH', '')}", "RCLONE_CONFIG": str(target.config)}
+        password = backup.repository.password(identity)
         try:
-            done = subprocess.run(
-                [*command, "dump", backup.snapshot.id, "/"],
-                input=backup.repository.password(identity),
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.PIPE,
-                env={**env, "PATH": f"{directory}:{env.get('PATH', '')}", "RCLONE_CONFIG": str(target.config)},
-                timeout=COPY_SECONDS,
-                check=False,
-            )
-        except (OSError, subprocess.TimeoutExpired) as error:
-            raise CommandFailed(f"restic did not finish: {error}") from None
+            done = target.watched([*command, "dump", backup.snapshot.id, "/"], password, env, COPY_SECONDS, quiet=True)
+        except OSError as error:
+            raise CommandFailed(f"restic cannot be run: {error}") from None
     if done.returncode != 0:
         errors = " ".join(done.stderr.decode(errors="replace").splitlines()[-3:])
         raise BackupDamaged(f"{backup.describe()} cannot be read: {''.join(filter(str.isprintable, errors))}")

@@ -219,7 +219,13 @@ def _for_each_location(
     """Run `work` on every host for its local backups, and on the first host for each target. Join the results."""
     local = on_all(connections, lambda _name, connection: work(connection, LOCAL))
     first = next(iter(connections.values()))
-    remote = [work(first, target) for target in cluster.settings.backup.targets]
+    remote, failures = [], []
+    for target in cluster.settings.backup.targets:
+        try:
+            remote.append(work(first, target))
+        except CommandFailed as error:  # the other targets are still pruned and verified
+            failures.append(error)
+    raise_failures(failures)
     return [each for results in (*local.values(), *remote) for each in results]
 
 

@@ -15,13 +15,13 @@ from tests.support.contracts.seaweed import SECRET
 RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 
 
-def backed_up(directory: Path, target: dict[str, object]) -> World:
-    """A host with the real rclone and only this target."""
+def backed_up(directory: Path, target: dict[str, object], **others: dict[str, object]) -> World:
+    """A host with the real rclone, and this target as `vault`."""
     world = make_world(directory)
     (directory / "bin/rclone").unlink()
     with suppress(pytest.skip.Exception):  # the hosts' version, if it is cached
         (directory / "bin/rclone").symlink_to(program("rclone"))
-    section = Backup.model_validate({"recipients": [RECIPIENT], "targets": {"vault": target}})
+    section = Backup.model_validate({"recipients": [RECIPIENT], "targets": {"vault": target, **others}})
     targets = target_configs(section, "demo", directory / "rclone.conf", directory / "known", 60)
     known = {name: directory / "known" / name for name in targets if targets[name]["server"]}
     (directory / "rclone.conf").write_bytes(rclone_config(section, defaultdict(SECRET.encode), known))
