@@ -35,7 +35,7 @@ JSON_FIELDS = {
     "events.Progress": "subject done total unit host",
     "facts.installed.backups.LastRun": "at ok id error failed_targets",
     "facts.installed.changes.Recorder": "uptime lag errors waiting gap_age gap",
-    "facts.installed.backups.BackupCheck": "ok at error compared",
+    "facts.installed.backups.BackupCheck": "ok at error compared volumes_proven",
     "facts.installed.renewal.Renewal": "at who error",
     "facts.installed.certificates.Expiry": "path subject not_after not_before",
     "facts.installed.drills.DrillMarker": "run drill who since undone=reverted_at",
@@ -102,7 +102,7 @@ JSON_FIELDS = {
     "records.record.Unfinished": "kind arguments run who since hosts target progress error paused",
     "backups.snapshots.HostSnapshot": "id host made=created bytes revision of_other_cluster",
     "backups.rehearse.Rehearsal": (
-        "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes"
+        "id at by ok seconds revision keys hash_compared objects error replayed replay_compared volumes volumes_proven"
     ),
     "health.status.balancing.Forwarding": "host address server",
     "health.status.balancing.UnusedApiServer": "server state reason hosts",

@@ -19,7 +19,6 @@ from kbootstrap.backups.archives.errors import (
 from kbootstrap.backups.archives.finding import BackupSelection, FoundBackup, find_backup
 from kbootstrap.backups.archives.opening import OpenBackup, decrypt_backup
 from kbootstrap.backups.archives.sources import FetchedBackup, HostDirectory
-from kbootstrap.backups.objects.stored_volumes import stored_volumes
 from kbootstrap.backups.serving.etcd import (
     COMMAND_SECONDS,
 )
@@ -30,17 +29,18 @@ from kbootstrap.backups.serving.serve import (
     scratch_etcd,
 )
 from kbootstrap.backups.serving.versions import restoring_release
-from kbootstrap.backups.volumes.checks import rehearse_volumes
+from kbootstrap.backups.volumes.rehearsal import claimed_volumes, rehearse_volumes
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Event, Note, PhaseFinished, Sink, reported_phase
 from kbootstrap.facts.fact import read_facts
-from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.formats import to_value
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.kube.etcd import client_on
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+
+_VOLUME_LISTS = ("/api/v1/persistentvolumes", "/api/v1/persistentvolumeclaims")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +64,20 @@ class Rehearsal:
     replayed: int = 0
     replay_compared: bool = False
     volumes: tuple[dict[str, Any], ...] = ()
-    """For each claimed volume: `claim`, `detail`, `ok` (None if it was not checked), and `instant` (no live copy)."""
+    """For each claimed volume, a `VolumeProof` as its JSON value."""
+    volumes_proven: bool = True
 
     @property
     def uncompared(self) -> list[str]:
         """What has served, but was not compared with the cluster's data."""
         parts = {"the snapshot": self.hash_compared, "the later changes": self.replay_compared or not self.replayed}
         return [part for part, is_compared in parts.items() if not is_compared]
+
+    @property
+    def exit_code(self) -> int:
+        """9 if a volume would not come back, 1 if that is unknown for one, and else 0."""
+        states = {volume["state"] for volume in self.volumes}
+        return BackupUnusable.exit_code if states & {"missing", "damaged"} else int("unchecked" in states)
 
     def as_json(self) -> str:
         return json.dumps(to_value(self)) + "\n"
@@ -131,8 +138,8 @@ def _restore_and_read(
     release = restoring_release(cluster, backup.archive.manifest, emit)
     with scratch_etcd(cluster, backup, emit, on, release) as etcd:
         compared = backup.changes is not None and _compare_with_cluster(cluster, backup, etcd, emit)
-        _, objects = require_readable(etcd, emit)
-        volumes = _claimed_volumes(etcd, emit)
+        api, objects = require_readable(etcd, emit)
+        volumes = claimed_volumes(*([*api.paginate(path)] for path in _VOLUME_LISTS))
     results = rehearse_volumes(cluster, volumes, backup.at, backup.narrow(selection), emit)
     if not objects["secrets"]:
         emit(Note("the backup contains no Secrets, so encryption at rest was not tested", level="warning"))
@@ -143,16 +150,9 @@ def _restore_and_read(
         "objects": objects,
         "replayed": backup.revision - backup.archive.manifest.revision,
         "replay_compared": compared,
-        "volumes": tuple(dict(zip(("claim", "ok", "detail", "instant"), result, strict=True)) for result in results),
+        "volumes": tuple(result.as_value() for result in results),
+        "volumes_proven": all(result.state in ("proven", "excluded") for result in results),
     }
-
-
-def _claimed_volumes(etcd: ScratchEtcd, emit: Sink) -> list[LocalVolume]:
-    try:
-        return [volume for volume, is_claimed in stored_volumes(etcd.member.client).items() if is_claimed]
-    except ValueError as error:
-        emit(Note(f"the volumes are not checked: {error}", level="warning"))
-        return []
 
 
 def _compare_with_cluster(cluster: Cluster, backup: OpenBackup, etcd: ScratchEtcd, emit: Sink) -> bool:

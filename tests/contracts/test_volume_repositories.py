@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+from contextlib import nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 
@@ -11,11 +12,11 @@ import pytest
 
 from kbootstrap.backups.archives.errors import WrongKey
 from kbootstrap.backups.archives.finding import BackupSelection
-from kbootstrap.backups.volumes.checks import rehearse_volumes, verify_volumes
+from kbootstrap.backups.volumes import rehearsal
+from kbootstrap.backups.volumes.checks import verify_volumes
 from kbootstrap.components.cluster import volume_backup
-from kbootstrap.errors import CommandFailed
+from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.events import ignore
-from kbootstrap.facts.kubernetes.volumes import parse_volume
 from kbootstrap.operations.backup.operations import prune_volumes
 from kbootstrap.operations.restore.claims import volume_stage
 from tests.support.contracts.seaweed import seaweed_server
@@ -85,9 +86,30 @@ def use_remote_target(world: World) -> None:
     world.configure(targets={"disk": {"type": "alias", "path": "target", "options": {"remote": str(world.root)}}})
 
 
-def rehearse(world: World, key: str = "key") -> list[bool | None]:
-    volumes, selection = [*map(parse_volume, world.objects["PersistentVolume"])], BackupSelection(world.root / key)
-    return [ok for _, ok, *_ in rehearse_volumes(world.cluster, volumes, datetime.now(UTC), selection, ignore)]
+def rehearse(world: World, key: str = "key") -> list[str]:
+    claims = [
+        {**claim, "spec": {"volumeName": f"pvc-{claim['metadata']['name']}"}}
+        for claim in world.objects["PersistentVolumeClaim"]
+    ]
+    volumes = rehearsal.claimed_volumes(world.objects["PersistentVolume"], claims)
+    proofs = rehearsal.rehearse_volumes(
+        world.cluster, volumes, datetime.now(UTC), BackupSelection(world.root / key), ignore
+    )
+    return [proof.state for proof in proofs]
+
+
+def test_a_rehearsal_reads_a_local_target_on_the_node(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    reached = [{"w1": world}, {}]
+    monkeypatch.setattr(rehearsal, "connect_reachable", lambda *_: nullcontext(reached))
+    world.use_restic()
+    (world.add_volume("data") / "table").write_bytes(os.urandom(100_000))
+    world.back_up()
+    world.add_volume("new")
+    assert rehearse(world) == ["proven", "missing"]
+    max(world.repositories.glob("*/data/*/*"), key=lambda path: path.stat().st_size).write_bytes(bytes(200_000))
+    assert rehearse(world) == ["damaged", "missing"]
+    reached[:] = {}, {"w1": Unreachable("no route to host")}
+    assert rehearse(world) == ["unchecked", "unchecked"]
 
 
 def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -> None:
@@ -99,7 +121,7 @@ def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -
     world.back_up()
     pack = max(world.repositories.glob("*/data/*/*"), key=lambda path: path.stat().st_size)
     pack.write_bytes(pack.read_bytes()[:100_000] + b"xx" + pack.read_bytes()[100_002:])
-    assert rehearse(world) == [False]
+    assert rehearse(world) == ["damaged"]
     next(world.root.glob("state/volumes/*/*.checked")).unlink()  # as on the next day
     [result] = world.back_up(shares=1).volumes
     assert ("is damaged" in result.error, result.since) == (True, "")
@@ -117,7 +139,7 @@ def test_damage_is_found_and_named_and_the_next_backup_is_intact(world: World) -
 
     (directory / "large: file").write_bytes(content)
     assert errors(world.back_up()) == {"data": ""}
-    assert rehearse(world) == [True, None]
+    assert rehearse(world) == ["proven", "excluded"]
     assert sorted(ok for _, _, ok, _ in verify_volumes(world.cluster, ignore, everything=True)) == [False, True]
 
 

@@ -39,6 +39,8 @@ ExportedKeys = Annotated[
     typer.Option("--keys", help="File from `backup export-keys`, for a backup taken on a host without keys."),
 ]
 
+_STATE_COLORS = {"proven": "green", "readable": "yellow", "excluded": "default"}
+
 
 def require_identity(identity: Path | None) -> Path:
     """Return the absolute path of the age private key. Raises InvalidInput if none was given."""
@@ -75,9 +77,9 @@ def rehearse(
     """Test a backup by restoring it to a scratch location.
 
     Runs on this machine or on a host, and reads the restored data and volumes. What is equal to the cluster's data
-    is proven. Exits with 9 if the backup or a volume is damaged.
+    is proven. Exits with 9 if the backup is damaged, or a volume's is damaged or missing, and with 1 if a volume's
+    could not be checked.
     """
-    from kbootstrap.backups.archives.errors import BackupUnusable
     from kbootstrap.backups.archives.finding import BackupSelection
     from kbootstrap.backups.archives.lines import with_hosts_lineage
     from kbootstrap.backups.archives.targets import target_sources
@@ -105,24 +107,26 @@ def rehearse(
         typer.echo(proof.as_json().rstrip())
     else:
         _show_rehearsal(proof, console)
-    return BackupUnusable.exit_code if any(volume["ok"] is False for volume in proof.volumes) else 0
+    return proof.exit_code
 
 
 def _show_rehearsal(proof: "Rehearsal", console: Output) -> None:
     compared = ", equal to the cluster" if proof.replay_compared else ""
     replayed = f" and {pluralize(proof.replayed, 'later change')}{compared}" if proof.replayed else ""
+    read = "[green]proven" if proof.volumes_proven and not proof.uncompared else "[yellow]readable"
     console.print(
-        f"{'[yellow]readable' if proof.uncompared else '[green]proven'}[/]: {escape(proof.id)}{replayed},"
+        f"{'[red]unproven' if proof.exit_code else read}[/]: {escape(proof.id)}{replayed},"
         f" revision {proof.revision}, {proof.keys} keys, {proof.objects['secrets']} Secrets read,"
         f" in {proof.seconds:.1f} s",
     )
     if proof.uncompared:
         console.print(f"[yellow]not compared[/] with the cluster's data: {' and '.join(proof.uncompared)}")
     for volume in proof.volumes:
-        read = "[green]proven" if volume["instant"] else "[yellow]readable"
-        verdict = {True: read, False: "[red]damaged", None: "[yellow]unproven"}[volume["ok"]]
-        console.print(f"{verdict}[/]: volume of claim {escape(volume['claim'])}: {escape(volume['detail'])}")
-    if any(volume["ok"] and not volume["instant"] for volume in proof.volumes):
+        verdict = f"[{_STATE_COLORS.get(volume['state'], 'red')}]{volume['state']}[/]"
+        console.print(f"{verdict}: volume of claim {escape(volume['claim'])}: {escape(volume['detail'])}")
+    if proof.exit_code:
+        console.print("etcd's data can be restored from it, but not every volume is known to come back.")
+    if any(volume["state"] == "readable" for volume in proof.volumes):
         console.print("A live copy is never proven. `kbootstrap backup list` shows its cause and the next step.")
 
 

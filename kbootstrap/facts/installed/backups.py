@@ -34,6 +34,8 @@ class BackupCheck:
     error: str = ""
     compared: bool = True
     """False for a rehearsal that could not compare the data with the cluster's."""
+    volumes_proven: bool = True
+    """False for a rehearsal that has not proven every volume that should have a backup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -269,7 +271,10 @@ class Location:
 def _parse_record(text: str) -> BackupCheck | None:
     data = parse_object(text)
     error, compared = str(data.get("error") or ""), data.get("hash_compared") is not False
-    return BackupCheck(data.get("ok") is True, str(data.get("at", "")), error, compared) if data else None
+    volumes_proven = data.get("volumes_proven") is not False
+    return (
+        BackupCheck(data.get("ok") is True, str(data.get("at", "")), error, compared, volumes_proven) if data else None
+    )
 
 
 def _parse_last_run(text: str) -> LastRun | None:

@@ -113,7 +113,8 @@ class StoredBackup:
 
     @property
     def proven(self) -> bool:
-        return self.rehearsed is not None and self.rehearsed.ok and self.rehearsed.compared
+        check = self.rehearsed
+        return check is not None and check.ok and check.compared and check.volumes_proven
 
 
 @dataclass(frozen=True, slots=True)

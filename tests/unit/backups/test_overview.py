@@ -38,6 +38,7 @@ def test_one_good_copy_is_enough() -> None:
     assert kept.valid == ("offsite",)
     assert kept.damaged == {"cp1": "its file has the wrong size"}
     assert kept.proven
+    assert not replace(kept, rehearsed=replace(kept.rehearsed, volumes_proven=False)).proven
     assert kept.bytes == 100
 
 
