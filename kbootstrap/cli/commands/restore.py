@@ -188,7 +188,7 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, 
     except KbootstrapError as error:
         screen.warn(f"The state of the workloads is unknown: {error}")
         workloads = None
-    else:
+    if workloads is not None:
         show_workloads(workloads, screen)
         screen.show_result("Workloads", cluster, "", workloads=workloads_value(workloads))
     if has_opened_backup(outcome.run):
