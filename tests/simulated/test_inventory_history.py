@@ -154,7 +154,8 @@ def test_comments_and_ssh_settings_are_no_generation_and_a_damaged_history_is_re
 
 def test_a_schedule_is_written_only_after_the_checks():
     simulation = shrunk().copy()
-    assert (simulation.run("backup schedule daily").code, simulation.inventory) == (5, clusters.inventory())
+    before = simulation.inventory
+    assert (simulation.run("backup schedule daily").code, simulation.inventory) == (5, before)
     simulation = clusters.running()
     simulation.ok("backup schedule '0 3 * * *'")
     assert "0 3 * * *" in simulation.inventory
