@@ -72,7 +72,7 @@ def test_a_cluster_with_unsigned_backups_still_restores_them(tmp_path):
     sim.ok("backup run")
     sim.ok("up")
     assert listed(sim) == [key_on(sim).signer, UNSIGNED]
-    copy_backups(sim, tmp_path, HOSTS)
+    copy_backups(sim, tmp_path)
     sim.swap(*HOSTS)
     assert "is unverified" in sim.ok(f"{RESTORE} --from {tmp_path}").text
     assert key_on(sim).signer in listed(sim)
@@ -91,7 +91,7 @@ def test_the_inventory_the_age_key_and_the_backups_are_enough_after_a_rotation(t
     key = key_on(sim)
     assert (listed(sim), len(key.endorsements)) == ([former.signer, key.signer], 1)
     sim.ok("plan")
-    copy_backups(sim, tmp_path, HOSTS)
+    copy_backups(sim, tmp_path)
     sim.swap(*HOSTS)
     if kept == "in the backup":
         sim.ok(f"inventory recover {tmp_path} --identity {KEY_FILE} --overwrite")
@@ -109,7 +109,7 @@ def test_the_inventory_the_age_key_and_the_backups_are_enough_after_a_rotation(t
 def test_the_hosts_and_the_key_export_tell_the_signers_too(tmp_path):
     sim = running(HOSTS)
     sim.inventory = inventory(HOSTS)
-    copy_backups(sim, tmp_path, HOSTS)
+    copy_backups(sim, tmp_path)
     sim.ok(f"backup export-keys --output {tmp_path}/export")
     [export], [archive] = tmp_path.glob("export/*.age"), tmp_path.glob("*.tar.age")
     name = forge_backup(tmp_path, archive.name.partition(".")[0], "own key")
@@ -122,5 +122,5 @@ def test_the_hosts_and_the_key_export_tell_the_signers_too(tmp_path):
 def test_a_kubeadm_cluster_signs_too(tmp_path):
     sim = kubeadm()
     assert listed(sim) == [key_on(sim).signer]
-    copy_backups(sim, tmp_path, ["cp1"])
+    copy_backups(sim, tmp_path)
     assert "unverified" not in sim.ok(f"{RESTORE} --from {tmp_path}").text

@@ -82,9 +82,9 @@ def secrets(simulation):
     return {item["metadata"]["name"] for item in simulation.api.list("secrets", "shop")}
 
 
-def copy_backups(sim, directory, hosts=HOSTS):
-    """Copy the backups of these hosts to a directory of this machine."""
-    for host in map(sim.__getitem__, hosts):
+def copy_backups(sim, directory, hosts=()):
+    """Copy the backups of these hosts, or of all, to a directory of this machine."""
+    for host in map(sim.__getitem__, hosts or sim.world.hosts):
         for path, entry in host.disk.items():
             if path.startswith("/var/lib/kbootstrap/backups/") and entry.kind != "d":
                 content = SimulatedConnection(host.name, host).run(f"cat {path}").stdout
