@@ -109,7 +109,8 @@ SUITES = {
     "restores": Suite(
         "Backups to S3, SFTP and disk; rehearsals, restores and recoveries",
         45,
-        "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy signed_backups",
+        "snapshots backup backup_members rehearsal restore backup_load recover_dedicated isolated_copy signed_backups"
+        " instants",
     ),
     "services": Suite(
         "Cilium, the ingress, monitoring, the registry and load-balancer hosts",
@@ -170,7 +171,7 @@ NEEDS = {
     "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended signed_backups": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
-    "continuous bad_day drills_total_loss forks": Needs(artifacts=(*BACKUPS, *VOLUMES)),
+    "continuous bad_day drills_total_loss forks instants": Needs(artifacts=(*BACKUPS, *VOLUMES)),
     "objects control_machine volumes": Needs(artifacts=(*JOURNEY, *BACKUPS), packages=("postgresql",)),
     "backup_dedicated backup_history": Needs(versions=(NEWER,), artifacts=(*BACKUPS, *VOLUMES)),
     "charts tenants kms": Needs(artifacts=JOURNEY),

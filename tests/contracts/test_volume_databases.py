@@ -122,9 +122,9 @@ def test_postgresql_has_the_transactions_up_to_an_instant(world: World) -> None:
     world.use_restic()
     with tempfile.TemporaryDirectory() as socket, running_pod(world, "data") as pod:
         server = PostgreSql(pod, world.add_volume("data"), socket)
-        server.run("pgbench", "--initialize", "--quiet", "--scale=5")
+        server.run("pgbench", "--initialize", "--quiet", "--scale=5", "postgres")
         server.run("psql", "-c", "alter table pgbench_history add id serial")
-        pod.start(f"{POSTGRESQL}/pgbench", *server.options, "--no-vacuum", "--time=7200")
+        pod.start(f"{POSTGRESQL}/pgbench", *server.options, "--no-vacuum", "--time=7200", "postgres")
         for _ in range(BACKUPS):
             before = server.transactions()
             assert back_up(world, pod) == ""

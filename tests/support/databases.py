@@ -1,6 +1,6 @@
-"""Applications that write without a pause, and checks of their restored files.
+"""An application that writes without a pause, and a check of its restored file.
 
-`python databases.py MODE FILE MEGABYTES` writes to SQLite. It also runs on a lab's hosts.
+`python databases.py MODE FILE MEGABYTES` writes to SQLite. It also runs in a lab's pods.
 """
 
 import random

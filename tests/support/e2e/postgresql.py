@@ -1,15 +1,10 @@
 """A StatefulSet without a hook, with an image of this machine's PostgreSQL."""
 
-import hashlib
-import json
-import re
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.support.e2e.places.images import layer
-from tests.support.e2e.places.releases import ARCH
+from tests.support.e2e.local_images import saved_image, with_libraries
 
 IMAGE = "kbootstrap.test/postgres:local"
 MANIFEST = f"""\
@@ -47,27 +42,8 @@ def image_archive() -> bytes:
         pytest.fail("PostgreSQL is missing: apt-get install postgresql")
     home = server.parents[1]
     binaries = [*home.glob("bin/*"), *(home / f"lib/{name}.so" for name in ("amcheck", "plpgsql", "dict_snowball"))]
-    linked = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
-    libraries = map(Path, re.findall(r"(/\S+) \(0x", linked))
     shared = (*Path("/usr/share/postgresql", home.name).rglob("*"), Path("/usr/share/zoneinfo/UTC"))
-    files = {str(path)[1:]: path.read_bytes() for path in {*binaries, *libraries, *shared} if path.is_file()}
+    files = with_libraries(binaries, shared) | {"etc/passwd": b"postgres:x:999:999::/:/bin/sh\n"}
     files |= dict.fromkeys((f"bin/{name}" for name in _COMMANDS), Path("/bin/busybox").read_bytes())
-    content = layer(files | {"etc/passwd": b"postgres:x:999:999::/:/bin/sh\n"})
-    config = {
-        "architecture": ARCH,
-        "os": "linux",
-        "config": {
-            "Env": [f"PATH={home}/bin:/bin", "PGHOST=/dev/shm"],
-            "Cmd": ["sh", "-ec", _START],
-            "StopSignal": "SIGINT",
-        },
-        "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(content).hexdigest()}"]},
-    }
-    manifest = [{"Config": "config.json", "RepoTags": [IMAGE], "Layers": ["layer.tar"]}]
-    return layer(
-        {
-            "layer.tar": content,
-            "config.json": json.dumps(config).encode(),
-            "manifest.json": json.dumps(manifest).encode(),
-        }
-    )
+    environment = [f"PATH={home}/bin:/bin", "PGHOST=/dev/shm"]
+    return saved_image(IMAGE, files, {"Env": environment, "Cmd": ["sh", "-ec", _START], "StopSignal": "SIGINT"})
