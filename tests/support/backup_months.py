@@ -169,7 +169,7 @@ class Months:
             raise Failure("timed out")
         return SimpleNamespace(headers={"Date": formatdate(self.now + peer.skew, usegmt=True)}), b""
 
-    def _stream(self, command, _timeout, stdin=(), env=None, cwd=None):
+    def _stream(self, command, _timeout, stdin=(), env=None, cwd=None, watch=None):
         (program, *words), data, env = [*map(str, command)], b"".join(stdin), env or {}
         if program == "rclone":
             yield self.target.rclone(words, data, env.get("RCLONE_INPLACE") == "true")
