@@ -150,3 +150,11 @@ def test_lifting_opens_the_way(world: World) -> None:
     assert "isolat" not in world.copy.run("status").expect().text
     leftovers = "nft list tables | grep isolation; find /etc /opt /run /var/lib/kbootstrap -xdev -name '*isolat*'"
     assert world.copy.on_all(leftovers, ["copy", "w1"]) == {"copy": "", "w1": ""}
+
+
+def test_without_the_original_a_restore_does_not_isolate(world: World) -> None:
+    world.copy.run("reset", "--yes").expect()
+    world.original.lab.power_off("cp1")
+    planned = world.copy.run("restore", "--from", "./backups", "--identity", "backup.key", "--dry-run")
+    world.copy.note(planned.expect(2).timing)
+    assert LIFT not in planned.text
