@@ -164,9 +164,9 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
         yield f"This cluster is the fork {overview.fork}: it was restored onto other hosts."
     for line in overview.other_lines:
         whose = describe_line(line.fork) + ", from which this cluster stems," * line.is_ancestor
-        newest = f" Its newest backup is {line.newest}." if line.newest else ""
+        latest = f" Its newest backup is {line.newest}." if line.newest else ""
         yield escape(
-            f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{newest}"
+            f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{latest}"
             f" Once that is no longer needed, and this cluster has its own backups:\n  {line.deletion}"
         )
 

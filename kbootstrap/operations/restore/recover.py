@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePath, PurePosixPath
 
-from kbootstrap.backups.archives.sources import HostDirectory
+from kbootstrap.backups.archives.sources import HostDirectory, Source
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.serving.etcd import ETCD_BINARIES
 from kbootstrap.backups.serving.on_host import HostScratch, host_scratch
@@ -267,7 +267,7 @@ def _warn_of_alternatives(run: Run, recovery: RecoverySummary, chosen: Survivor,
         emit(Note(f"a quorum of members has etcd's data ({', '.join(intact)}): {advice}", level="warning"))
     if not cluster.settings.backup.on:
         return
-    hosts = [HostDirectory(run.connections[host.name]) for host in cluster.etcd_members]
+    hosts: list[Source] = [HostDirectory(run.connections[host.name]) for host in cluster.etcd_members]
     with reported_phase(emit, "backups"), target_sources(cluster, emit) as targets:
         own = [source.of_line(line_of(cluster.forks)) for source in (*targets, *hosts)]
         if newer := newer_backups(cluster.name, chosen, own, emit):
