@@ -150,7 +150,7 @@ class World:
         files = {"state": "state", "last": "last.json", "identity": "identity.json", "metrics": "", "crictl": "runtime"}
         config = config._replace(
             **{key: str(here / name) for key, name in (files | {"kubeconfig": "kubeconfig", "ca": "ca.crt"}).items()},
-            targets={name: target | {"rclone": f"{here}/rclone.conf"} for name, target in config.targets.items()},
+            targets={name: self._own(name, target) for name, target in config.targets.items()},
             kubectl=[f"{here}/runtime"],
             api_seconds=0,
             clocks=(),
@@ -158,6 +158,11 @@ class World:
         )
         _write_script(here / "script", f'#!/bin/sh\nexec {" ".join(install(here, "volumes", config))} "$@"\n')
         return config
+
+    def _own(self, name: str, target: dict[str, Any]) -> dict[str, Any]:
+        """Return a target whose files are in this world."""
+        mount = target["mount"] and target["mount"] | {"record": f"{self.root}/state/.mounts/{name}"}
+        return target | {"rclone": f"{self.root}/rclone.conf", "mount": mount}
 
     def back_up(self, host: str = "w1", **changes: Any) -> VolumeRun:
         """Run the script, and return its record."""
