@@ -14,7 +14,7 @@ from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.topology import SINGLE
 
 HOST = "cp1"
-COST = "CPUUsageNSec,ExecMainStartTimestampMonotonic,ExecMainExitTimestampMonotonic"
+COST = "ExecMainStartTimestampMonotonic,ExecMainExitTimestampMonotonic"
 
 
 @pytest.fixture(scope="module")
