@@ -29,7 +29,7 @@ class CopyTestbed(Testbed):
     """The lab's host `copy`, under the name of the original's."""
 
     def ssh(self, host: str, command: str, **options: Any) -> str:
-        return Testbed.ssh(self, "copy", command, **options)
+        return Testbed(self.lab.spec, self.directory).ssh("copy", command, **options)
 
 
 @dataclass
