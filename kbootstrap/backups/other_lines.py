@@ -1,8 +1,10 @@
 """What a cluster's parent and other forks have at the targets. No host prunes that."""
 
 import shlex
+from datetime import UTC, datetime, timedelta
 
 from kbootstrap.agent.storage.lines import line_filters, measure_line
+from kbootstrap.backups.archives.sources import backup_time
 from kbootstrap.backups.archives.targets import TargetDirectory
 from kbootstrap.components.etcd.backup import remote_path
 from kbootstrap.errors import KbootstrapError
@@ -12,6 +14,9 @@ from kbootstrap.hosts import backup_program
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.forks import shared_past
 from kbootstrap.transport.connection import Connection
+
+_QUIET = timedelta(days=31)
+"""For how long after its last backup an ancestor may still be running: it is production if this cluster is a test."""
 
 
 def other_lines_by_host(cluster: Cluster, host: Connection, emit: Sink) -> list[OtherLine]:
@@ -36,5 +41,7 @@ def other_lines_at(cluster: Cluster, target: TargetDirectory, own: str) -> list[
 
 def _line(cluster: Cluster, target: str, fork: str, size: int, newest: str) -> OtherLine:
     forks, path = cluster.forks or (), remote_path(target, cluster.settings.backup.targets[target], cluster.name)
-    deletion = shlex.join(("rclone", "delete", path, *line_filters(fork)))
-    return OtherLine(target, fork, fork in shared_past(forks), size, newest, deletion)
+    is_ancestor, written = fork in shared_past(forks), backup_time(cluster.name, newest)
+    may_run = is_ancestor and written is not None and datetime.now(UTC) - written < _QUIET
+    deletion = "" if may_run else shlex.join(("rclone", "delete", path, *line_filters(fork)))
+    return OtherLine(target, fork, is_ancestor, size, newest, deletion)

@@ -130,7 +130,9 @@ def test_images_are_backed_up_and_restored(tmp_path: Path) -> None:
     assert newer.read_text() == "newer"
 
 
-def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(tmp_path: Path) -> None:
+def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     storage, top = tmp_path / "images", tmp_path / "disk/demo"
     storage.mkdir()
     original = backed_up(tmp_path, {"type": "local", "path": str(tmp_path / "disk")}).configure(images=str(storage))
@@ -162,6 +164,9 @@ def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(tmp_path: 
     of = replace(cluster((), {"backup": {"recipients": [RECIPIENT], "targets": {"vault": alias}}}), forks=(record,))
     [parent] = list_from_here(of, BackupListing(forks=(record,)), RecordedChanges(), print)[2]
     assert (parent.fork, parent.is_ancestor, parent.bytes, parent.newest) == ("", True, sum(before.values()), newest)
+    assert parent.deletion == ""
+    monkeypatch.setattr("kbootstrap.backups.other_lines._QUIET", timedelta(0))
+    [parent] = list_from_here(of, BackupListing(forks=(record,)), RecordedChanges(), print)[2]
     own = {file for file in top.rglob("*") if file.is_file()} - before.keys()
     subprocess.run(shlex.split(parent.deletion.replace("vault:", f"{tmp_path}/")), check=True)
     assert {file for file in top.rglob("*") if file.is_file()} == own

@@ -109,7 +109,8 @@ def test_neither_prunes_or_lists_the_other_s_backups(world: World) -> None:
     for cluster in (world.original, world.copy):
         listed = {f"{backup['id']}.tar.age" for backup in cluster.listing()["backups"]}
         assert {"-fork-" in name for name in listed} == {cluster is world.copy}
-    listed = world.copy.testbed.run("backup", "list").expect(0, "the original, from which", "rclone delete offsite:")
+    listed = world.copy.testbed.run("backup", "list").expect(0, "the original, from which", "may still be running")
+    assert "rclone delete" not in listed.out
     world.copy.testbed.note(listed.out)
     assert "-fork-" in world.copy.run("backup", "rehearse", "--from", "offsite").expect().out
 

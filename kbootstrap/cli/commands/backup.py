@@ -165,9 +165,13 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
     for line in overview.other_lines:
         whose = describe_line(line.fork) + ", from which this cluster stems," * line.is_ancestor
         latest = f" Its newest backup is {line.newest}." if line.newest else ""
+        advice = (
+            f"Once that is no longer needed, and this cluster has its own backups:\n  {line.deletion}"
+            if line.deletion
+            else "It may still be running. A month after its last backup, this list shows how to delete its data."
+        )
         yield escape(
-            f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{latest}"
-            f" Once that is no longer needed, and this cluster has its own backups:\n  {line.deletion}"
+            f"Not listed or pruned: {whose} has {line.bytes / 2**20:.1f} MiB at {line.target}.{latest} {advice}"
         )
 
 

@@ -127,7 +127,7 @@ class OtherLine:
     bytes: int
     newest: str
     deletion: str
-    """The command that deletes all of it."""
+    """The command that deletes all of it; empty for an ancestor that may still be running."""
 
 
 @dataclass(frozen=True, slots=True)
