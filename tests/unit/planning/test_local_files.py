@@ -71,7 +71,8 @@ class Site:
 
 def files_of(plan):
     steps = ((host, step) for host, phases in plan.steps.items() for one in phases.values() for step in one or ())
-    return {(host, step.path): step for host, step in steps if isinstance(step, File)}
+    files = {(host, step.path): step for host, step in steps if isinstance(step, File)}
+    return {key: file for key, file in files.items() if file.path.name != "signing.key"}  # each plan makes a new one
 
 
 @pytest.fixture

@@ -68,7 +68,8 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
 
 def run(task: Task, *, without: frozenset[str] = frozenset()) -> None:
     host = LocalConnection(task.host)
-    contexts = cast(dict[str, HostContext], {task.host: SimpleNamespace(cluster=CLUSTER)})
+    ctx = SimpleNamespace(cluster=CLUSTER, host=CLUSTER.host(task.host), signing_key=None)
+    contexts = cast(dict[str, HostContext], {task.host: ctx})
     plan_ctx = PlanContext(
         contexts,
         Plan(Playbook(name="some", phases=(PHASE,)), (task,)),

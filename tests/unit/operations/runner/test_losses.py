@@ -41,9 +41,8 @@ def plan_in(directory: Path, *, required: bool = False) -> Plan:
 def executed(plan: Plan, *, confirmed: bool = False) -> tuple[Plan, list[str]]:
     """Return the executed plan and the notes of the run."""
     host = LocalConnection("cp1")
-    plan_ctx = PlanContext(
-        {"cp1": SimpleNamespace(cluster=TOPOLOGIES["vip"])}, plan, ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {})
-    )
+    ctx = SimpleNamespace(cluster=TOPOLOGIES["vip"], host=TOPOLOGIES["vip"].host("cp1"), signing_key=None)
+    plan_ctx = PlanContext({"cp1": ctx}, plan, ClusterArtifacts(cast(ReleaseSet, None), {}, {}, {}))
     events: list[Event] = []
     run = Run(TOPOLOGIES["vip"], {"cp1": host}, Request(Kind.UP), new_owner("up"), events.append)
     done = confirm_losses(plan, lambda _losses: confirmed)
