@@ -7,9 +7,9 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.system.paths import PathStat, PathState
+from kbootstrap.facts.system.paths import MARK, PathStat, PathState
 from kbootstrap.masking.data import mask_versions
-from kbootstrap.steps.originals import BACKUP_SUFFIX, MARK, save_original
+from kbootstrap.steps.originals import BACKUP_SUFFIX, save_original
 from kbootstrap.steps.step import (
     MASKED,
     REPLACED,

@@ -6,8 +6,6 @@ from pathlib import PurePosixPath
 from kbootstrap.steps.step import quote
 
 BACKUP_SUFFIX = ".before-kbootstrap"
-MARK = "Written by kbootstrap"
-"""The words in the first comment of kbootstrap's own files."""
 
 SAVE_ORIGINAL = f"""\
 save_original() {{

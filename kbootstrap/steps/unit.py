@@ -10,11 +10,10 @@ from pathlib import PurePosixPath
 from typing import Any, Literal
 
 from kbootstrap.facts.fact import Fact, Facts
-from kbootstrap.facts.system.paths import PathState
+from kbootstrap.facts.system.paths import MARK, PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Restarts, Starts
-from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import Change, Paths, ServingStep, Undo, fingerprint, quote
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")

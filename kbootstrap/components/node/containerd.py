@@ -11,10 +11,11 @@ from kbootstrap.components.node.drop_ins import PATTERN, DropIns, TomlFile
 from kbootstrap.components.node.registries import CERTS, registries
 from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
 from kbootstrap.errors import Advice
+from kbootstrap.facts.system.paths import MARK
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
-from kbootstrap.steps.originals import MARK, save_original
+from kbootstrap.steps.originals import save_original
 from kbootstrap.steps.step import Step
 
 UNIT = "containerd.service"

@@ -10,6 +10,7 @@ from kbootstrap.components.certificates import certificate, key_pair
 from kbootstrap.components.context import HostContext
 from kbootstrap.errors import UnusableFiles
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
+from kbootstrap.facts.system.paths import MARK
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
 from kbootstrap.model.registry_servers import RegistryServer, has_api_path, registry_servers
 from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
@@ -17,7 +18,6 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
 from kbootstrap.steps.file import Absent, Directory, File
-from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import Change, Paths, Step, Undo, fingerprint, quote
 
 CERTS = PurePosixPath("/etc/containerd/certs.d")

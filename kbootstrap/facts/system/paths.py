@@ -13,6 +13,8 @@ STATE_DIR = PurePosixPath("/var/lib/kbootstrap")
 """Where kbootstrap keeps its state on a host."""
 KEPT_DATA = PurePosixPath("/var/backups/kbootstrap")
 """Has a directory for each run that has moved data out of kbootstrap's own directories."""
+MARK = "Written by kbootstrap"
+"""The words in the first comment of kbootstrap's own files."""
 
 Kind = Literal["absent", "file", "directory", "link", "other"]
 

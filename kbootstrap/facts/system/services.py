@@ -4,6 +4,7 @@ import shlex
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.facts.system.paths import MARK
 from kbootstrap.facts.system.units import STAMPS, parse_properties
 
 _MARKER = "kbootstrap"
@@ -30,7 +31,9 @@ class RunningServices(CommandFact[tuple[Service, ...]]):
         names = " ".join(shlex.quote(f"{unit[:-1]}[{unit[-1]}]") for unit in self.units)
         return (
             f"systemctl show --property=Id,ActiveState,FragmentPath,DropInPaths,ExecStart {names}\n"
-            f"printf '\\n\\nstamps\\n'; ls {shlex.quote(str(STAMPS))}"
+            f"printf '\\n\\nstamps\\n'; ls {shlex.quote(str(STAMPS))}\n"
+            # A timer has no command, and a killed run may have started it without writing its stamp.
+            f"cd /etc/systemd/system && grep -lsF {shlex.quote(MARK)} {shlex.join(self.units)}"
         )
 
     def value(self, output: bytes) -> tuple[Service, ...]:

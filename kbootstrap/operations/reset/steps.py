@@ -35,7 +35,7 @@ from kbootstrap.components.node.reservations import RESET_CPU_WEIGHT
 from kbootstrap.components.registry import replication
 from kbootstrap.components.service import unit_path
 from kbootstrap.distros.catalogue import for_own_distro
-from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.facts.system.paths import MARK, STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
@@ -50,7 +50,7 @@ from kbootstrap.steps.effects import Keeps
 from kbootstrap.steps.file import Absent
 from kbootstrap.steps.firewall import REMOVE_RULES
 from kbootstrap.steps.host_files import ReleasedFiles
-from kbootstrap.steps.originals import MARK, restore_originals, saved_originals
+from kbootstrap.steps.originals import restore_originals, saved_originals
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.steps.step import Step, quote
 

@@ -15,10 +15,9 @@ from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.directories import DirectoryEntries
-from kbootstrap.facts.system.paths import KEPT_DATA, STATE_DIR
+from kbootstrap.facts.system.paths import KEPT_DATA, MARK, STATE_DIR
 from kbootstrap.model.cluster import Cluster, Host, volumes_are_shared, volumes_dir
 from kbootstrap.operations.reset.contents import CONTENTS, Content, Owner
-from kbootstrap.steps.originals import MARK
 from kbootstrap.steps.step import quote
 
 

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import subprocess
 import time
 from ipaddress import IPv4Address
 from pathlib import Path, PurePosixPath
@@ -12,6 +13,7 @@ from kbootstrap.facts.network.neighbours import Neighbour
 from kbootstrap.facts.network.ports import PODS, Listener, Listeners
 from kbootstrap.facts.system.disks import UNKNOWN, DiskSpace, FileSystem
 from kbootstrap.facts.system.identity import Identity
+from kbootstrap.facts.system.paths import MARK
 from kbootstrap.facts.system.services import RunningServices, Service
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.facts.system.units import UnitState, inputs_digest
@@ -144,6 +146,16 @@ def test_managed_services_are_recognized_by_binary_or_stamp() -> None:
         Service("nginx.service", managed=False),
         Service("containerd.service", managed=True),
     )
+
+
+def test_a_timer_without_a_stamp_is_recognized_by_its_file(tmp_path: Path) -> None:
+    (tmp_path / "ours.timer").write_text(f"# {MARK}.\n")
+    (tmp_path / "theirs.timer").write_text("Description=Run kbootstrap\n")
+    fact = RunningServices(("ours.timer", "theirs.timer"))
+    systemctl = "systemctl() { printf 'Id=%s.timer\\nActiveState=active\\n\\n' ours theirs; }\n"
+    script = systemctl + fact.command.replace("/etc/systemd/system", str(tmp_path))
+    output = subprocess.run(["sh", "-c", script], capture_output=True, check=False).stdout
+    assert fact.value(output) == (Service("ours.timer", managed=True), Service("theirs.timer", managed=False))
 
 
 def test_without_systemd_nothing_runs() -> None:

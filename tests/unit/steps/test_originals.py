@@ -5,8 +5,9 @@ from pathlib import Path, PurePosixPath
 
 import pytest
 
+from kbootstrap.facts.system.paths import MARK
 from kbootstrap.steps.file import File, Link
-from kbootstrap.steps.originals import MARK, restore_originals
+from kbootstrap.steps.originals import restore_originals
 from tests.support.local_host import GROUP, USER, due, make, shell
 
 OURS = f"# {MARK}\n".encode()
