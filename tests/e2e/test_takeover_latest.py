@@ -59,7 +59,8 @@ def staging(life: Life) -> Testbed:
 def taken(life: Life) -> Testbed:
     """The inventory of the release, without w2. It names the binaries of this version, which are in the cache."""
     hosts = {name: host for name, host in life.testbed.spec.hosts.items() if name != "w2"}
-    return _second_inventory(life.testbed, "release", hosts, artifacts=current_artifacts())
+    backup = {"recipients": life.testbed.settings["backup"]["recipients"]}
+    return _second_inventory(life.testbed, "release", hosts, artifacts=current_artifacts(), backup=backup)
 
 
 def _second_inventory(testbed: Testbed, directory: str, hosts: dict[str, HostSpec], **settings: object) -> Testbed:
