@@ -1,6 +1,7 @@
 """A deleted namespace is looked at in the backup and brought back, while another application keeps serving."""
 
 import json
+import re
 import secrets
 import subprocess
 from collections.abc import Iterator
@@ -285,8 +286,9 @@ def test_postgresql_under_writes_comes_back_after_an_uninstall_despite_another_d
     testbed.run("backup", "run").expect()  # the uninstall is now in an earlier chain than the deletion
     kubectl(f"delete namespace {bank}")
     wait_for_backup(continuous)
-    too_late = continuous.run("restore", "-n", bank, "--yes", "--json").expect(3, "application was removed first")
-    command = ("restore", "-n", bank, "--to", too_late.out.partition("pass --to ")[2].partition('"')[0], "--yes")
+    plan = " ".join(continuous.run("restore", "-n", bank, "--dry-run").expect(2).text.split())
+    assert "before the namespace's application was removed" in plan
+    command = ("restore", "-n", bank, "--to", "rev:" + re.findall(r"\(revision (\d+)", plan)[0], "--yes")
 
     [config] = continuous.volumes.glob(f"{volume}*/config")
     intact = config.read_bytes()

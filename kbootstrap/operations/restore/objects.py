@@ -33,8 +33,8 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.steps.step import quote
 
-_MOMENT = "moment"
-"""The key of the run's memory with the `--to` that was chosen for a deleted namespace."""
+_MOMENT = "moment:{}"
+"""The key of the run's memory with the `--to` that was chosen for a deleted namespace, by its name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,16 +68,18 @@ class ObjectRestore:
 
         Unless the user has named a backup or a moment, a deleted namespace comes from before its deletion.
         """
-        if _MOMENT in run.memory and run.resumed:
-            return self._at(run.memory[_MOMENT])._propose(run)
+        keys = [*map(_MOMENT.format, self.scope.namespaces)]
+        # For several namespaces, the moment of one would bring back an older state of the others.
+        if self.selection.backup_id != LATEST or self.selection.to or len(keys) != 1:
+            return self._propose(run.forgetting(keys))
+        [key] = keys
+        if key in run.memory:  # by now, the latest backup has what the unfinished run has restored
+            return self._at(run.memory[key])._propose(run, "as in the unfinished restore")
         try:
-            return self._propose(run.forgetting([_MOMENT]))
+            return self._propose(run)
         except DeletedEarlier as error:
-            # For several namespaces, the moment of one would bring back an older state of the others.
-            if self.selection.backup_id != LATEST or self.selection.to or len(self.scope.namespaces) != 1:
-                raise
             to = f"{REVISION}{error.deletion.last_revision}"
-            return self._at(to)._propose(run.remembering(_MOMENT, to), error.deletion.describe())
+            return self._at(to)._propose(run.remembering(key, to), error.deletion.describe())
 
     def _at(self, to: str) -> "ObjectRestore":
         return replace(self, selection=replace(self.selection, to=to))

@@ -2,7 +2,6 @@
 
 from datetime import UTC, datetime
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -37,10 +36,12 @@ def propose(namespaces=("shop",), run=None, **selection):
     return ObjectRestore(BackupSelection(Path("key"), **selection), Scope(namespaces)).propose(started)
 
 
-def test_the_moment_before_its_application_was_removed_is_taken_and_resumed():
+def test_the_moment_before_its_application_was_removed_is_taken_and_repeated():
     to, why, memory = propose()
     assert (to, why) == ("rev:69", "the last moment before the namespace's application was removed")
-    assert propose(run={"memory": memory, "resumed": SimpleNamespace()})[:2] == ("rev:69", "")
+    assert propose(run={"memory": memory})[:2] == ("rev:69", "as in the unfinished restore")
+    assert propose(["bank"], run={"memory": memory})[1] == why
+    assert propose(run={"memory": memory}, to="rev:69")[2] == {}
 
 
 @pytest.mark.parametrize("choice", [{"to": "14:02"}, {"backup_id": "b1"}, {"namespaces": ("shop", "bank")}])
