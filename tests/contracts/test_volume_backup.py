@@ -4,7 +4,9 @@ import fcntl
 import json
 import os
 import shutil
+import socket
 import threading
+import time
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -12,6 +14,7 @@ from pathlib import Path
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
+from kbootstrap.agent.storage.silence import SILENT_SECONDS
 from kbootstrap.backups.archives.errors import WrongKey
 from kbootstrap.backups.volumes.index import parse_indexes
 from kbootstrap.components.cluster import volume_backup
@@ -222,3 +225,16 @@ def test_a_missing_directory_fails_unless_its_claim_was_deleted_during_the_run(w
     if is_deleted:
         world.deleted_after_listing.add("PersistentVolumeClaim")
     assert ["is missing" in error for error in world.back_up().failures] == [True] * (not is_deleted)
+
+
+def test_a_silent_target_does_not_hold_up_another(world: World) -> None:
+    world.add_volume("data")
+    (world.root / "during-backup").write_text(f"date +%s >{world.root}/copied")
+    with socket.create_server(("127.0.0.1", 0)) as server:  # the kernel accepts the connections
+        options = {"provider": "Other", "endpoint": f"http://127.0.0.1:{server.getsockname()[1]}"}
+        silent = {"type": "s3", "path": "backups/prod", "options": options}
+        world.configure(targets={"vault": silent, "disk": {"type": "local", "path": f"{world.root}/target"}})
+        began = time.time()
+        [volume] = world.back_up().volumes
+    assert "the target vault has sent nothing" in volume.error
+    assert int((world.root / "copied").read_text()) - began < SILENT_SECONDS

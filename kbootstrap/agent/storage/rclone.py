@@ -6,7 +6,7 @@ import os
 import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 from typing import TypedDict
@@ -23,6 +23,8 @@ _MOUNT_SECONDS, _CHECK_SECONDS = 60, 5
 """How long a directory may take to respond: for a command, and for `status`, which reads other facts with it."""
 _HEAD_START_SECONDS = 3
 """How long the inventory's order of the targets outweighs their speed."""
+_PROMPT_SECONDS = 10
+"""How long a target may take to respond, and still share the others' copy of a volume."""
 _REFUSALS = ("Forbidden", "AccessDenied", "SignatureDoesNotMatch", "InvalidAccessKeyId", "unable to authenticate")
 
 
@@ -186,11 +188,7 @@ class Rclone:
 
 def responsive_first(targets: Sequence[Rclone]) -> Iterator[str]:
     """Yield each target's name once it has responded or has proved silent, so that none holds up another."""
-    probes: dict[Rclone, Probe] = {}
-    with ExitStack() as stack:
-        for target in targets if len(targets) > 1 else ():
-            with suppress(OSError):  # its first command reports that
-                probes[target] = stack.enter_context(closing(target.probe(at_once=True)))
+    with _probing(targets) as probes:
         waiting, in_order_until = [*targets], time.monotonic() + _HEAD_START_SECONDS
         while waiting:
             for target, probe in [*probes.items()]:
@@ -203,3 +201,25 @@ def responsive_first(targets: Sequence[Rclone]) -> Iterator[str]:
                 yield due.name
             else:
                 time.sleep(0.05)
+
+
+def slow_among(targets: Sequence[Rclone]) -> set[str]:
+    """Return the names of the targets that do not respond within a few seconds, if there are several."""
+    with _probing(targets) as probes:
+        deadline = time.monotonic() + _PROMPT_SECONDS
+        while time.monotonic() < deadline and not all(probe.has_responded for probe in probes.values()):
+            time.sleep(0.05)
+            for probe in probes.values():
+                probe.is_silent()
+        return {target.name for target, probe in probes.items() if not probe.has_responded}
+
+
+@contextmanager
+def _probing(targets: Sequence[Rclone]) -> Iterator[dict[Rclone, Probe]]:
+    """Yield a probe for each target. A single one needs none, since it holds up no other."""
+    probes = {}
+    with ExitStack() as stack:
+        for target in targets if len(targets) > 1 else ():
+            with suppress(OSError):  # its first command reports that
+                probes[target] = stack.enter_context(closing(target.probe(at_once=True)))
+        yield probes

@@ -11,6 +11,7 @@ from pathlib import Path
 from kbootstrap.agent.batch import ERRORS, collected
 from kbootstrap.agent.files import Json, json_line, store, timestamp
 from kbootstrap.agent.storage.metrics import write_metrics
+from kbootstrap.agent.storage.rclone import slow_among
 from kbootstrap.agent.system import Failure, read
 from kbootstrap.agent.volumes.backup import back_up, last_good
 from kbootstrap.agent.volumes.checks import check_share
@@ -70,12 +71,10 @@ class VolumeBackupRun:
             report(f"left by a killed run: {problem}")
         objects, last_error = read_cluster(self._config), ""
         volumes = [*select_volumes(self._config, objects)]
-        for group in group_by_pods(volumes):
-            for volume, problems in zip(group, back_up(self._config, group, targets, self._hooks, started)):
-                if problems and self._was_deleted(volume):
-                    report(f"{volume.namespace}/{volume.claim}: it was deleted during the run")
-                else:
-                    self._report(volume, "; ".join(problems))
+        slow = slow_among(targets) if volumes else set()
+        for is_slow in (False, True):  # a target that may be silent must not hold up the others
+            if batch := [target for target in targets if (target.name in slow) == is_slow]:
+                self._back_up(volumes, batch, started)
         for target in targets:
             for volume in (volume for volume in volumes if volume.name in self._results):
                 try:
@@ -88,6 +87,14 @@ class VolumeBackupRun:
                 if not target.outage:  # that has been reported with each volume
                     report(last_error := str(error))
         return last_error
+
+    def _back_up(self, volumes: Sequence[Volume], targets: Sequence[Target], started: str) -> None:
+        for group in group_by_pods(volumes):
+            for volume, problems in zip(group, back_up(self._config, group, targets, self._hooks, started)):
+                if problems and self._was_deleted(volume):
+                    report(f"{volume.namespace}/{volume.claim}: it was deleted during the run")
+                else:
+                    self._report(volume, "; ".join(problems))
 
     def _was_deleted(self, volume: Volume) -> bool:
         """Whether both the directory and the claim are gone. The provisioner removes the former after the latter."""
