@@ -15,8 +15,11 @@ def with_libraries(binaries: Iterable[Path], others: Iterable[Path]) -> dict[str
     """Return these files, and the libraries of the binaries, by their paths in an image."""
     binaries = [*binaries]
     linked = subprocess.run(["ldd", *binaries], capture_output=True, text=True, check=False).stdout
-    libraries = map(Path, re.findall(r"(/\S+) \(0x", linked))
-    return {str(path)[1:]: path.read_bytes() for path in {*binaries, *libraries, *others} if path.is_file()}
+    loaders = map(Path, re.findall(r"^\s*(/\S+) \(0x", linked, re.MULTILINE))
+    files = {str(path)[1:]: path for path in {*binaries, *loaders, *others}}
+    # The image has no ld.so.cache, through which this machine may find a library in another directory.
+    files |= {f"lib/{name}": Path(path) for name, path in re.findall(r"(\S+) => (/\S+)", linked)}
+    return {name: path.read_bytes() for name, path in files.items() if path.is_file()}
 
 
 def saved_image(name: str, files: Mapping[str, bytes], settings: Mapping[str, object]) -> bytes:
