@@ -120,8 +120,8 @@ SUITES = {
     "releases": Suite(
         "Clusters, plans, backups and bundles of earlier releases; upgrade paths; upstream's conformance tests",
         95,
-        "takeover_latest forks takeover takeover_bundles pinned_binaries upgrade_path etcd_versions outdated"
-        " conformance",
+        "takeover_latest backup_defaults forks takeover takeover_bundles pinned_binaries upgrade_path etcd_versions"
+        " outdated conformance",
     ),
     "platforms": Suite(
         "Other distributions, providers, disks and firewalls; LVS, arm64 and Vagrant under emulation",
@@ -171,7 +171,7 @@ NEEDS = {
     "outdated": Needs(versions=PATH, artifacts=("age",)),
     "backup backup_members unattended signed_backups": Needs(artifacts=BACKUPS),
     "rehearsal restore backup_load pinned_binaries": Needs(artifacts=(*BACKUPS, *REGISTRY)),
-    "continuous bad_day drills_total_loss forks instants": Needs(artifacts=(*BACKUPS, *VOLUMES)),
+    "continuous bad_day drills_total_loss forks instants backup_defaults": Needs(artifacts=(*BACKUPS, *VOLUMES)),
     "objects control_machine volumes": Needs(artifacts=(*JOURNEY, *BACKUPS), packages=("postgresql",)),
     "backup_dedicated backup_history": Needs(versions=(NEWER,), artifacts=(*BACKUPS, *VOLUMES)),
     "charts tenants kms": Needs(artifacts=JOURNEY),
