@@ -21,7 +21,7 @@ ACCOUNT = "ls /etc/kbootstrap | grep -c volume-backup || :"
 
 @pytest.fixture(scope="module")
 def cluster(testbeds: TestbedFactory) -> Iterator[Continuous]:
-    spec = standard(name=f"{PREFIX}defaults", subnet=SUBNET, workers=1, options=RELEASE_HOSTS)
+    spec = standard(name=f"{PREFIX}default", subnet=SUBNET, workers=1, options=RELEASE_HOSTS)
     testbed = testbeds(spec, {"artifacts": current_artifacts(), "addons": {"local-path": {}}})
     (testbed.directory / IDENTITY).write_text(f"{KEY}\n")
     store = ObjectStore(testbed.directory / "store", str(SUBNET[1]))
