@@ -42,7 +42,8 @@ def cluster(testbeds: TestbedFactory) -> Iterator[Continuous]:
 def test_hosts_of_both_releases_share_the_target(cluster: Continuous) -> None:
     testbed = cluster.testbed
     testbed.run("up", "--limit", "cp1").expect(CHANGES)
-    taken = json.loads(testbed.run("backup", "run", "--json").expect().out)
+    runs = (testbed.run("backup", "run", "--limit", host, "--json").expect() for host in testbed.control_planes)
+    taken = {host: backup for run in runs for host, backup in json.loads(run.out).items()}
     signers = {backup["id"]: backup["signer"] for backup in cluster.listing()["backups"]}
     assert {host: bool(signers[taken[host]]) for host in taken} == {"cp1": True, "cp2": False, "cp3": False}
     testbed.run("backup", "verify", "--all").expect()
