@@ -84,6 +84,13 @@ def _writer(
     return write
 
 
+def _keep_out_of_git(path: Path) -> list[Note]:
+    from kbootstrap.operations.certificates.work_tree import exclude_from_git
+
+    exclude = exclude_from_git(path)
+    return [Note(f"{path} has a private key, so {exclude} now keeps it out of git")] if exclude else []
+
+
 def _write_oidc(
     inventory: Path,
     issuer: str | None,
@@ -219,7 +226,7 @@ def kubeconfig(
     wanted = KubeconfigOptions(user_name, member.groups, lifetime, name, member.namespaces, admin, revocable, label)
     path = output or Path(f"{cluster.name}{f'-{tenant}' if tenant else ''}.kubeconfig")
     write = _writer(cluster, name, path, merge=merge, is_default=output is None, force=force)
-    notes: list[Note] = []
+    notes = [] if output else _keep_out_of_git(path)
     wanted_end = datetime.now(UTC).replace(microsecond=0) + lifetime
 
     def deliver(text: str) -> None:

@@ -1,5 +1,6 @@
 """`kubeconfig`: which file is written, and what to try."""
 
+import subprocess
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -52,6 +53,31 @@ def test_the_default_file_has_one_user(inventory: str) -> None:
     assert contexts("demo.kubeconfig") == ["grace@demo"]
     assert run(["kubeconfig", "--inventory", inventory, "--merge"]) == 0
     assert contexts("demo.kubeconfig") == ["grace@demo", "kubernetes-admin@demo"]
+
+
+def git(*arguments: str) -> str:
+    return subprocess.run(["git", *arguments], capture_output=True, text=True, check=True).stdout
+
+
+@pytest.mark.parametrize("directory", [".", "clusters/a [b]"])
+def test_git_picks_up_only_a_file_that_the_user_has_named(inventory, monkeypatch, capsys, directory) -> None:
+    git("init")
+    Path(directory).mkdir(parents=True, exist_ok=True)
+    monkeypatch.chdir(directory)
+    for more in ([], ["--user", "ada"], ["--output", "named.kubeconfig"]):
+        assert run(["kubeconfig", "--inventory", inventory, *more]) == 0
+    assert len([*Path().glob("demo*.kubeconfig")]) == 2, "the first key is kept as a copy"
+    assert git("ls-files", "--others", "--exclude-standard", "*.kubeconfig").split() == ["named.kubeconfig"]
+    assert capsys.readouterr().err.count("now keeps it out of git") == 1
+
+
+def test_no_key_is_issued_for_a_file_that_git_tracks(inventory, made, capsys) -> None:
+    git("init")
+    Path("demo.kubeconfig").touch()
+    git("add", "demo.kubeconfig")
+    assert run(["kubeconfig", "--inventory", inventory]) == InvalidInput.exit_code
+    assert (made, Path("demo.kubeconfig").read_text()) == ([], "")
+    assert "git would commit the private key" in capsys.readouterr().err
 
 
 def keys() -> set[str]:
