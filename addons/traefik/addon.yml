@@ -1,5 +1,5 @@
 description: "an ingress controller: routes requests to applications by hostname, with TLS"
-kubernetes: {since: "1.22"}
+kubernetes: {since: "1.30"}     # ValidatingAdmissionPolicy
 images: [traefik]
 namespace: kube-system
 ready: [deployments/traefik]

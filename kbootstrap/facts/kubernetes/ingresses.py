@@ -8,6 +8,8 @@ from kbootstrap.facts.kubernetes.api import ApiList
 from kbootstrap.kube.requests import LIST_TIMEOUT, Items, quick
 
 NGINX_PREFIX = "nginx.ingress.kubernetes.io/"
+RESTRICTING_ANNOTATION = f"^{NGINX_PREFIX}(auth-.*|.*-source-range)$"
+"""A regular expression for the annotations about authentication, allowlists and denylists."""
 
 
 class NginxIngress(NamedTuple):

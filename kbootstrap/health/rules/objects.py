@@ -1,9 +1,10 @@
 """Diagnose what runs in the cluster: add-ons, charts and APIServices."""
 
+import re
 from collections.abc import Iterator
 
 from kbootstrap.errors import Advice, Problem
-from kbootstrap.facts.kubernetes.ingresses import NGINX_PREFIX
+from kbootstrap.facts.kubernetes.ingresses import NGINX_PREFIX, RESTRICTING_ANNOTATION
 from kbootstrap.facts.kubernetes.releases import DEPLOYED
 from kbootstrap.grouping import named
 from kbootstrap.health.advice import REVERT_OBJECTS
@@ -94,4 +95,4 @@ def ignored_annotations(status: Status, settings: Settings) -> Iterator[Problem]
 
 def _restricts(annotation: str) -> bool:
     """Whether an annotation for ingress-nginx is about authentication, or an allowlist or denylist."""
-    return annotation.startswith("auth-") or annotation.endswith("-source-range")
+    return bool(re.match(RESTRICTING_ANNOTATION, NGINX_PREFIX + annotation))
