@@ -56,6 +56,7 @@ from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.kubelet import kubelet
 from kbootstrap.components.node.network_policies import network_policies
 from kbootstrap.components.node.pod_cidr_migration import pod_cidr_migration
+from kbootstrap.components.node.volume_directory import volume_directory
 from kbootstrap.components.registry.images import registry_images
 from kbootstrap.components.registry.registry import registry
 from kbootstrap.engine.playbook import Playbook
@@ -80,6 +81,10 @@ from kbootstrap.planning.readmission import with_readmissions
 from kbootstrap.steps.step import Step
 
 
+def _storage(ctx: HostContext) -> list[Step]:
+    return [*disks(ctx), *volume_directory(ctx)]
+
+
 def _packages(ctx: HostContext) -> list[Step]:
     return [*exempt_services(ctx, set(ALL_UNITS).difference(AGENT_UNITS)), *packages(ctx), zipapp()]
 
@@ -96,7 +101,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
     {
         "host": Component(host, prepare=(with_packages,), is_core=True),
         "sysctls": Component(sysctls),
-        "disks": Component(disks, settings=("host.disks",)),
+        "disks": Component(_storage, settings=("host.disks",)),
         "etcd-disk": Component(etcd_disk, settings=("host.disks",)),
         "node-disks": Component(node_disks, settings=("host.disks",)),
         "firewall": Component(firewall, settings=("host.firewall",)),

@@ -94,6 +94,17 @@ def testbed(life: Life) -> Testbed:
     return life.testbed
 
 
+def test_only_root_enters_the_volumes(testbed: Testbed) -> None:
+    enters = f"if setpriv --reuid=1234 --regid=1234 --clear-groups ls {VOLUMES} >/dev/null; then echo open; fi"
+    assert set(testbed.on_all(enters, testbed.nodes).values()) == {""}
+    testbed.ssh("w1", f"chmod 755 {VOLUMES}; touch {VOLUMES}/notes")
+    assert "volumes-open" in testbed.run("status").expect().text
+    testbed.require_converged()
+    assert testbed.ssh("w1", f"rm {VOLUMES}/notes; {enters}") == "open"
+    assert "volumes-open" not in testbed.run("up").expect(0, "1 change").text
+    assert testbed.ssh("w1", enters) == ""
+
+
 def test_a_live_claim_stops_a_removal_also_if_its_host_has_lost_its_member(testbed: Testbed) -> None:
     testbed.run("node", "remove", "w1", *GO).expect(5, "default/data-db-0: its volume is only on w1")
     testbed.ssh("cp3", "systemctl stop etcd && mv /var/lib/etcd/member /root")

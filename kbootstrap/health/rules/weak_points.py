@@ -70,6 +70,14 @@ def _defaults(status: Status) -> Iterator[Problem]:
         yield Problem.of(host, "snapshot-failed", "its last scheduled snapshot of etcd failed", advice)
     for default in status.defaults.withheld:
         yield Problem.of("inventory", "default-withheld", f"withheld: {default}", Advice("then run {}", "up"))
+    if hosts := status.defaults.open_volumes:
+        what = f"local users of {named(hosts)} can read and change the volumes"
+        advice = Advice(
+            "move all other files out of `local-path.path`, then run {}; on NFS with root squash, first give the"
+            " directory to the user 65534 on the server",
+            "up",
+        )
+        yield Problem.of("local-path", "volumes-open", what, advice)
 
 
 def _single_hosts(status: Status) -> Iterator[Problem]:

@@ -1,13 +1,14 @@
-"""What a cluster gets without being asked: the scheduled snapshots, and the new defaults that are withheld."""
+"""What a cluster gets without being asked: scheduled snapshots, closed volumes, and the defaults that are withheld."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
 from kbootstrap.components.etcd.snapshot_schedule import SERVICE
+from kbootstrap.components.node.volume_directory import is_open
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
-from kbootstrap.model.cluster import Cluster, Host, takes_snapshots
+from kbootstrap.model.cluster import Cluster, Host, takes_snapshots, volumes_dir
 from kbootstrap.planning.withholding import withhold, withholding_facts
 
 _SNAPSHOT = UnitState(SERVICE)
@@ -21,6 +22,8 @@ class DefaultsState:
     """The hosts that take scheduled snapshots; False for one whose last has failed."""
     withheld: tuple[str, ...] = ()
     """What `up` leaves out until the inventory says yes or no."""
+    open_volumes: tuple[str, ...] = ()
+    """The nodes on which any user can enter the directory of the volumes."""
 
 
 def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -28,10 +31,14 @@ def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
     yield from withholding_facts(cluster, host)
     if takes_snapshots(cluster, host):
         yield _SNAPSHOT
+    if host.is_node and (directory := volumes_dir(cluster)):
+        yield is_open(directory)
 
 
 def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsState:
     """Evaluate the facts of the hosts that could be read."""
     units = {name: of_host.get(_SNAPSHOT, NO_UNIT) for name, of_host in facts.items()}
     snapshots = {name: unit.active != "failed" for name, unit in units.items() if unit.loaded}
-    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()))
+    directory = volumes_dir(cluster)
+    open_volumes = tuple(name for name in facts if directory and facts[name].get(is_open(directory), False))
+    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()), open_volumes)
