@@ -36,7 +36,7 @@ def volume_directory(ctx: HostContext) -> list[Step]:
     is_due = f"{{ {is_open(directory).command}; }} && {has_only_volumes} && {{ {_is_local(path)} || {is_ours}; }}"
     if not volumes_are_shared(ctx.cluster):  # a shared one that is missing has not been mounted yet
         is_due = f"[ ! -e {path} ] || {{ {is_due}; }}"
-    script = f"mkdir -p {path}\nif {_is_local(path)}; then chown root {path}/.; fi\nchmod go= {path}"
+    script = f"mkdir -p {path}\nif {_is_local(path)}; then chown root {path}; fi\nchmod 0700 {path}"
     return [Command(f"close {directory} to all users but root", script, unless=f"! {{ {is_due}; }}")]
 
 

@@ -274,6 +274,8 @@ class _Expression:
 
         tests = {
             "-type": lambda _, entry: entry.kind == value,
+            "-perm": lambda _, entry: bool(entry.mode & int(value.removeprefix("/"), 8)),  # only the form /MODE
+            "-uid": lambda _, entry: entry.owner == {"0": "root", "65534": "nobody"}[value],
             "-name": lambda name, _: fnmatchcase(posixpath.basename(name), value),
             "-path": lambda name, _: fnmatchcase(name, value),
             "-lname": lambda _, entry: entry.kind == "l" and fnmatchcase(entry.data, value),
