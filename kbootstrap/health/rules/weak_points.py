@@ -73,8 +73,8 @@ def _defaults(status: Status) -> Iterator[Problem]:
     if hosts := status.defaults.open_volumes:
         what = f"local users of {named(hosts)} can read and change the volumes"
         advice = Advice(
-            "move all other files out of `local-path.path`, then run {}; on NFS with root squash, first give the"
-            " directory to the user 65534 on the server",
+            "{} closes the directory `local-path.path` once it has nothing but volumes; on NFS with root squash, first"
+            " give it to the user 65534 on the server",
             "up",
         )
         yield Problem.of("local-path", "volumes-open", what, advice)
