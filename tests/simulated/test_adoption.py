@@ -139,6 +139,10 @@ def test_tuned_settings_are_carried_over_or_listed():
     sim.ok("adopt -y")
     loaded = sim["cp1"].running("kube-apiserver").loaded
     assert (loaded["audit-policy-file"], loaded["token-auth-file"]) == (policy, "hunter2,user,1\n")
+    ignored = sim.files["inventory.files/.gitignore"].split("\n/")[1:]
+    secret = [path.removeprefix("inventory.files/") for path, text in sim.files.items() if "hunter2" in text]
+    assert secret
+    assert ({*secret} - {*map(str.strip, ignored)}, "audit.yaml" in str(ignored)) == (set(), False)
     assert "https://mirror.test" in sim.inventory
     assert sim.api.find("deployments", "kube-system", "coredns")["spec"]["replicas"] == 3
     sim.ok("plan")

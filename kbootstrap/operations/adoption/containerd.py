@@ -85,7 +85,7 @@ def containerd_sections(draft: Draft, host: Host) -> tuple[dict[str, Any], dict[
     text = _format({("version",): 3, **custom})
     if mask(text) == text and not _below(custom, _REGISTRY):
         return section, {DROP_IN: {"content": text}}
-    return section, {DROP_IN: {"source": draft.copy(host, "containerd", DROP_IN, text), "secret": True}}
+    return section, {DROP_IN: {"source": draft.copy(host, "containerd", DROP_IN, text, secret=True), "secret": True}}
 
 
 def _custom(effective: Settings, defaults: Settings) -> Settings:

@@ -68,7 +68,7 @@ def _add_path(draft: Draft, host: Host, daemon: str, flag: str, section: dict[st
     else:
         name = flag + PurePosixPath(path).suffix
         key = "secret_files" if mentions_secret(flag) or mask(content) != content else "files"
-        section.setdefault(key, {})[name] = draft.copy(host, daemon, name, content)
+        section.setdefault(key, {})[name] = draft.copy(host, daemon, name, content, secret=key == "secret_files")
         flags[flag] = str(files_directory(daemon) / name)
     return True
 

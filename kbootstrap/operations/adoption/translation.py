@@ -117,7 +117,7 @@ class Translation(Draft):
             path, text = str(MANIFESTS / name), setup.sections[f"pod/{name}"]
             is_pod = yaml_mapping(text).get("kind") == "Pod" and re.fullmatch(r"[\w.-]+", name, re.ASCII)
             if is_pod and not _OWN_MOUNT.search(text):
-                files[path] = {"source": self.copy(host, "static-pods", name, text), "secret": True}
+                files[path] = {"source": self.copy(host, "static-pods", name, text, secret=True), "secret": True}
             else:
                 self.unmanaged.append((host.name, path))
         return files
