@@ -1,5 +1,6 @@
 """Keep a kubeconfig that has a private key out of the commits of a git work tree."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -40,6 +41,13 @@ def _is_ignored(path: Path) -> bool:
 
 
 def _git(path: Path, *arguments: str) -> str:
-    """Return the output of git in a file's directory; it is empty if the answer is no, or there is no repository."""
-    command = ("git", "-C", str(path.parent), *arguments)
-    return subprocess.run(command, capture_output=True, text=True, check=False, timeout=_SECONDS).stdout.rstrip("\n")
+    """Return the output of git in a file's directory; it is empty if the answer is no, or there is no repository.
+
+    Raises OSError if git cannot tell, as in a repository of another user.
+    """
+    command, environment = ("git", "-C", str(path.parent), *arguments), {**os.environ, "LC_ALL": "C"}
+    done = subprocess.run(command, capture_output=True, check=False, timeout=_SECONDS, env=environment)
+    error = os.fsdecode(done.stderr).partition("\n")[0]
+    if done.returncode > 1 and not re.search(r"not a git repository \(or any|cannot change to", error):
+        raise OSError(error)
+    return os.fsdecode(done.stdout).rstrip("\n")

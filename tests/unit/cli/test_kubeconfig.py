@@ -80,6 +80,13 @@ def test_no_key_is_issued_for_a_file_that_git_tracks(inventory, made, capsys) ->
     assert "git would commit the private key" in capsys.readouterr().err
 
 
+def test_a_repository_that_git_cannot_read_is_not_taken_for_none(inventory, made, capsys) -> None:
+    git("init")
+    Path(".git/config").write_text("[")
+    assert (run(["kubeconfig", "--inventory", inventory]), made) == (InvalidInput.exit_code, [])
+    assert "cannot be kept out of git" in " ".join(capsys.readouterr().err.split())
+
+
 def keys() -> set[str]:
     """The private keys in the current directory's kubeconfigs."""
     files = [yaml.safe_load(path.read_text()) for path in Path().glob("*.kubeconfig")]
