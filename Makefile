@@ -26,7 +26,7 @@ NEWER = $(shell $(BIN)/python -c 'from tests.support.e2e.versions import NEWER; 
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
 BUILD_PACKAGES := git gcc libc6-dev pkg-config libseccomp-dev
-TEST_PACKAGES := openssh-server sudo nftables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
+TEST_PACKAGES := openssh-server sudo nftables iptables nginx-light libnginx-mod-stream logrotate rclone keepalived shellcheck systemd openssl \
   libcap2-bin tcsh zsh fish busybox-static age jq
 
 .PHONY: help demo demo-down quick test check unit simulated binaries contracts suites bench lock clean lab-packages test-packages installed \

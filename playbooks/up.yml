@@ -178,8 +178,8 @@ phases:
     components: [images]
     after: [runtime]
 
-  - phase: isolation            # of a copy that was restored beside its original, before any pod starts
-    components: [isolation]
+  - phase: isolation            # before any pod starts: of a copy that was restored beside its original, and by policies
+    components: [isolation, policy-gate]
     after: [packages]
 
   - phase: nodes
@@ -227,7 +227,7 @@ phases:
     after_all: [apiservers, release, services]
     guards: [smoke-test]
 
-  - phase: policies             # network policies, if the inventory has the add-on that enforces them
+  - phase: policies             # kube-router, unless the pod network enforces NetworkPolicies or the inventory says no
     hosts: node
     components: [network-policies]
     after_all: [nodes, cluster]

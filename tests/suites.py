@@ -17,7 +17,7 @@ VOLUMES = ("local-path-provisioner", "busybox")
 ADDON_IMAGES = ("metrics-server", "traefik", *VOLUMES)
 METRICS = ("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics", "node_exporter")
 MONITORING_IMAGES = (*METRICS, "victoria-logs", "vlagent")
-PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", "kube-router", *BACKUPS)
+PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", *BACKUPS)
 JOURNEY = ("age", "helm", *VOLUMES)
 """What the cluster of a journey needs."""
 ALERTS = (*JOURNEY, *METRICS, "rclone")
@@ -148,15 +148,14 @@ NEEDS = {
     "lifecycle": Needs(versions=(NEWER,), artifacts=("age", "crane")),
     "laptop cilium": Needs(versions=(NEWER,), artifacts=("helm",)),
     "up playbook lock drains verify drift removal images reset places": Needs(artifacts=(*JOURNEY, "crane")),
-    "oidc": Needs(artifacts=(*VOLUMES, "kube-router"), packages=("libpq5",)),
+    "oidc": Needs(artifacts=VOLUMES, packages=("libpq5",)),
     "keys rotation ha certs revocation own_ca renewal nodes etcd_moves": Needs(artifacts=JOURNEY),
     "role_change damage_walk repairs outcomes following downtime repairs_etcd patch recover": Needs(artifacts=JOURNEY),
     "recover_dedicated etcd_maintenance differences workload_settings": Needs(artifacts=JOURNEY),
     "host_software cloud drills pod_probes hangs agent fence drills_fail": Needs(artifacts=JOURNEY),
     "rotation_obstacles": Needs(artifacts=(*REGISTRY, "age", "metrics-server")),
-    "service_ranges former_addresses changes": Needs(packages=("iptables",)),
-    "policy_recipes policies pod_range own_network": Needs(artifacts=(*JOURNEY, "kube-router"), packages=("iptables",)),
-    "metallb": Needs(artifacts=("helm", "kube-router", "traefik")),
+    "policy_recipes policies pod_range own_network": Needs(artifacts=JOURNEY),
+    "metallb": Needs(artifacts=("helm", "traefik")),
     "conformance": Needs(artifacts=("hydrophone",)),
     "kubeadm kubeadm_restore adopt kubeadm_single kubespray kubeadm_older": Needs(
         versions=(NEWER,), artifacts=("age",)
@@ -176,7 +175,7 @@ NEEDS = {
     "backup_dedicated backup_history": Needs(versions=(NEWER,), artifacts=(*BACKUPS, *VOLUMES)),
     "charts tenants kms": Needs(artifacts=JOURNEY),
     "addons scaling": Needs(artifacts=(*JOURNEY, *ADDON_IMAGES)),
-    "traefik_binary traefik": Needs(versions=(NEWER,), artifacts=(*ADDON_IMAGES, "kube-router")),
+    "traefik_binary traefik": Needs(versions=(NEWER,), artifacts=ADDON_IMAGES),
     "alert_rules": Needs(artifacts=("vmalert-tool",)),
     "outage_alerts": Needs(artifacts=ALERTS),
     "platform_monitoring isolation": Needs(artifacts=PLATFORM),

@@ -1,4 +1,4 @@
-description: "enforcement of NetworkPolicies"
+description: "enforcement of NetworkPolicies; default: true with flannel"
 kubernetes: {since: "1.25"}     # NetworkPolicy with port ranges
 programs: [kube-router]
 packages: [ipset]

@@ -19,7 +19,7 @@ releases:
       coredns: 1.15.0
       pause: 3.10.2
       flannel: 0.28.10
-      kube-router: 2.11.2
+      kube-router: 2.12.1
       agnhost: 2.63.0
       metrics-server: 0.9.1
       traefik: 3.8.3

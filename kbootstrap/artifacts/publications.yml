@@ -24,7 +24,7 @@ projects:
   flannel:
     0.28.10: {evidence: in-use, where: "one build script downloads the amd64 archive and pins its SHA-256"}
   kube-router:
-    2.11.2: {evidence: in-use, where: "one project's notes report downloading the archive and checksums.txt"}
+    2.12.1: *go-module
   helm:
     4.3.3: {evidence: indirect, where: "the Git tag; the archive itself was not seen"}
   crane:

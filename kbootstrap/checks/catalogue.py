@@ -156,9 +156,10 @@ def kubelet_healthy(scope: CheckContext) -> Check:
 
 
 def policies_enforced(_scope: CheckContext) -> Check:
-    """Check that the host's kube-router, which enforces NetworkPolicies, responds."""
-    probe = f"{_CURL} --max-time 3 {endpoints.KUBE_ROUTER}"
-    return Check("policies-enforced", probe, deadline=90, hint="on the host: journalctl -u kube-router")
+    """Check that the host's kube-router, which enforces NetworkPolicies, responds and has written its rules."""
+    probe = f"{_CURL} --max-time 3 {endpoints.KUBE_ROUTER} && [ -e {endpoints.KUBE_ROUTER_SYNCED} ]"
+    hint = "on the host: journalctl -u kube-router; if its kernel lacks ipset, set `addons.network-policies` to false"
+    return Check("policies-enforced", probe, deadline=90, hint=hint)
 
 
 def registry_replicating(scope: CheckContext) -> Check:

@@ -10,6 +10,8 @@ KUBELET = f"http://127.0.0.1:{ports.KUBELET_HEALTH}/healthz"
 KUBE_PROXY = f"http://127.0.0.1:{ports.KUBE_PROXY_HEALTH}/livez"
 """Not /healthz, which also fails on a node that is about to be deleted."""
 KUBE_ROUTER = f"http://127.0.0.1:{ports.KUBE_ROUTER_HEALTH}/healthz"
+KUBE_ROUTER_SYNCED = "/run/kube-router/ip"
+"""A file that exists once kube-router has written its rules for IPv4."""
 
 CILIUM_HEALTHY = f"{CURL} --show-error --fail --max-time 3 --header brief:true 127.0.0.1:{ports.CILIUM_HEALTH}/healthz"
 """A command that succeeds if the host's Cilium agent is healthy."""

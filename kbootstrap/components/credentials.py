@@ -24,6 +24,11 @@ def unpacked(kubeconfig: PurePosixPath) -> PurePosixPath:
     return UNPACKED / kubeconfig.name
 
 
+def unpacked_files(kubeconfig: PurePosixPath) -> tuple[PurePosixPath, ...]:
+    """Return the paths of the copy, and of its certificate and key."""
+    return unpacked(kubeconfig), UNPACKED / f"{kubeconfig.name}.pem"
+
+
 def unpack(kubeconfig: PurePosixPath) -> str:
     """Return the command that writes the copy."""
     return f"{_SCRIPT} {kubeconfig} {unpacked(kubeconfig)}"

@@ -18,6 +18,7 @@ from kbootstrap.components.cluster import renewal, volume_backup
 from kbootstrap.components.cluster.admin import KUBECTL_COMMAND
 from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver, kube_scheduler
 from kbootstrap.components.control_plane import kube_controller_manager as manager
+from kbootstrap.components.credentials import unpacked_files
 from kbootstrap.components.endpoint import edge, fitness, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.etcd import backup, defrag, snapshot_schedule
@@ -40,7 +41,7 @@ from kbootstrap.model.cluster import (
     is_real_server,
     takes_snapshots,
 )
-from kbootstrap.model.sections.addons import has_kube_router, settings_of
+from kbootstrap.model.sections.addons import has_kube_router, implies_kube_router, settings_of
 from kbootstrap.model.sections.flag_files import files_directory
 from kbootstrap.pki import paths
 from kbootstrap.steps.step import REPLACED
@@ -158,7 +159,15 @@ DAEMONS = (
         stops_for_restore=True,
     ),
     *(
-        Daemon(unit, _on_control_plane, Health(url), (kubeconfig,), (binary,), (kubeconfig,), stops_for_restore=True)
+        Daemon(
+            unit,
+            _on_control_plane,
+            Health(url),
+            (kubeconfig,),
+            (binary,),
+            (kubeconfig, *unpacked_files(kubeconfig)),
+            stops_for_restore=True,
+        )
         for unit, url, kubeconfig, binary in (
             (manager.UNIT, endpoints.CONTROLLER_MANAGER, manager.KUBECONFIG, binaries.CONTROLLER_MANAGER),
             (kube_scheduler.UNIT, endpoints.SCHEDULER, kube_scheduler.KUBECONFIG, binaries.SCHEDULER),
@@ -221,7 +230,7 @@ DAEMONS = (
         Health(endpoints.KUBE_ROUTER),
         credentials=(network_policies.KUBECONFIG,),
         binaries=(binaries.KUBE_ROUTER,),
-        files=(network_policies.KUBECONFIG,),
+        files=network_policies.FILES,
         stops_for_restore=True,
     ),
     Daemon(
@@ -273,14 +282,17 @@ def daemons(cluster: Cluster, host: Host) -> Iterator[Daemon]:
 def _is_only_a_default(cluster: Cluster, unit: str) -> bool:
     """Whether nothing in the inventory asks for a unit, so that a cluster may not have got it yet."""
     wanted = cluster.settings.backup
+    if unit == network_policies.UNIT:
+        return implies_kube_router(cluster.settings.addons)
     if unit == volume_backup.TIMER and wanted.is_default("volumes"):
         return True
     return unit in (backup.TIMER, volume_backup.TIMER) and wanted.is_default("schedule")
 
 
 def credentials(cluster: Cluster, host: Host) -> set[PurePosixPath]:
-    """The certificates and kubeconfigs that the daemons of a host need."""
-    return layout_of(cluster).credentials({path for daemon in daemons(cluster, host) for path in daemon.credentials})
+    """The certificates and kubeconfigs that a host must have for its daemons."""
+    needed = {path for daemon in daemons(cluster, host) if not daemon.optional for path in daemon.credentials}
+    return layout_of(cluster).credentials(needed)
 
 
 def issuer(credential: PurePosixPath) -> PurePosixPath:

@@ -33,7 +33,7 @@ def cleanup(ctx: HostContext) -> list[Step]:
         *(flannel.uninstall() if leaves_flannel else ()),
         *((flannel.remove_former_backend(ctx.cluster),) if uses_flannel else ()),
         *(kube_proxy.uninstall() if ctx.host.is_node and kube_proxy.UNIT not in running else ()),
-        *((network_policies.remove_rules(),) if ctx.host.is_node and network_policies.UNIT not in running else ()),
+        *((network_policies.REMOVE_RULES,) if ctx.host.is_node and network_policies.UNIT not in running else ()),
         *(
             RetiredUnit(unit_path(daemon.unit), daemon.files)
             for daemon in reversed(DAEMONS)

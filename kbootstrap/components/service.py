@@ -83,6 +83,7 @@ class Service:
     limit_nofile: int
     type: Literal["exec", "notify"] = "exec"
     after: tuple[str, ...] = ()
+    before: tuple[str, ...] = ()
     environment: Mapping[str, str] = field(default_factory=dict)
     environment_file: PurePosixPath | None = None
     before_start: tuple[str, ...] = ()

@@ -40,7 +40,7 @@ PAUSE_SECONDS = 1
 
 _WARNINGS = frozenset(
     {"operation-unfinished", "versions-mixed", "node-outdated", "issuer-unusable", "node-fenced-back"}
-    | {"nodes-closed", "boot-mount-missing", "backup-target-unmounted", *NOT_OF_RUNS}
+    | {"nodes-closed", "boot-mount-missing", "backup-target-unmounted", "tenants-not-isolated", *NOT_OF_RUNS}
 )
 """The problems that `up` reports without failing, since it cannot repair them."""
 _IGNORED = frozenset(

@@ -14,7 +14,7 @@ from kbootstrap.model.cluster import Cluster, Host, PasswordKind, PasswordSource
 from kbootstrap.model.host_patterns import members
 from kbootstrap.model.inventory import HostDefaults, HostEntry, Inventory, SshEntry
 from kbootstrap.model.overrides import OVERRIDABLE, Override
-from kbootstrap.model.sections.addons import CILIUM, settings_of, with_addon
+from kbootstrap.model.sections.addons import CILIUM, settings_of, with_addon, with_implied_kube_router
 from kbootstrap.model.sections.backup import Backup
 from kbootstrap.model.sections.charts import Chart
 from kbootstrap.model.sections.settings import Settings, Tuning
@@ -55,6 +55,8 @@ def resolve(inventory: Inventory, paths: PathResolver) -> Cluster:
     sections = {name: _with_absolute_paths(getattr(inventory, name), paths) for name in Tuning.model_fields}
     if inventory.network.cni == CILIUM:
         sections["addons"] = with_addon(sections["addons"], CILIUM)
+    if inventory.network.ignores_policies and not inventory.cluster.managed_by:
+        sections["addons"] = with_implied_kube_router(sections["addons"])
     has_volumes = settings_of(inventory.addons, "local-path") is not None
     sections["backup"] = sections["backup"].with_defaults(has_volumes=has_volumes)
     settings = Settings.model_construct(

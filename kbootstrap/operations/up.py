@@ -44,7 +44,8 @@ class Converge:
         cluster, playbook = run.cluster, self.playbook_request.playbook
         warn_of_absent_peers(run, playbook)
         warn_of_unapplied_settings(cluster, playbook, run.emit)
-        plan_ctx = check_and_plan(run, replace(self.playbook_request, limit=run.limit))
+        is_complete = self.request.kind in (Kind.UP, Kind.PLAYBOOK) and not self.playbook_request.limit
+        plan_ctx = check_and_plan(run, replace(self.playbook_request, limit=run.limit, is_complete=is_complete))
         if plan_ctx.skipped and self.request.kind == Kind.UP and (run.dry_run or self.approved):
             raise plan_ctx.skipped  # a plan that is reviewed must cover the whole inventory
         plan_ctx = replace(plan_ctx, plan=with_admissions(cluster, plan_ctx.plan, run.peers))

@@ -56,6 +56,7 @@ from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.kubelet import kubelet
 from kbootstrap.components.node.network_policies import network_policies
 from kbootstrap.components.node.pod_cidr_migration import pod_cidr_migration
+from kbootstrap.components.node.policy_gate import policy_gate
 from kbootstrap.components.node.volume_directory import volume_directory
 from kbootstrap.components.registry.images import registry_images
 from kbootstrap.components.registry.registry import registry
@@ -157,6 +158,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
             pod_cidr_migration, facts=_former_pod_cidr, settings=("network.former_pods",), follows_pod_network=True
         ),
         "cni-migration": Component(cni_migration, settings=("network.former_cni",), follows_pod_network=True),
+        "policy-gate": Component(policy_gate),
         "network-policies": Component(network_policies, settings=("addons",)),
         "service-cidrs": Component(service_cidrs, settings=("network.former_services",)),
         "rbac": Component(rbac),

@@ -59,6 +59,8 @@ class Scope(Hosts):
     extra_steps: ExtraSteps = no_extra_steps
     faults: Mapping[str, Sequence[RepairableProblem]] = field(default_factory=dict)
     """What the plan repairs on each host."""
+    is_complete: bool = False
+    """Whether the user asks for the whole inventory on all hosts, and not for another operation that applies it."""
     migrates: bool = True
     """Whether the plan may move etcd and DNS to where the inventory has them. Otherwise they must be there."""
     joining: frozenset[str] = frozenset()

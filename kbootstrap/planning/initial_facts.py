@@ -11,6 +11,7 @@ from kbootstrap.facts.fact import Fact, Facts, read_facts, read_missing
 from kbootstrap.facts.installed.pki import pki_facts
 from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.objects import Ingresses
+from kbootstrap.facts.kubernetes.policies import PolicyState
 from kbootstrap.facts.kubernetes.releases import RELEASES
 from kbootstrap.facts.kubernetes.service_cidrs import ServiceCidrState
 from kbootstrap.facts.system.identity import Identity
@@ -21,7 +22,7 @@ from kbootstrap.planning.withholding import withholding_facts
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-_SHARED = (ApiState, ServiceCidrState, Ingresses)
+_SHARED = (ApiState, ServiceCidrState, Ingresses, PolicyState)
 """Each is None without a response."""
 
 

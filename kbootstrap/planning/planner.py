@@ -36,6 +36,7 @@ from kbootstrap.planning.catalogue import COMPONENTS, components_of, host_phases
 from kbootstrap.planning.component import VERSION_PLAYBOOKS, Draft, Scope
 from kbootstrap.planning.deferrals import with_deferrals
 from kbootstrap.planning.dns_port import dns_port
+from kbootstrap.planning.enforcement import with_confirmed_end, with_enforcement
 from kbootstrap.planning.helm import local_helm
 from kbootstrap.planning.installed import InstalledArtifacts
 from kbootstrap.planning.local_files import InstalledCopies, require_files
@@ -127,8 +128,9 @@ def amend_plan(scope: Scope, plan: Plan) -> Plan:
 def _build_plan(scope: Scope) -> PlanContext:
     now, facts, emit = datetime.now(UTC), scope.facts, scope.emit
     cluster, objections = withhold(in_recorded_order(scope.cluster, facts), facts)
-    scope = replace(scope, cluster=cluster, playbook=with_batch_settings(scope.playbook, cluster.settings.upgrades))
     existing = scope.pki or gather_pki(cluster, facts, now)
+    cluster, postponed = with_enforcement(replace(scope, cluster=cluster), is_new=existing is None)
+    scope = replace(scope, cluster=cluster, playbook=with_batch_settings(scope.playbook, cluster.settings.upgrades))
     markers = markers_of(cluster, facts, (*MARKERS, ISOLATED)) if existing else MARKERS
     pki = with_supplied_cas(scope.pki, cluster) if scope.pki else _cluster_pki(cluster, facts, existing, now, emit)
     draft = Draft(
@@ -144,7 +146,8 @@ def _build_plan(scope: Scope) -> PlanContext:
     steps, step_facts = _read_steps(scope, contexts, installed)
     plan = with_deferrals(make_plan(scope.playbook, steps, step_facts, batch_groups(cluster)))
     undecided = tuple(objection for name, objection in objections.items() if name in scope.playbook.components)
-    plan = replace(leaders_last(plan, scope.targets), undecided=undecided)
+    plan = replace(leaders_last(plan, scope.targets), undecided=(*undecided, *filter(None, [postponed])))
+    plan = with_confirmed_end(scope, plan)
     require_space(plan, artifacts.all, installed)
     return PlanContext(
         contexts, plan, artifacts, steps, {name: facts[name].merged(step_facts[name]) for name in contexts}

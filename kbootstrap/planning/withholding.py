@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from kbootstrap.components.cluster import volume_default
+from kbootstrap.components.cluster import policy_default, volume_default
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.model.cluster import Cluster, Host
 
@@ -26,7 +26,10 @@ class NewDefault:
     """Returns the cluster as if its inventory said no."""
 
 
-DEFAULTS = (NewDefault("volume-backup", volume_default.facts, volume_default.objection, volume_default.decline),)
+DEFAULTS = (
+    NewDefault("volume-backup", volume_default.facts, volume_default.objection, volume_default.decline),
+    NewDefault("network-policies", policy_default.facts, policy_default.objection, policy_default.decline),
+)
 
 
 def withholding_facts(cluster: Cluster, host: Host) -> list[Fact[Any]]:

@@ -10,11 +10,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from threading import Lock
 
+from kbootstrap.components.cluster import policy_default
+from kbootstrap.components.node.network_policies import UNIT_FILE
 from kbootstrap.engine.selectors import SELECTORS, apply_limit
 from kbootstrap.errors import ArtifactError, InvalidInput, KbootstrapError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.health.ready import persistent_failures
 from kbootstrap.hosts.connect import connect_reachable
+from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.local_checks import check_tests
@@ -39,6 +42,7 @@ MINIMUM_DAYS = 14
 """Certificates with fewer days left fail (short-lived ones: a third of their validity); `up` renews much earlier."""
 
 _LIMITED = "With --limit, the cluster-wide tests and the live checks are skipped."
+_NO_POLICIES = "NetworkPolicies are not tested, since nothing is known to enforce them."
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,11 +95,20 @@ def verify_cluster(cluster: Cluster, scope: Scope, emit: Sink) -> Report:
         health = _health(cluster, connections, scope) if scope.cluster else ()
         for outcome in health:
             progress(outcome)
+        cluster = _as_installed(cluster, connections)
+        if scope.live and not (cluster.enforces_policies or layout_of(cluster).tool):
+            scope = replace(scope, left_out=(*scope.left_out, _NO_POLICIES))
         report = verify(
             cluster, scope, connections, failures, lambda: serve_image(cluster, connections, emit), progress
         )
     seconds = report.seconds + sum(outcome.seconds for outcome in health[:1])
     return replace(report, outcomes=_sort_outcomes(cluster, (*health, *report.outcomes)), seconds=seconds)
+
+
+def _as_installed(cluster: Cluster, connections: Mapping[str, Connection]) -> Cluster:
+    """Return the cluster without the enforcement of NetworkPolicies if it has not got that default."""
+    facts = gather_facts_over(cluster, connections, lambda host: (UNIT_FILE,) if host.is_node else ())
+    return policy_default.as_installed(cluster, facts.seen)
 
 
 def _health(cluster: Cluster, connections: Mapping[str, Connection], scope: Scope) -> tuple[CaseOutcome, ...]:
@@ -225,7 +238,8 @@ def _run_live_checks(
         is_failure = not (scope.ends_run and isinstance(error, ArtifactError))
         on_outcome(outcome if is_failure else replace(outcome, verdict=OutcomeStatus.SKIPPED))
         return
-    pool.run(replace(spec, image=image.reference, image_problems=problems), connections, on_outcome)
+    spec = replace(spec, image=image.reference, image_problems=problems, ends_run=scope.ends_run)
+    pool.run(spec, connections, on_outcome)
 
 
 def _deliver_image(image: Image, nodes: Mapping[str, Connection | None]) -> dict[str, str]:

@@ -41,7 +41,7 @@ spec:
 
 @pytest.fixture(scope="module")
 def testbed(testbeds: TestbedFactory) -> Testbed:
-    addons = {"metallb": upstream.metallb(pools={"public": {"addresses": POOL}}), "network-policies": {}}
+    addons = {"metallb": upstream.metallb(pools={"public": {"addresses": POOL}})}
     spec = standard(name=f"{PREFIX}metal", subnet=SUBNET, options=Options(dual_stack=True), control_planes=1, bare=1)
     made = testbeds(spec, {"addons": addons})
     made.run("up").expect(0, "is ready")

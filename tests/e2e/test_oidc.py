@@ -67,7 +67,7 @@ def testbed(plain: Testbed, provider: Provider) -> Iterator[Testbed]:
         {
             "authentication": {"issuers": issuers, "admins": ["corp:platform"]},
             "tenants": {"shop": {"namespaces": [NAMESPACE], "access": {"edit": ["corp:shop"]}}},
-            "addons": {"local-path": {}, "network-policies": {}},
+            "addons": {"local-path": {}},
             "kube_apiserver": {
                 "pod_security": "restricted",
                 "audit_policy": "audit.yaml",

@@ -50,7 +50,7 @@ def test_two_teams_share_a_cluster(addons_journey: Testbed) -> None:
     before = testbed.kubectl(OURS)
     try:
         testbed.write({"tenants": TENANTS})
-        testbed.run("up").expect(0, "pods of one tenant can reach those of others")
+        testbed.run("up").expect()
         member = testbed.run("kubeconfig", "--tenant=shop", "--group=leads", "--user=ada", "--output=-").expect()
         testbed.ssh("cp1", f"umask 077; cat >{MEMBER}", stdin=member.out)
         start = f"run web --image={PAUSE}"

@@ -57,7 +57,9 @@ def register(app: typer.Typer) -> None:
 
 Names = Annotated[
     list[str] | None,
-    typer.Argument(metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: those every cluster needs."),
+    typer.Argument(
+        metavar="NAME", help="Artifact, e.g. kubelet or etcd=3.6.15. Default: those of a cluster with default settings."
+    ),
 ]
 Kubernetes = Annotated[
     str | None, typer.Option("--kubernetes", "-k", help="Kubernetes version. Default: the newest tested.")
@@ -117,7 +119,7 @@ def _defaults(
 
     if inventory is None:
         release = _release(kubernetes)
-        return release, release.refs(), SourceSettings()
+        return release, (*release.refs(), release.ref("kube-router")), SourceSettings()
     from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.planning import artifacts
 

@@ -22,6 +22,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS, UNINITIALIZED
 from kbootstrap.facts.kubernetes.objects import object_path
+from kbootstrap.facts.kubernetes.policies import KUBE_ROUTER_ROLE
 from kbootstrap.kube.requests import ApiRequest
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.objects.manifests import ObjectKey
@@ -132,6 +133,7 @@ def _rbac_yaml(cluster: Cluster) -> bytes:
     return render_file(
         "addons/rbac.yaml.j2",
         policies_user=network_policies.USER if has_kube_router(cluster.settings.addons) else None,
+        policies_role=KUBE_ROUTER_ROLE,
         flannel_user=FLANNEL_USER if cluster.settings.network.has_flannel else None,
         kubelet_client_user=KUBELET_CLIENT_USER,
         public_discovery=cluster.settings.service_accounts.public_discovery,

@@ -5,6 +5,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.node import markers, reservations
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections import dns
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import Encryption
 from kbootstrap.pki.files import pki_files
@@ -53,6 +54,7 @@ def _markers(ctx: HostContext) -> list[Step]:
         failover.MARKER: ctx.fast_failover,
         markers.DNS_PORT: ctx.dns_port == dns.PORT,
         markers.VOLUME_BACKUPS: ctx.cluster.settings.backup.volumes,
+        markers.POLICIES: has_kube_router(ctx.cluster.settings.addons),
     }
     return [
         *(marker for marker, applies in permanent.items() if applies),

@@ -129,7 +129,7 @@ def wanted_packages(cluster: Cluster, host: Host, distro: Distro = DEBIAN) -> tu
         wanted.update(_EDGE)
     if host.is_control_plane:
         wanted.update(_CONTROL_PLANE)
-    wanted.update(backup_packages(cluster, host), of_addons(cluster.settings.addons))
+    wanted.update(backup_packages(cluster, host), of_addons(cluster.settings.addons, is_node=host.is_node))
     return tuple(sorted({*distro.package_names(wanted), *cluster.settings_for(host).host.packages}))
 
 

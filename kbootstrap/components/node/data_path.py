@@ -1,4 +1,4 @@
-"""Detection and repair of faults in a node's data path: forwarding, kube-proxy's rules and the pod network.
+"""Detection and repair of faults in a node's data path: forwarding, the daemons' rules and the pod network.
 
 The plan of `up` contains these repairs.
 """
@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from kbootstrap.components.node import cni_plugins, kube_proxy, kubelet
+from kbootstrap.components.node import cni_plugins, kube_proxy, kubelet, network_policies
 from kbootstrap.components.node.pod_network import NODE_MISSING, NodeView
 from kbootstrap.components.node.pod_networks import pod_network_of
 from kbootstrap.errors import Advice
@@ -16,6 +16,7 @@ from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.steps.fault import RepairableProblem
 
 _BRIDGE_FILTER = SysctlValue("net.bridge.bridge-nf-call-iptables")
@@ -33,13 +34,18 @@ _PROXY_RULES = tuple(
     for ip, services in (("ip", "Services"), ("ip6", "IPv6 Services"))
 )
 """For each IP family: a condition that holds on a working node in every mode of kube-proxy, and its fault."""
+_POLICY_RULES = {
+    network_policies.HAS_RULES: RepairableProblem(
+        "kube-router's rules are missing: NetworkPolicies do not apply here", restarts=(network_policies.UNIT,)
+    )
+}
 
 
 def data_path_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:
     """The facts to gather from a host so that `data_path_faults` can check its pod networking."""
     if not host.is_node:
         return ()
-    return (*_forwarding(cluster), *_proxy_rules(cluster), *cni_plugins.FACTS, *pod_network_of(cluster).facts)
+    return (*_forwarding(cluster), *_rules(cluster), *cni_plugins.FACTS, *pod_network_of(cluster).facts)
 
 
 def data_path_faults(
@@ -68,9 +74,10 @@ def _forwarding(cluster: Cluster) -> tuple[SysctlValue, ...]:
     return (*_FORWARDING, _FORWARDING6) if cluster.settings.network.is_dual_stack else _FORWARDING
 
 
-def _proxy_rules(cluster: Cluster) -> Mapping[Succeeds, RepairableProblem]:
+def _rules(cluster: Cluster) -> Mapping[Succeeds, RepairableProblem]:
     families = len(cluster.settings.network.service_cidrs)
-    return dict(_PROXY_RULES[:families]) if cluster.settings.has_kube_proxy else {}
+    of_proxy = dict(_PROXY_RULES[:families]) if cluster.settings.has_kube_proxy else {}
+    return of_proxy | (_POLICY_RULES if has_kube_router(cluster.settings.addons) else {})
 
 
 def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[RepairableProblem]:
@@ -81,7 +88,7 @@ def _host_faults(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Repaira
             yield problem
         elif facts[sysctl] == "0" and sysctl != _BRIDGE_FILTER:  # some pod networks do without that one
             yield replace(problem, hint=Advice("remove it from `host.sysctls` in the inventory, then run {}", "up"))
-    yield from (fault for has_rules, fault in _proxy_rules(cluster).items() if not facts[has_rules])
+    yield from (fault for has_rules, fault in _rules(cluster).items() if not facts[has_rules])
     yield from cni_plugins.host_faults(facts)
     yield from pod_network_of(cluster).host_faults(facts)
 

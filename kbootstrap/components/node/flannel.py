@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from kbootstrap.components.binaries import FLANNEL, LIBEXEC
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.credentials import unpack, unpacked, unpacker
+from kbootstrap.components.credentials import unpack, unpacked, unpacked_files, unpacker
 from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.other_networks import (
     BRIDGE,
@@ -257,7 +257,14 @@ def uninstall() -> list[Step]:
         ),
         RetiredUnit(
             unit_path(UNIT),
-            (KUBECONFIG, NETWORK_CONFIG.parent, *script_paths(CNI_SCRIPT), FORWARDING.parent, OFFLOAD_RULE),
+            (
+                KUBECONFIG,
+                *unpacked_files(KUBECONFIG),
+                NETWORK_CONFIG.parent,
+                *script_paths(CNI_SCRIPT),
+                FORWARDING.parent,
+                OFFLOAD_RULE,
+            ),
         ),
     ]
 

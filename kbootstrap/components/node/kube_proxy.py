@@ -6,7 +6,7 @@ from typing import Any
 from kbootstrap.components.binaries import KUBE_PROXY
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.credentials import unpack, unpacked, unpacker
+from kbootstrap.components.credentials import unpack, unpacked, unpacked_files, unpacker
 from kbootstrap.components.node.flannel import cluster_cidr
 from kbootstrap.components.node.other_networks import delete_tables
 from kbootstrap.components.objects import deep_merge, yaml_file
@@ -70,7 +70,7 @@ def uninstall() -> list[Step]:
             f"{KUBE_PROXY.path()} --cleanup >/dev/null 2>&1 || true\n{delete_tables('kube-proxy')}",
             unless=f"[ ! -e {unit_path(UNIT)} ]",
         ),
-        RetiredUnit(unit_path(UNIT), (DIRECTORY, KUBE_PROXY.current.parent)),
+        RetiredUnit(unit_path(UNIT), (DIRECTORY, KUBE_PROXY.current.parent, *unpacked_files(KUBECONFIG))),
     ]
 
 

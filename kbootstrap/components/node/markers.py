@@ -20,8 +20,9 @@ ISOLATED = File(STATE_DIR / "isolated", b"This cluster is a copy that was restor
 """Only a restore sets it, and backups do not contain it: see isolation.py."""
 VOLUME_BACKUPS = File(STATE_DIR / "backs-up-volumes", b"The nodes of this cluster back up their volumes.\n")
 """Clusters without it give their nodes a target's account only if the inventory says so."""
+POLICIES = File(STATE_DIR / "enforces-policies", b"kube-router enforces the NetworkPolicies of this cluster.\n")
 
-MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT, VOLUME_BACKUPS)
+MARKERS = (reservations.MARKER, failover.MARKER, KUBEADM_DEFAULTS, DNS_PORT, VOLUME_BACKUPS, POLICIES)
 """A new cluster has all that its inventory allows."""
 MARKER_FACTS = tuple(PathState(marker.path) for marker in MARKERS)
 

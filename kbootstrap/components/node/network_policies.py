@@ -1,15 +1,19 @@
 """kube-router, for the `network-policies` add-on: it enforces NetworkPolicies if the pod network does not.
 
 Like kube-proxy, it is a systemd service, because it uses the host's iptables and ipset. Only its firewall is enabled.
-When it stops, its rules remain in effect for existing pods.
+When it stops, its rules remain in effect for existing pods, and the gate holds new ones.
 """
 
 from kbootstrap.components.binaries import KUBE_ROUTER
 from kbootstrap.components.certificates import kubeconfig, nearest_api
 from kbootstrap.components.context import HostContext
-from kbootstrap.components.credentials import unpack, unpacked, unpacker
+from kbootstrap.components.credentials import unpack, unpacked, unpacked_files, unpacker
+from kbootstrap.components.node import policy_gate
 from kbootstrap.components.node.other_networks import delete_chains
+from kbootstrap.components.node.pods import KUBELET_UNIT
 from kbootstrap.components.service import HTTP2_PING, NETWORK_SANDBOX, NODE_OOM_SCORE, Service, flags, unit_path
+from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.pki import paths
@@ -17,14 +21,23 @@ from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
 UNIT = "kube-router.service"
+UNIT_FILE = PathState(unit_path(UNIT))
 USER = "kube-router"
 """kube-router's user. Its RBAC permissions are in `rbac`."""
 KUBECONFIG = paths.KUBERNETES / "kube-router.conf"
+FILES = (KUBECONFIG, *unpacked_files(KUBECONFIG), *policy_gate.FILES)
 MAX_SERVICE_CIDRS = 2
 """The maximum number of Service CIDRs that kube-router accepts."""
 
 _CHAINS = "KUBE-ROUTER-|KUBE-POD-FW-|KUBE-NWPLCY-"
 _SETS = "(inet6:)?KUBE-(SRC|DST)-"
+_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+HAS_RULES = Succeeds(
+    f"[ ! -e {policy_gate.SYNCED} ] || [ -e {policy_gate.NO_POLICIES} ] ||"
+    " iptables -w -S FORWARD | grep -q KUBE-ROUTER-FORWARD"
+)
+"""Fails if another program has flushed the rules since kube-router's last sync."""
 
 
 def network_policies(ctx: HostContext) -> list[Step]:
@@ -58,28 +71,20 @@ def network_policies(ctx: HostContext) -> list[Step]:
         documentation="https://www.kube-router.io/docs/",
         command=(str(KUBE_ROUTER.path()), *arguments),
         limit_nofile=cluster.settings.systemd.limit_nofile,
-        environment=HTTP2_PING,
-        before_start=(f"+{unpack(KUBECONFIG)}",),
+        before=(KUBELET_UNIT,),
+        environment={"PATH": f"{policy_gate.PROGRAMS}:{_PATH}", **HTTP2_PING},
+        before_start=(f"/bin/sh -c '{policy_gate.CLOSE}'", f"+{unpack(KUBECONFIG)}"),
         oom_score=NODE_OOM_SCORE,
-        options=NETWORK_SANDBOX,
+        options={"RuntimeDirectory": policy_gate.RUNTIME.name, **NETWORK_SANDBOX},
     )
     return [
         *KUBE_ROUTER.deliver(ctx),
         KUBE_ROUTER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         unpacker(),
-        *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG),
+        *policy_gate.install(cluster),
+        *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG, policy_gate.JOB.config),
     ]
-
-
-def remove_rules() -> Command:
-    """Remove kube-router's rules from a node that no longer runs it."""
-    return Command(
-        "remove network policy rules",
-        f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
-        f"{delete_chains(_CHAINS)}\n{delete_ipsets(_SETS)}",
-        unless=f"[ ! -e {unit_path(UNIT)} ]",
-    )
 
 
 def list_ipsets(names: str) -> str:
@@ -90,3 +95,12 @@ def list_ipsets(names: str) -> str:
 def delete_ipsets(names: str) -> str:
     """Shell that deletes the ipsets whose names start with `names`. No rule may still reference them."""
     return f'{list_ipsets(names)} | while read -r name; do ipset destroy "$name"; done'
+
+
+REMOVE_RULES = Command(
+    "remove network policy rules",
+    f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
+    f"{policy_gate.REMOVE}\n{delete_chains(_CHAINS)}\n{delete_ipsets(_SETS)}",
+    unless=f"[ ! -e {UNIT_FILE.path} ]",
+)
+"""For a node that no longer runs kube-router."""

@@ -37,6 +37,7 @@ from kbootstrap.health.rules.nodes import diagnose_fencing, leftover_cordons, un
 from kbootstrap.health.rules.objects import failed_charts, second_kube_proxy, unavailable_api_services, unready_addons
 from kbootstrap.health.rules.operations import interrupted_drill, with_operations
 from kbootstrap.health.rules.pods import closed_nodes, stuck_pods
+from kbootstrap.health.rules.policies import unisolated_tenants
 from kbootstrap.health.rules.requests import failed_reads, failed_writes, stale_leases
 from kbootstrap.health.rules.stalls import stalled_followers
 from kbootstrap.health.rules.units import hung_units, stopped_units, unhealthy_units, unstartable_units
@@ -142,6 +143,7 @@ _MAINTENANCE = (
     changed_objects,
     unmountable_at_boot,
     differing_isolation,
+    unisolated_tenants,
     closed_nodes,
     unusable_nodes,
     unused_apiservers,

@@ -10,6 +10,7 @@ from kbootstrap.facts.kubernetes.nodes import LOCAL_DNS
 from kbootstrap.grouping import named
 from kbootstrap.health.rules.foreign import foreign_design, foreign_expiries
 from kbootstrap.health.rules.isolation import isolated_copy
+from kbootstrap.health.rules.policies import ignored_policies
 from kbootstrap.health.rules.units import past_hangs
 from kbootstrap.health.status.certificates import renewal_advice
 from kbootstrap.health.status.status import Status
@@ -27,7 +28,8 @@ def weak_points(status: Status, settings: Settings) -> list[Problem]:
 
 def unprotected(status: Status, settings: Settings) -> list[Problem]:
     """Return what one of kbootstrap's own clusters is not protected from: data loss, a host's failure, and expiry."""
-    problems = (*_backups(status, settings), *_defaults(status), *_single_hosts(status), *_expiry(status, settings))
+    defaults = (*_defaults(status), *ignored_policies(status, settings))
+    problems = (*_backups(status, settings), *defaults, *_single_hosts(status), *_expiry(status, settings))
     return [replace(problem, warning=True) for problem in problems]
 
 

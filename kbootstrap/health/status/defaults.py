@@ -1,9 +1,10 @@
-"""What a cluster gets without being asked: scheduled snapshots, closed volumes, and the defaults that are withheld."""
+"""What a cluster gets unasked: scheduled snapshots, closed volumes and enforced policies; and what is withheld."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from kbootstrap.components.cluster import policy_default
 from kbootstrap.components.etcd.snapshot_schedule import SERVICE
 from kbootstrap.components.node.volume_directory import is_open
 from kbootstrap.facts.fact import Fact, Facts
@@ -24,6 +25,10 @@ class DefaultsState:
     """What `up` leaves out until the inventory says yes or no."""
     open_volumes: tuple[str, ...] = ()
     """The nodes on which any user can enter the directory of the volumes."""
+    enforces_policies: bool = True
+    """Whether anything is known to enforce NetworkPolicies."""
+    ignored_policies: tuple[str, ...] = ()
+    """The policies that exist although nothing is known to enforce them."""
 
 
 def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -41,4 +46,6 @@ def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsStat
     snapshots = {name: unit.active != "failed" for name, unit in units.items() if unit.loaded}
     directory = volumes_dir(cluster)
     open_volumes = tuple(name for name in facts if directory and facts[name].get(is_open(directory), False))
-    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()), open_volumes)
+    enforces = policy_default.as_installed(cluster, facts).enforces_policies
+    ignored = () if enforces else policy_default.policy_names(facts)
+    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()), open_volumes, enforces, ignored)

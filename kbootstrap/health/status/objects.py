@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kbootstrap.components.cluster.policy_default import as_installed
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.ingresses import NginxIngress, NginxIngresses
 from kbootstrap.facts.kubernetes.nodes import Replicas
@@ -47,7 +48,7 @@ def objects_state(cluster: Cluster, facts: Mapping[str, Facts]) -> ObjectsState:
     claims = next((claims for facts in facts.values() if (claims := facts.get(CLAIMS, None)) is not None), None)
     lists = (of_host.get(NGINX_INGRESSES, None) for of_host in facts.values())
     ingresses = next((listed for listed in lists if listed is not None), None)
-    return ObjectsState(_addons(cluster, facts), _charts(cluster, facts), claims, ingresses)
+    return ObjectsState(_addons(as_installed(cluster, facts), facts), _charts(cluster, facts), claims, ingresses)
 
 
 def _addon_pods(cluster: Cluster) -> WorkloadReplicas:

@@ -9,6 +9,7 @@ from typing import Any
 
 from kbootstrap.components import failover
 from kbootstrap.components.cluster.core_addons import core_objects
+from kbootstrap.components.cluster.policy_default import as_installed
 from kbootstrap.components.control_plane import etcd
 from kbootstrap.components.control_plane.kube_apiserver import issuer_checks
 from kbootstrap.components.daemons import HANGS, daemons
@@ -28,6 +29,7 @@ from kbootstrap.facts.installed.kms import NOT_V2, KmsFailures
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects, ObjectStates
 from kbootstrap.facts.kubernetes.pods import LastLogLine, PodState, PodStates, with_labels
+from kbootstrap.facts.kubernetes.policies import KUBE_ROUTER_ROLE
 from kbootstrap.facts.network.dns import (
     FULL_SIZE,
     LOCAL_POD,
@@ -45,6 +47,7 @@ from kbootstrap.health.preflight.running import check_running, running_facts
 from kbootstrap.health.status.certificates import unusable_credentials
 from kbootstrap.health.status.dns import dns_responses, newest_service_responses
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.planning.versions import VERSIONS
@@ -223,8 +226,12 @@ def runtime(cluster: Cluster, facts_by_host: Mapping[str, Facts], api: ApiView |
             endpoint6=next((facts[fact] for fact in _endpoint6(cluster) if fact in facts), None),
         )
     objects = ExpectedObjects(core_objects(cluster))
+    needs_role = has_kube_router(as_installed(cluster, facts_by_host).settings.addons)
     missing = dict.fromkeys(
-        name for facts in facts_by_host.values() for name in facts.get(objects, ObjectStates()).missing
+        name
+        for facts in facts_by_host.values()
+        for name in facts.get(objects, ObjectStates()).missing
+        if needs_role or not name.endswith(KUBE_ROUTER_ROLE)
     )
     marked = {facts[_FAST].exists for facts in facts_by_host.values() if _FAST in facts}
     diverged = _diverged(cluster.etcd_members, facts_by_host)

@@ -21,6 +21,7 @@ from kbootstrap.facts.kubernetes.lists import ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, api_view
 from kbootstrap.facts.kubernetes.objects import ExpectedObjects
 from kbootstrap.facts.kubernetes.pending import StuckPods
+from kbootstrap.facts.kubernetes.policies import PolicyState
 from kbootstrap.facts.kubernetes.releases import StatusReleases
 from kbootstrap.facts.kubernetes.workloads import WorkloadReplicas
 from kbootstrap.facts.network.dns import DnsResponse
@@ -81,6 +82,7 @@ _SHARED = (
     LabeledDns,
     NetworkDaemonSets,
     NginxIngresses,
+    PolicyState,
 )
 """The kinds of facts that are the same through every apiserver. The others are asked only if the first one fails."""
 

@@ -16,6 +16,7 @@ _ADDON_KEYS = " ".join(
         *(f".pools.{key}" for key in AddressPool.model_fields),
         *(f".peers.{key}" for key in BgpPeer.model_fields),
     )
+    if not addon.service
 )
 
 TRANSITIONS: Mapping[str, str] = MappingProxyType(
@@ -30,7 +31,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 power.turn_on power.sysrq upgrades upgrades.batch upgrades.pause_seconds
                 upgrades.topology_key
                 upgrades.max_failures upgrades.drain_seconds timeouts.connect_seconds
-                host.max_clock_skew_seconds certificates charts.wait charts.timeout_seconds network.enforces_policies
+                host.max_clock_skew_seconds certificates charts.wait charts.timeout_seconds
             """,
             "used from the next run on": """
                 ssh ssh.user ssh.port ssh.identity_file ssh.agent ssh.config_file ssh.known_hosts ssh.host_keys
@@ -172,6 +173,7 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
             "Cilium restarts; cross-node pod traffic fails until all nodes have it": """
                 addons.cilium.port addons.cilium.native_routing
             """,
+            "kube-router starts or stops on all nodes": "addons.network-policies network.enforces_policies",
             "Cilium restarts; open connections to Services may break": "addons.cilium.replace_kube_proxy",
             "`kbootstrap upgrade` changes it": "cluster.kubernetes",
             "etcd, containerd … restart, host by host": "artifacts.versions",

@@ -11,7 +11,7 @@ from types import GenericAlias
 from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 import yaml
-from pydantic import AfterValidator, Field, create_model, model_validator
+from pydantic import AfterValidator, BeforeValidator, Field, TypeAdapter, create_model, model_validator
 
 from kbootstrap.model.sections.address_pools import AddressPool, BgpPeer
 from kbootstrap.model.sections.applications import IngressController, host_and_port
@@ -197,6 +197,19 @@ def _instance_name(text: str) -> str:
 InstanceName = Annotated[DnsLabel, AfterValidator(_instance_name)]
 
 
+def _from_switch(written: object) -> object:
+    if not isinstance(written, str | bool):
+        return written
+    return {} if TypeAdapter(bool).validate_python(written) else None
+
+
+def _entry(name: str, addon: Addon) -> Any:  # noqa: ANN401 - a type that is made here
+    """Return the type of an add-on's key. One that is a default also takes true and false."""
+    section = _settings(name, addon)
+    switch = BeforeValidator(_from_switch, json_schema_input_type=section | bool | None)
+    return Annotated[section | None, switch] if name == NETWORK_POLICIES else section | None
+
+
 def _settings(name: str, addon: Addon) -> Any:  # noqa: ANN401 - a model that is made here
     if not addon.instances:
         return _section(name, addon.description, addon.settings)
@@ -226,17 +239,23 @@ def _section(name: str, description: str, settings: Mapping[str, Setting], **mor
 
 if TYPE_CHECKING:
     Addons = Section
+    _Policies = Section
 else:
     Addons = create_model(
         "Addons",
         __base__=_Entries,
         __module__=__name__,
-        __doc__="Add-ons to install in addition to cluster DNS. None is installed by default.",
+        __doc__="Add-ons to install in addition to cluster DNS. Only `network-policies` is a default.",
         **{
-            name: (_settings(name, addon) | None, Field(None, description=addon.description))
+            name: (_entry(name, addon), Field(None, description=addon.description))
             for name, addon in known_addons().items()
         },
     )
+    _Policies = globals()[NETWORK_POLICIES]
+
+
+class _Implied(_Policies):
+    """The settings of `network-policies` in an inventory that does not mention it."""
 
 
 class EnabledAddon(NamedTuple):
@@ -278,6 +297,17 @@ def with_addon(addons: Addons, name: str) -> Addons:
     return addons if getattr(addons, name) else addons.model_copy(update={name: globals()[name]()})
 
 
+def with_implied_kube_router(addons: Addons) -> Addons:
+    """Return the section with `network-policies` as a default, unless it says yes or no."""
+    is_decided = NETWORK_POLICIES in addons.model_fields_set
+    return addons if is_decided else addons.model_copy(update={NETWORK_POLICIES: _Implied()})
+
+
+def without_addon(addons: Addons, name: str) -> Addons:
+    """Return the section with an add-on disabled."""
+    return addons.model_copy(update={name: None})
+
+
 def images(addons: Addons) -> tuple[str, ...]:
     """Return the catalog names of the images that the enabled add-ons run."""
     return tuple(dict.fromkeys(image for entry in enabled_addons(addons) for image in entry.addon.images))
@@ -298,6 +328,11 @@ def has_kube_router(addons: Addons) -> bool:
     return getattr(addons, NETWORK_POLICIES) is not None
 
 
+def implies_kube_router(addons: Addons) -> bool:
+    """Whether kube-router is only a default, which a cluster may not have."""
+    return isinstance(getattr(addons, NETWORK_POLICIES), _Implied)
+
+
 def replicas(settings: Section, nodes: int) -> int:
     """Return an add-on's replica count: its `replicas` setting (default 1), at most the number of nodes."""
     return min(getattr(settings, "replicas", 1), nodes)
@@ -308,9 +343,10 @@ def programs(addons: Addons) -> tuple[str, ...]:
     return tuple(dict.fromkeys(program for entry in enabled_addons(addons) for program in entry.addon.programs))
 
 
-def packages(addons: Addons) -> tuple[str, ...]:
-    """Return the OS packages that the enabled add-ons need."""
-    return tuple(dict.fromkeys(package for entry in enabled_addons(addons) for package in entry.addon.packages))
+def packages(addons: Addons, *, is_node: bool) -> tuple[str, ...]:
+    """Return the OS packages that the enabled add-ons need on a node, or on another host."""
+    running = (entry.addon for entry in enabled_addons(addons) if is_node or not entry.addon.service)
+    return tuple(dict.fromkeys(package for addon in running for package in addon.packages))
 
 
 def ingress_controllers(addons: Addons) -> Mapping[str, IngressController]:

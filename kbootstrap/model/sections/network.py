@@ -72,7 +72,7 @@ class Network(Section):
         "30000-32767", description="port range for NodePort Services"
     )
     enforces_policies: bool = Field(
-        False, description="whether your own network plugin enforces NetworkPolicies; flannel alone does not"
+        False, description="whether your own network plugin enforces NetworkPolicies, in place of `network-policies`"
     )
 
     @property
@@ -84,6 +84,11 @@ class Network(Section):
     def has_flannel(self) -> bool:
         """Whether flannel runs on the nodes, either as the pod network or during a migration away from it."""
         return "flannel" in (self.cni, self.former_cni)
+
+    @property
+    def ignores_policies(self) -> bool:
+        """Whether there may be pods on flannel, and the user runs nothing that enforces their NetworkPolicies."""
+        return self.former_cni is not None or (self.cni == "flannel" and not self.enforces_policies)
 
     @property
     def moves_to_cilium(self) -> bool:

@@ -4,13 +4,22 @@ from collections.abc import Iterator
 
 from kbootstrap.errors import Problem
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.model.sections.addons import enabled_addons, incompatible_addons, ingress_controllers
+from kbootstrap.model.sections.addons import (
+    NETWORK_POLICIES,
+    enabled_addons,
+    implies_kube_router,
+    incompatible_addons,
+    ingress_controllers,
+    without_addon,
+)
 from kbootstrap.model.sections.tenants import ENTRY as TENANTS
 
 
 def check_versions(cluster: Cluster) -> Iterator[Problem]:
     """Check that the add-ons support the cluster's Kubernetes version."""
-    for name, supported in incompatible_addons(cluster.settings.addons, cluster.kubernetes):
+    addons = cluster.settings.addons
+    written = without_addon(addons, NETWORK_POLICIES) if implies_kube_router(addons) else addons
+    for name, supported in incompatible_addons(written, cluster.kubernetes):
         yield Problem.at(
             ("addons", name),
             f"this add-on does not run on Kubernetes {cluster.kubernetes}",
@@ -48,6 +57,8 @@ def check_dependencies(cluster: Cluster) -> Iterator[Problem]:
 def check_policies(cluster: Cluster) -> Iterator[Problem]:
     """Check that only one component enforces NetworkPolicies: with two, neither can allow what the other denies."""
     network = cluster.settings.network
+    if implies_kube_router(cluster.settings.addons):  # only during a migration, for the pods that are still on flannel
+        return
     for entry in enabled_addons(cluster.settings.addons):
         if entry.addon.enforces_policies and network.enforces_policies and entry.name != network.cni:
             message = "your network plugin already enforces NetworkPolicies, according to `network.enforces_policies`"
@@ -56,7 +67,8 @@ def check_policies(cluster: Cluster) -> Iterator[Problem]:
 
 def check_names(cluster: Cluster) -> Iterator[Problem]:
     """Check that no manifest, chart or ingress controller has a name that an add-on or `tenants` already uses."""
-    taken = {entry.name: f"{entry.name} is the name of an add-on" for entry in enabled_addons(cluster.settings.addons)}
+    in_cluster = (entry.name for entry in enabled_addons(cluster.settings.addons) if not entry.addon.service)
+    taken = {name: f"{name} is the name of an add-on" for name in in_cluster}
     for name in cluster.settings.ingress_controllers:
         if name in taken:
             yield Problem.at(("ingress_controllers", name), taken[name], "choose another name")

@@ -112,5 +112,5 @@ def _check_migration(cluster: Cluster) -> Iterator[Problem]:
         yield Problem.at((*_SETTINGS, "port"), message, "give Cilium another port, such as 8474")
     if has_kube_router(settings.addons) or settings.tenants:
         message = "nodes that have moved to Cilium do not enforce NetworkPolicies until this key is removed"
-        hint = f"when all have moved, remove it, and the add-on {NETWORK_POLICIES}"
+        hint = f"when all have moved, remove it, and `addons.{NETWORK_POLICIES}` if that is set"
         yield Problem.at(("network", "former_cni"), message, hint, warning=True)

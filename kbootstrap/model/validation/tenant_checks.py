@@ -121,9 +121,9 @@ def check_isolation(cluster: Cluster) -> Iterator[Problem]:
     network = cluster.settings.network
     if cluster.settings.tenants and not cluster.enforces_policies and not network.moves_to_cilium:
         why = (
-            "flannel alone does not enforce NetworkPolicies"
+            "`addons.network-policies` is false"
             if network.cni == "flannel"
             else "it is not known whether your pod network enforces NetworkPolicies"
         )
-        hint = "`addons: {network-policies: {}}`; if your plugin enforces them: `network: {enforces_policies: true}`"
+        hint = "`addons: {network-policies: true}`; if your plugin enforces them: `network: {enforces_policies: true}`"
         yield Problem.at(("tenants",), f"pods of one tenant can reach those of others: {why}", hint, warning=True)

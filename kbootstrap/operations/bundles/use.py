@@ -8,6 +8,7 @@ from kbootstrap.artifacts.bundles.reading import Bundle, open_bundle
 from kbootstrap.artifacts.bundles.signature import verify_signature
 from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.store.cache import default_cache
+from kbootstrap.components.cluster import policy_default
 from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note, Sink
 from kbootstrap.grouping import grouped
@@ -43,7 +44,8 @@ def load_bundle(bundle: Bundle, emit: Sink) -> None:
 def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink) -> Cluster:
     """Load a bundle into the cache and return the cluster configured to use only its artifacts.
 
-    Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact.
+    Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact. The planner can do without
+    kube-router where that is only a default.
     """
     bundle = open_verified(path, trusted, emit)
     load_bundle(bundle, emit)
@@ -51,7 +53,7 @@ def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink)
     cluster = with_artifact_settings(cluster, source="cache", images="depot", packages="depot", versions=versions)
     try:
         for arch in bundle.contents.architectures:
-            fetch_artifacts(cluster, wanted_artifacts(cluster), arch, emit)
+            fetch_artifacts(cluster, wanted_artifacts(policy_default.decline(cluster)), arch, emit)
     except ArtifactError as error:
         raise ArtifactError(
             f"{path} was created for a different inventory: {error.message}",

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import PurePosixPath
 
 from kbootstrap.agent.endpoint.config import TABLE as SERVICE_TABLE
+from kbootstrap.agent.policies.gate import TABLE as GATE_TABLE
 from kbootstrap.components import disks
 from kbootstrap.components.binaries import LOCAL_COMMANDS, OPT
 from kbootstrap.components.control_plane import authorization, etcd, kube_apiserver
@@ -172,7 +173,7 @@ def _remove_pod_network() -> list[Step]:
     ]
 
 
-_POD_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport")
+_POD_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", GATE_TABLE)
 _CHAINS = f"KUBE-|FLANNEL-|CNI-|{cilium.CHAINS}"
 """The name prefixes of all chains of kube-proxy, kubelet, flannel, Cilium and the CNI plugins."""
 _SETS = "(inet6:)?KUBE-|cilium_"

@@ -17,8 +17,8 @@ from kbootstrap.backups.archives.pinning import pinned
 from kbootstrap.backups.archives.sources import LATEST
 from kbootstrap.backups.archives.targets import target_sources
 from kbootstrap.backups.volumes.restore import VolumeRestore, is_set_up
-from kbootstrap.components.cluster import volume_default
-from kbootstrap.components.node.markers import VOLUME_BACKUPS, markers_of
+from kbootstrap.components.cluster import policy_default, volume_default
+from kbootstrap.components.node.markers import POLICIES, VOLUME_BACKUPS, markers_of
 from kbootstrap.engine.journal import current_time
 from kbootstrap.errors import (
     Advice,
@@ -29,6 +29,7 @@ from kbootstrap.errors import (
 from kbootstrap.events import Note
 from kbootstrap.facts.installed.signing import signers_on
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import implies_kube_router
 from kbootstrap.operations.backup.signing_key import restore_key_stages
 from kbootstrap.operations.restore.claims import plan_volumes, volume_stage
 from kbootstrap.operations.restore.database import served
@@ -145,6 +146,8 @@ class Restore:
         run, facts = installation.gather(run, goes_back=True, version=version)
         if VOLUME_BACKUPS not in (*archive.markers, *markers_of(run.cluster, facts)):
             run = replace(run, cluster=volume_default.decline(run.cluster))
+        if POLICIES in archive.markers and implies_kube_router(run.cluster.settings.addons):
+            run = replace(run, cluster=policy_default.accept(run.cluster))
         manifest = _compatible_manifest(run, archive.manifest)
         pki, is_bare = installation.restored_keys(run, facts, archive, force=self.force), installation.is_bare(run)
         with served(run, backup, pki, force=self.force) as (database, api):

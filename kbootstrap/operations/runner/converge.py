@@ -58,6 +58,8 @@ class PlaybookRequest:
     """Returns a host's facts as the run's earlier stages will leave them."""
     pki: Pki | None = field(default=None, repr=False)
     """Overrides the keys on the hosts."""
+    is_complete: bool = False
+    """See `Scope.is_complete`."""
 
 
 def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
@@ -90,6 +92,7 @@ def check_and_plan(run: Run, request: PlaybookRequest) -> PlanContext:
         directory=request.directory,
         pki=request.pki,
         extra_steps=request.extra_steps,
+        is_complete=request.is_complete,
         faults=data_path_faults(cluster, facts, api.nodes if api else None),
     )
     plan_ctx = build_plan(check_components(scope))

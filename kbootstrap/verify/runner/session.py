@@ -44,6 +44,8 @@ class SessionSpec:
     """The reference of the image that live checks run."""
     image_problems: Mapping[str, str] = field(default_factory=dict)
     """Why the image could not be delivered to a host, by host."""
+    ends_run: bool = False
+    """Whether the verification ends an operation."""
     prefetch: bool = False
     """Whether to run the short commands of a host's suites in one batch. Recordings have each command by itself."""
     user_tests: Path | None = None

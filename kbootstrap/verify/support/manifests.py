@@ -8,6 +8,7 @@ from copy import deepcopy
 from datetime import datetime, timedelta
 
 from kbootstrap.facts.kubernetes.api import list_path
+from kbootstrap.urls import url_host
 from kbootstrap.verify.support.kube import Object
 
 PREFIX = "kbootstrap-verify-"
@@ -97,6 +98,16 @@ def isolation(name: str) -> Object:
     """A NetworkPolicy that denies all traffic to and from the pods of the app `name`, except from their own node."""
     spec = {"podSelector": {"matchLabels": {"app": name}}, "policyTypes": ["Ingress", "Egress"]}
     return {"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": {"name": name}, "spec": spec}
+
+
+def first_packet(image: str, name: str, node: str, address: str) -> Object:
+    """A pod of the app `name` that connects to a test pod as soon as it starts, and succeeds if it gets through."""
+    client = _container(name, image, "connect", "--timeout=1s", f"{url_host(address)}:{PORT}")
+    template = _daemon_set(name, {"containers": [client], "nodeName": node, "restartPolicy": "Never"})["spec"][
+        "template"
+    ]
+    metadata = {"generateName": f"{name}-", **template["metadata"]}
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]}
 
 
 def writers(image: str, storage_class: str) -> Object:

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Interface
 from typing import Any
 
+from kbootstrap.components.node.network_policies import UNIT_FILE
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
@@ -20,6 +21,7 @@ from kbootstrap.facts.kubernetes.leases import LeaseAge, LeaseAges, Leases
 from kbootstrap.facts.kubernetes.lists import Listing, ObjectList
 from kbootstrap.facts.kubernetes.nodes import ApiState, ApiView, Lease, NodeState
 from kbootstrap.facts.kubernetes.pending import StuckPods
+from kbootstrap.facts.kubernetes.policies import Policies, PolicyState
 from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
 from kbootstrap.facts.network.proxies import ProxyUpstreams, Upstream
 from kbootstrap.facts.network.service_rules import ServiceRules
@@ -98,6 +100,10 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return replace(identity(host), interfaces=(interface,))
         case LastLines():
             return STARTED + ENDED
+        case PathState() if fact == UNIT_FILE:
+            return replace(ABSENT, kind="file")
+        case PolicyState():
+            return Policies((), were_enforced=True)
         case PathState():
             return ABSENT
         case LockOwnerFile() | TimerError():

@@ -29,6 +29,8 @@ class FakeCluster:
     unissued: str = ""
     """Why there is no certificate."""
     stuck: bool = False
+    early: str = "Failed"
+    """How the pods end that connect at once although a policy isolates them."""
     replicates: bool = True
     assigned: str = "198.18.0.200"
     """The address of a Service of type LoadBalancer."""
@@ -65,6 +67,8 @@ class FakeCluster:
     def items(self, path: str, **query: str) -> list[Object]:
         if query.get("labelSelector") == "app=replica" and not self.replicates:
             return [{"status": {}}] if path.endswith("/replicasets") else []
+        if query.get("labelSelector") == "app=early":
+            return [{**body, "status": {"phase": self.early}} for body in self.created if body["kind"] == "Pod"]
         if path.endswith("/pods"):
             unready = self.full if query.get("labelSelector") == "app=local-path" else self.unready
             return [self._pod(node, unready) for node in NODES]

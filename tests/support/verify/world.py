@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from kbootstrap.components.cluster.policy_default import decline
 from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.kube.client import ApiError
 from kbootstrap.kube.tls import Credentials
@@ -33,7 +34,8 @@ def recorded(name: str) -> Any:
 
 
 def recorded_cluster(**settings: object) -> Cluster:
-    return load_inventory(DIRECTORY / "inventory.yml", environ={}, local=False)
+    """The cluster of the recordings, as `verify` sees it: its nodes have no kube-router."""
+    return decline(load_inventory(DIRECTORY / "inventory.yml", environ={}, local=False))
 
 
 def with_addons() -> Cluster:

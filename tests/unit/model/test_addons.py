@@ -77,7 +77,7 @@ def test_only_one_component_may_enforce_network_policies(loader: InventoryLoader
 @pytest.mark.parametrize("written", ["{}", "", "{replicas: 2}"])
 def test_key_without_a_value_enables_the_addon(loader: InventoryLoader, written: str) -> None:
     cluster = loader.load(f"{BASE}addons:\n  metrics-server: {written}\n")
-    [one] = enabled_addons(cluster.settings.addons)
+    one, _ = enabled_addons(cluster.settings.addons)
     assert (one.name, dict(one.settings)) == ("metrics-server", {"replicas": 2, "resolution_seconds": 15})
 
 
@@ -85,8 +85,21 @@ def test_settings_can_be_pickled() -> None:
     assert pickle.loads(pickle.dumps(ADDONS.settings)) == ADDONS.settings
 
 
-def test_no_addon_is_enabled_by_default(loader: InventoryLoader) -> None:
-    assert list(enabled_addons(loader.load(BASE).settings.addons)) == []
+@pytest.mark.parametrize(
+    ("written", "enabled", "is_default"),
+    [
+        ("", ["network-policies"], True),
+        ("network: {cni: none, former_cni: flannel, enforces_policies: true}", ["network-policies"], True),
+        *((f"addons: {{network-policies: {yes}}}", ["network-policies"], False) for yes in ("", "{}", "true", "on")),
+        *((f"addons: {{network-policies: {no}}}", [], False) for no in ("false", "off", "No")),
+        ("network: {enforces_policies: true}", [], False),
+        ("network: {cni: none}", [], False),
+        ("network: {cni: cilium}", ["cilium"], False),
+    ],
+)
+def test_only_network_policies_are_a_default(loader, written: str, enabled: list[str], is_default: bool) -> None:
+    section = pickle.loads(pickle.dumps(loader.load(f"{BASE}{written}\n").settings)).addons
+    assert ([one.name for one in enabled_addons(section)], addons.implies_kube_router(section)) == (enabled, is_default)
 
 
 @pytest.mark.parametrize(
@@ -115,7 +128,7 @@ def test_versions() -> None:
 
 def test_addon_incompatible_with_the_cluster_version(loader: InventoryLoader, monkeypatch: pytest.MonkeyPatch) -> None:
     old = known_addons()["metrics-server"].model_copy(update={"kubernetes": VersionRange(since="1.20", until="1.35")})
-    monkeypatch.setattr(addons, "known_addons", lambda: {"metrics-server": old})
+    monkeypatch.setattr(addons, "known_addons", lambda known=known_addons: {**known(), "metrics-server": old})
     problem = loader.problem(f"{BASE}addons: {{metrics-server: {{}}}}\n")
     assert problem.message == "addons.metrics-server: this add-on does not run on Kubernetes 1.36.4"
     assert problem.hint == "it needs Kubernetes 1.20 to 1.35"

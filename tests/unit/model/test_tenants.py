@@ -98,12 +98,12 @@ def test_quota_on_limits_needs_default_limits(loader: InventoryLoader) -> None:
 @pytest.mark.parametrize(
     ("network", "why"),
     [
-        ("flannel", "flannel alone does not enforce NetworkPolicies"),
-        ("none", "it is not known whether your pod network"),
+        ("addons: {network-policies: false}", "`addons.network-policies` is false"),
+        ("network: {cni: none}", "it is not known whether your pod network"),
     ],
 )
 def test_unenforced_isolation_gets_a_warning(loader: InventoryLoader, network: str, why: str) -> None:
-    warning = loader.warning(f"{BASE}network: {{cni: {network}}}\ntenants: {{shop: {{namespaces: [shop]}}}}\n")
+    warning = loader.warning(f"{BASE}{network}\ntenants: {{shop: {{namespaces: [shop]}}}}\n")
     assert f"pods of one tenant can reach those of others: {why}" in warning
 
 

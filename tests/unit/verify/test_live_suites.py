@@ -36,6 +36,7 @@ class FakeHost:
     """The connections of its pods that a NetworkPolicy forbids."""
     answered: str = "answer 0 1 129 128 0 1 0 1 0 0 0 0\n"
     """The response of the host's cluster DNS pod to queries for external names."""
+    volumes: str = "closed"
     lost: str = ""
     """The host becomes unreachable when a script contains this text."""
 
@@ -49,6 +50,8 @@ class FakeHost:
             return self._result(script, self.stored)
         if "audit.log" in script:
             return self._result(script, self.audited)
+        if "setpriv" in script:
+            return self._result(script, self.volumes)
         if "getent" in script:
             return self._result(script, self.known)
         if "/dial?" in script and "probe" not in script:
@@ -98,6 +101,8 @@ FAULTS: list[tuple[set[str], Callable[[], FakeCluster], dict[str, Any]]] = [
     ({"test_address[public]"}, lambda: FakeCluster(assigned="198.18.0.99"), {}),
     ({"test_ingress[cp1]"}, FakeCluster, {"unresponsive": "ingress traefik"}),
     ({"test_isolation[cp1]"}, FakeCluster, {"leaks": "closed-cp1 reached web-w1"}),
+    ({"test_first_packet[cp1]", "test_first_packet[w1]"}, lambda: FakeCluster(early="Succeeded"), {}),
+    ({"test_closed[cp1]"}, FakeCluster, {"volumes": "open"}),
     ({"test_volumes[w1]"}, lambda: FakeCluster(full=("w1",), warnings=("no space left on device",)), {}),
     ({"test_certificates"}, lambda: FakeCluster(unissued="the issuer has no key"), {}),
     ({"test_names_outside"}, FakeCluster, {"answered": "answer 0 1 129 130 0 1 0 0 0 0 0 0\n"}),

@@ -43,6 +43,13 @@ def pods(api: Kube, stage: Sandbox, cluster: Cluster) -> Pods:
 
 
 @pytest.fixture(scope="session")
+def closed_by_up(spec: SessionSpec) -> None:
+    """Skip a test at the end of an operation: what it tries stays open in an earlier release's cluster until `up`."""
+    if spec.ends_run:
+        pytest.skip("only `kbootstrap verify` tests this")
+
+
+@pytest.fixture(scope="session")
 def logs(api: Kube, stage: Sandbox, pods: Pods) -> Mapping[str, str]:
     """The log of each test pod, by node."""
     return query_pods(pods, lambda pod: api.text(f"/api/v1/namespaces/{stage.namespace}/pods/{pod.name}/log"))

@@ -1,15 +1,20 @@
-"""StorageClasses of add-ons: pods get new volumes on every node, and write to them."""
+"""StorageClasses of add-ons: pods get new volumes on every node, and write to them; local users cannot."""
 
 from collections.abc import Mapping
 
 import pytest
 
-from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.model.cluster import Cluster, Host, volumes_dir
 from kbootstrap.model.sections.addons import storage_classes
+from kbootstrap.steps.step import quote
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import manifests
+from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.sandbox import Pods, Sandbox, wait_for_pods
+
+STRANGER = "setpriv --reuid=65533 --regid=65533 --clear-groups"
+"""Runs a command as a user that owns nothing. NFS with root squash gives the directory to 65534."""
 
 
 @pytest.fixture(scope="module")
@@ -26,3 +31,18 @@ def test_volumes(writers: Mapping[str, Pods], node: Host) -> None:
     """A pod on the node writes to a new volume of each StorageClass."""
     problems = {name: pods.problems[node.name] for name, pods in writers.items() if node.name in pods.problems}
     assert problems == {}, "kubectl -n local-path-storage logs deployment/local-path-provisioner"
+
+
+@pytest.fixture(scope="module")
+def entered(writers: Mapping[str, Pods], cluster: Cluster, hosts: HostGroup) -> Mapping[str, str]:
+    """Whether an unprivileged user can enter the directory of the volumes, by node. It exists once they are written."""
+    attempt = f"if cd {quote(str(volumes_dir(cluster)))} 2>/dev/null; then echo open; else echo closed; fi"
+    return hosts.run(f"{STRANGER} sh -c {quote(attempt)}", [node.name for node in cluster.nodes])
+
+
+@pytest.mark.usefixtures("closed_by_up")
+def test_closed(entered: Mapping[str, str], node: Host) -> None:
+    """An unprivileged user of the node cannot reach the volumes."""
+    if node.name not in entered:
+        pytest.skip("the host is unreachable; another test reports it")
+    assert entered[node.name] == "closed", "`kbootstrap status` says how to close the directory"

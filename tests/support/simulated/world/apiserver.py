@@ -13,7 +13,8 @@ from tests.support.simulated.shell.filters import digest
 from tests.support.simulated.world import etcd
 
 _GROUPS = {
-    "v1": "Namespace* Node* PersistentVolume* PersistentVolumeClaim Pod Service ServiceAccount ConfigMap Secret Event",
+    "v1": "Namespace* Node* PersistentVolume* PersistentVolumeClaim Pod Service ServiceAccount ConfigMap Secret Event"
+    " ResourceQuota LimitRange",
     "apps/v1": "Deployment DaemonSet StatefulSet ReplicaSet",
     "batch/v1": "Job CronJob",
     "policy/v1": "PodDisruptionBudget",

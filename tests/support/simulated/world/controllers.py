@@ -7,6 +7,8 @@ from ipaddress import ip_network
 
 import yaml
 
+from kbootstrap.components.node import policy_gate
+from kbootstrap.facts.kubernetes.policies import KUBE_ROUTER_ROLE
 from tests.support.simulated.shell.filters import digest
 from tests.support.simulated.shell.interpreter import Blocked, Shell
 from tests.support.simulated.world import network, smoke, systemd
@@ -36,6 +38,8 @@ def settle(world):
             _manage_nodes(api, manager, kubelets)
         for client in _clients(api, "flanneld", "kubeconfig-file"):
             _lease_subnet(api, *client)
+        for client in _clients(api, "kube-router"):
+            _sync_policies(api, *client)
         smoke.settle(api, kubelets, manager, scheduler)
         for deployment in api.list("deployments") if smoke.runs_controllers(manager) else ():
             _deploy(api, deployment, kubelets, can_schedule=bool(scheduler))
@@ -154,6 +158,12 @@ def _lease_subnet(api, host, flanneld):
     settings = f"FLANNEL_NETWORK={cidr}\nFLANNEL_SUBNET={cidr.replace('.0/', '.1/')}\nFLANNEL_MTU=1450\n"
     host.disk.put("/run/flannel/subnet.env", settings)
     systemd.run_commands(host, flanneld.unit, "ExecStartPost")
+
+
+def _sync_policies(api, host, _process):
+    """Only its permissions matter: packets are not simulated."""
+    if api.find("clusterrolebindings", "", KUBE_ROUTER_ROLE) and not host.disk.find(str(policy_gate.SYNCED)):
+        host.disk.put(str(policy_gate.SYNCED), "")
 
 
 def _count_daemons(api, metadata, nodes):

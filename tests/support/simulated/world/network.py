@@ -18,6 +18,7 @@ _PORTS = {
     **dict.fromkeys((2379, 2380, 2381), "etcd"),
     **dict.fromkeys((10248, 10250), "kubelet"),
     **dict.fromkeys((10249, 10256), "kube-proxy"),
+    20244: "kube-router",
     10257: "kube-controller-manager",
     10259: "kube-scheduler",
     API_PORT: "kube-apiserver",

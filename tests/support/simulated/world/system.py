@@ -18,7 +18,7 @@ ISOLATION_TABLE = "/run/nft-isolation"
 
 _WITHOUT_EFFECT = """journalctl logger udevadm swapoff swapon nginx keepalived ss dpkg apt-cache systemd-analyze
 iptables-save ip6tables-save conntrack ethtool modinfo bridge umount"""
-_FINDING_NOTHING = "mountpoint findmnt iptables ip6tables pgrep systemd-detect-virt"
+_FINDING_NOTHING = "mountpoint findmnt ip6tables pgrep systemd-detect-virt"
 
 PROGRAMS.update(dict.fromkeys(_WITHOUT_EFFECT.split(), lambda *_: 0))
 PROGRAMS.update(dict.fromkeys(_FINDING_NOTHING.split(), lambda *_: 1))
@@ -114,6 +114,11 @@ def ip(shell, *arguments):
         return json.dumps([{"ifname": "eth0", "mtu": 1500, "address": mac, "addr_info": entries}])
     wanted = [arguments[-1].partition("/")[0]] if "to" in arguments else addresses
     return joined(f"2: eth0 inet {one}/{addresses[one]} scope global" for one in wanted if one in addresses)
+
+
+@program()
+def iptables(shell, *arguments):
+    return "-j KUBE-ROUTER-FORWARD\n" if "-S" in arguments and shell.host.running("kube-router") else 1
 
 
 @program()

@@ -1,0 +1,66 @@
+"""The gate that isolates a pod from its first packet. agent/policies keeps it current; it begins closed.
+
+It is closed on a node where no pod has run since the boot, unless the node last saw a cluster without policies.
+"""
+
+from pathlib import PurePosixPath
+
+from kbootstrap.agent.policies.config import Config
+from kbootstrap.agent.policies.gate import FAMILIES, TABLE, gate
+from kbootstrap.checks import endpoints
+from kbootstrap.components.agent import Job
+from kbootstrap.components.binaries import LIBEXEC
+from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.system import CONFIG_DIR
+from kbootstrap.components.node.other_networks import BRIDGE, delete_tables
+from kbootstrap.components.node.pods import KUBELET_UNIT
+from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import has_kube_router
+from kbootstrap.steps.command import Command
+from kbootstrap.steps.file import Directory, SharedFile
+from kbootstrap.steps.step import Step
+
+JOB = Job("policies", CONFIG_DIR / "kube-router.json")
+PROGRAMS = LIBEXEC / "kube-router"
+"""The first directory in kube-router's PATH."""
+SYNCED = PurePosixPath(endpoints.KUBE_ROUTER_SYNCED)
+RUNTIME = SYNCED.parent
+NO_POLICIES = STATE_DIR / "no-policies"
+_CLOSED = CONFIG_DIR / "policies.nft"
+FILES = (JOB.config, PROGRAMS, NO_POLICIES, _CLOSED)
+
+_STAYS = f"[ -e {NO_POLICIES} ] || [ -e /sys/class/net/{BRIDGE} ]"
+CLOSE = f"{_STAYS} || nft -f {_CLOSED}"
+"""Shell for the boot."""
+REMOVE = delete_tables(TABLE)
+
+
+def policy_gate(ctx: HostContext) -> list[Step]:
+    """Close the gate of a new node, whose first pods may start before kube-router."""
+    if not (ctx.host.is_node and has_kube_router(ctx.cluster.settings.addons)):
+        return []
+    is_done = f"{_STAYS} || systemctl is-active --quiet {KUBELET_UNIT} || nft list table {FAMILIES[0]} {TABLE}"
+    return [_closed(ctx.cluster), Command("hold new pods until their policies apply", CLOSE, is_done, shown=False)]
+
+
+def install(cluster: Cluster) -> list[Step]:
+    """Write what kube-router's unit runs."""
+    config = Config(BRIDGE, _pod_cidrs(cluster), str(RUNTIME), str(NO_POLICIES), cluster.settings.timeouts.of_daemons)
+    programs = (f"{family}tables-restore" for family in FAMILIES)
+    return [
+        _closed(cluster),
+        *JOB.install(config),
+        Directory(PROGRAMS),
+        *(JOB.script(PROGRAMS / name, name, preamble="PATH=${PATH#*:}\n") for name in programs),
+    ]
+
+
+def _closed(cluster: Cluster) -> Step:
+    rules = "".join(gate(family, BRIDGE, _pod_cidrs(cluster)) for family in FAMILIES)
+    return SharedFile(_CLOSED, f"# Written by kbootstrap: the gate until kube-router's first sync.\n{rules}".encode())
+
+
+def _pod_cidrs(cluster: Cluster) -> list[str]:
+    network = cluster.settings.network
+    return [str(cidr) for cidr in (*network.pod_cidrs, *network.former_pods)]
