@@ -83,7 +83,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         unpacker(),
         *policy_gate.install(cluster),
-        *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG, policy_gate.JOB.config),
+        *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG, *policy_gate.INPUTS),
     ]
 
 

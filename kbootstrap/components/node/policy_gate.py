@@ -24,6 +24,9 @@ from kbootstrap.steps.step import Step
 JOB = Job("policies", CONFIG_DIR / "kube-router.json")
 PROGRAMS = LIBEXEC / "kube-router"
 """The first directory in kube-router's PATH."""
+_RESTORES = tuple(PROGRAMS / f"{family}tables-restore" for family in FAMILIES)
+INPUTS = (JOB.config, *_RESTORES)
+"""The files whose change needs a new sync."""
 SYNCED = PurePosixPath(endpoints.KUBE_ROUTER_SYNCED)
 RUNTIME = SYNCED.parent
 NO_POLICIES = STATE_DIR / "no-policies"
@@ -47,12 +50,11 @@ def policy_gate(ctx: HostContext) -> list[Step]:
 def install(cluster: Cluster) -> list[Step]:
     """Write what kube-router's unit runs."""
     config = Config(BRIDGE, _pod_cidrs(cluster), str(RUNTIME), str(NO_POLICIES), cluster.settings.timeouts.of_daemons)
-    programs = (f"{family}tables-restore" for family in FAMILIES)
     return [
         _closed(cluster),
         *JOB.install(config),
         Directory(PROGRAMS),
-        *(JOB.script(PROGRAMS / name, name, preamble="PATH=${PATH#*:}\n") for name in programs),
+        *(JOB.script(path, path.name, preamble="PATH=${PATH#*:}\n") for path in _RESTORES),
     ]
 
 
