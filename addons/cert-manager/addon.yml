@@ -4,6 +4,7 @@ namespace: cert-manager
 ready: [deployments/cert-manager, deployments/cert-manager-cainjector, deployments/cert-manager-webhook]
 issuer: applications
 chart: {chart: "oci://quay.io/jetstack/charts/cert-manager", version: v1.21.3}
+chart_images: [quay.io/jetstack]
 settings:
   replicas:
     {type: integer, minimum: 1, default: 2, description: "pods per component, spread over hosts; capped at the number of nodes"}

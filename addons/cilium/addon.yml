@@ -5,6 +5,7 @@ ready: [daemonsets/cilium, deployments/cilium-operator]
 enforces_policies: true
 # The check pod-network-ready waits for it. Helm would also wait for the agents of nodes that are down.
 chart: {repository: "https://helm.cilium.io", chart: cilium, version: 1.20.5, wait: false}
+chart_images: [quay.io/cilium]
 stepwise: true
 settings:
   replace_kube_proxy: {type: boolean, default: false, description: "Cilium forwards Services, and kube-proxy does not run"}

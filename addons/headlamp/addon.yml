@@ -4,6 +4,7 @@ namespace: headlamp
 ready: [deployments/headlamp]
 # Listed in the repository's index.yaml since 2026-08-20.
 chart: {repository: "https://kubernetes-sigs.github.io/headlamp", chart: headlamp, version: 0.45.0}
+chart_images: [ghcr.io/headlamp-k8s]
 pages:
   console:
     {description: "Headlamp, the web console", service: headlamp, port: 4466, viewer: console-viewer, admin: console-admin}

@@ -4,6 +4,7 @@ namespace: metallb-system
 ready: [deployments/metallb-controller, daemonsets/metallb-speaker]
 # The check addons-ready waits for it. Helm would also wait for the speakers of nodes that are down.
 chart: {repository: "https://metallb.github.io/metallb", chart: metallb, version: 0.16.2, wait: false}
+chart_images: [quay.io/metallb, quay.io/frrouting]
 settings:
   pools: {type: pools, description: "address pools, by name"}
   peers: {type: peers, default: {}, description: "routers that pools with `protocol: bgp` are announced to, by name"}

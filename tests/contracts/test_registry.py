@@ -40,8 +40,11 @@ pytestmark = [pytest.mark.skipif(NGINX is None, reason="nginx is not installed")
 NET = f"127.{os.getpid() >> 8 & 127 | 128}.{os.getpid() & 255}"
 """Each process has addresses of its own, so that ports can be the real ones."""
 PORT = 5000
-BASIC = {"Authorization": "Basic " + base64.b64encode(b"ci:s3cret").decode()}
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
+
+
+def basic(user: str, password: str) -> str:
+    return "Basic " + base64.b64encode(f"{user}:{password}".encode()).decode()
 
 
 @dataclass(frozen=True)
@@ -50,16 +53,17 @@ class Registry:
 
     address: str
     directory: Path
+    login: str = basic("ci", "s3cret")
 
     def ask(self, method: str, path: str, body: bytes = b"", *, certificate: bool = False, **headers: str):
-        """The status, headers and body of the response, authenticated as `ci` or with a host's certificate."""
+        """The status, headers and body of the response, with the `login` or a host's certificate."""
         trust = ssl.create_default_context(cafile=str(self.directory / "ca.crt"))
         if certificate:
             trust.load_cert_chain(self.directory / "client.crt", self.directory / "client.key")
         connection = http.client.HTTPSConnection(self.address, PORT, timeout=10, context=trust)
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         try:
-            connection.request(method, path, body, ({} if certificate else BASIC) | named)
+            connection.request(method, path, body, ({} if certificate else {"Authorization": self.login}) | named)
             answer = connection.getresponse()
             return answer.status, answer.headers, answer.read()
         finally:
@@ -176,8 +180,7 @@ def test_pushing_requires_a_login(registries) -> None:
     code, headers, text = registry.ask("GET", "/v2/", Authorization="")
     assert (code, headers["WWW-Authenticate"]) == (401, 'Basic realm="image registry"')
     assert json.loads(text)["errors"][0]["code"] == "UNAUTHORIZED"
-    wrong = "Basic " + base64.b64encode(b"ci:guess").decode()
-    assert registry.ask("GET", "/v2/", Authorization=wrong)[0] == 401
+    assert registry.ask("GET", "/v2/", Authorization=basic("ci", "guess"))[0] == 401
     assert registry.ask("GET", "/v2/", certificate=True)[0] == 200, "nodes pull"
     assert registry.ask("POST", "/v2/shop/blobs/uploads/", certificate=True)[0] == 401, "and do not push"
 
@@ -239,6 +242,37 @@ def test_an_image_is_found_by_its_own_name_and_by_that_of_its_registry(registrie
     assert registry.has("library/busybox", "1", of="docker.io")
     assert not registry.has("library/busybox", "1")
     assert registry.has("tool", "1", of="registry.example.com:5000")
+
+
+@pytest.mark.parametrize(
+    "repository",
+    [
+        "registry.k8s.io/pause",
+        "ghcr.io/traefik/traefik",
+        "quay.io/cilium/operator-generic",
+        "registry%2Ek8s.io/pause",
+        "shop/../registry.k8s.io//pause",
+    ],
+)
+def test_users_cannot_push_the_images_that_kbootstrap_runs(registries, repository: str) -> None:
+    for method, path in (("POST", "blobs/uploads/"), ("PUT", "manifests/1")):
+        code, _, text = registries[0].ask(method, f"/v2/{repository}/{path}")
+        assert (code, json.loads(text)["errors"][0]["code"]) == (403, "DENIED")
+
+
+def test_kbootstrap_pushes_its_images_and_users_can_delete_them(registries) -> None:
+    registry, name = registries[0], "quay.io/jetstack/cert-manager-webhook"
+    replace(registry, login=basic(component.OWN_USER, component.own_password(pki()))).push(name, "1", b"bundled")
+    assert registry.has("jetstack/cert-manager-webhook", "1", of="quay.io")
+    assert registry.ask("DELETE", f"/v2/{name}/manifests/{registry.digest(name, '1')}")[0] == 202
+    for user, code in ((component.OWN_USER, 401), (component.OWN_USER.title(), 403)):
+        assert registry.ask("POST", f"/v2/{name}/blobs/uploads/", Authorization=basic(user, "s3cret"))[0] == code
+    registry.push("registry.k8s.io/pause-of-ours", "1", b"another repository")
+
+
+def test_a_push_cannot_name_a_registry_in_its_query(registries) -> None:
+    code, headers, _ = registries[0].ask("POST", "/v2/pause/blobs/uploads/?ns=registry.k8s.io")
+    assert (code, headers["Location"].partition("/blobs/")[0]) == (202, "/v2/pause")
 
 
 def test_images_are_replicated_to_other_hosts(registries) -> None:

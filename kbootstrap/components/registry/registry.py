@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
+from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.components.binaries import REGISTRY
 from kbootstrap.components.certificates import key_pair
 from kbootstrap.components.context import HostContext
@@ -20,6 +21,7 @@ from kbootstrap.components.registry.replication import PROGRAM as COPIES_PROGRAM
 from kbootstrap.components.registry.replication import UNIT as COPIES_UNIT
 from kbootstrap.components.service import STRICT_SANDBOX, Service, http_service, unit_path
 from kbootstrap.errors import UnusableFiles
+from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.derived import derive_secret, htpasswd
@@ -56,6 +58,7 @@ class _Nginx:
 
     listen: str
     own_names: tuple[str, ...]
+    reserved: tuple[str, ...]
     open_files: int
     user: str
     certificate: PurePosixPath = CERTIFICATE
@@ -63,6 +66,7 @@ class _Nginx:
     ca: PurePosixPath = paths.CA_CERTIFICATE
     client_name: str = CLIENT_NAME
     users: PurePosixPath = USERS
+    own_user: str = OWN_USER
     socket: PurePosixPath = SOCKET
     closed: PurePosixPath = READ_ONLY_MARKER
     full: PurePosixPath = DISK_FULL_MARKER
@@ -94,6 +98,15 @@ def registry(ctx: HostContext) -> list[Step]:
 def own_password(pki: Pki) -> str:
     """The password of kbootstrap's own registry user."""
     return derive_secret(pki, "registry login").hex()
+
+
+def reserved_repositories() -> tuple[str, ...]:
+    """The repositories of the images that kbootstrap runs. Only its own user may push to them, or below them.
+
+    They include those of disabled add-ons, where an image could otherwise wait for the day that one is enabled.
+    """
+    own = (project.image.repository for project in load_catalogue().projects.values() if project.image)
+    return tuple(sorted({*own, *(name for addon in known_addons().values() for name in addon.chart_images)}))
 
 
 def _storage(ctx: HostContext) -> list[Step]:
@@ -134,6 +147,7 @@ def _nginx(ctx: HostContext) -> list[Step]:
     config = _Nginx(
         listen=f"{ctx.host.address}:{cluster.settings.registry.port}",
         own_names=cluster.registry_names,
+        reserved=reserved_repositories(),
         open_files=limit,
         user=ctx.distro.nginx_user,
     )

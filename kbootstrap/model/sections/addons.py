@@ -140,6 +140,7 @@ class Addon(Section):
     enforces_policies: bool = Field(default=False, description="whether it enforces NetworkPolicies")
     private: bool = Field(default=False, description="whether it serves data without authentication")
     chart: Chart | None = Field(None, description="Helm chart that it installs, with values from values.yaml.j2")
+    chart_images: tuple[str, ...] = Field((), description="the repositories of that chart's images, or their parents")
     stepwise: bool = Field(default=False, description="whether its chart must be upgraded one minor version at a time")
     pages: dict[str, Page] = Field({}, description="web pages, by the names that `kbootstrap open` accepts")
     settings: dict[str, Setting] = Field({}, description="settings, by inventory key")
