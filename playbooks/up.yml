@@ -117,11 +117,25 @@ phases:
     after: [packages, apiservers]
     rolling: true
 
-  - phase: load-balancers       # once their upstreams are ready
+  - phase: edge                 # the applications' proxy, which connects from the address that the nodes admit
     hosts: load-balancer
-    components: [edge, nginx, keepalived, lvs]
+    components: [edge]
     after: [packages]
     after_all: [endpoint]
+    rolling: true
+    last: vip-holder
+
+  - phase: edge-filter          # close the applications' NodePorts; before a new load balancer can take a VIP
+    hosts: node
+    components: [edge-filter]
+    after: [packages]
+    after_all: [edge]
+
+  - phase: load-balancers       # once their upstreams are ready
+    hosts: load-balancer
+    components: [nginx, keepalived, lvs]
+    after: [packages]
+    after_all: [endpoint, edge, edge-filter]
     rolling: true
     new_hosts: last
     last: vip-holder
@@ -185,7 +199,7 @@ phases:
   - phase: nodes
     hosts: node
     components: [kubelet, kube-proxy, flannel]
-    after: [images, endpoint, isolation]
+    after: [images, endpoint, isolation, edge-filter]
     after_all: [apiservers, release, vip, services]
     rolling: true
     batched: true

@@ -30,6 +30,15 @@ phases:
     rolling: true
     guards: [out-of-lvs]
 
+  - phase: edge-filter          # this and the next: the final verification expects them to be current
+    hosts: node
+    components: [edge-filter]
+
+  - phase: registry
+    hosts: control-plane
+    components: [registry]
+    rolling: true
+
   - phase: deliver-control-plane # binaries, to all hosts at once; not used yet
     hosts: control-plane
     components: [control-plane-binaries]

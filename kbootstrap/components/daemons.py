@@ -23,7 +23,15 @@ from kbootstrap.components.endpoint import edge, fitness, keepalived, lvs, nginx
 from kbootstrap.components.endpoint import health as endpoint
 from kbootstrap.components.etcd import backup, defrag, snapshot_schedule
 from kbootstrap.components.monitoring import logs, metrics, watchdog
-from kbootstrap.components.node import containerd, flannel, kube_proxy, kubelet, network_policies, registries
+from kbootstrap.components.node import (
+    containerd,
+    flannel,
+    kube_proxy,
+    kubelet,
+    network_policies,
+    node_ports,
+    registries,
+)
 from kbootstrap.components.registry import registry, replication
 from kbootstrap.components.shell.scripts import script_paths
 from kbootstrap.facts.installed.health import Health
@@ -41,6 +49,7 @@ from kbootstrap.model.cluster import (
     is_real_server,
     takes_snapshots,
 )
+from kbootstrap.model.edge import filters_node_ports
 from kbootstrap.model.sections.addons import has_kube_router, implies_kube_router, settings_of
 from kbootstrap.model.sections.flag_files import files_directory
 from kbootstrap.pki import paths
@@ -186,6 +195,7 @@ DAEMONS = (
     Daemon(replication.UNIT, has_registry, binaries=(binaries.SYNCTHING,)),
     Daemon(registry.NGINX_UNIT, has_registry),
     Daemon(edge.UNIT, has_application_proxy, files=(edge.DIRECTORY, edge.ROTATION)),
+    Daemon(node_ports.UNIT, filters_node_ports, files=(node_ports.RULES,), optional=True),
     Daemon(lvs.ADDRESS_UNIT, is_real_server),
     Daemon(
         fitness.UNIT, holds_vip, files=(fitness.JOB.config, fitness.ALIVE_SCRIPT, fitness.USEFUL_SCRIPT), optional=True

@@ -55,6 +55,7 @@ from kbootstrap.components.node.isolation import MARKER_FACT, isolation
 from kbootstrap.components.node.kube_proxy import kube_proxy
 from kbootstrap.components.node.kubelet import kubelet
 from kbootstrap.components.node.network_policies import network_policies
+from kbootstrap.components.node.node_ports import node_ports
 from kbootstrap.components.node.pod_cidr_migration import pod_cidr_migration
 from kbootstrap.components.node.policy_gate import policy_gate
 from kbootstrap.components.node.volume_directory import volume_directory
@@ -129,6 +130,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
         "node-monitor": Component(node_monitor),
         "kube-scheduler": Component(kube_scheduler),
         "edge": Component(edge, settings=("applications",)),
+        "edge-filter": Component(node_ports, settings=("applications",)),
         "nginx": Component(nginx),
         "apiserver-upstreams": Component(apiserver_upstreams),
         "apiserver-watch": Component(node_watch),

@@ -42,6 +42,8 @@ def live_suites(cluster: Cluster) -> tuple[str, ...]:
     addons = cluster.settings.addons
     more = {
         "ingress": bool(ingress_controllers(addons)),
+        "edge": bool(cluster.settings.applications),
+        "registry": cluster.settings.registry.on,
         "policies": cluster.enforces_policies,
         "tenant_network": cluster.enforces_policies and bool(cluster.settings.tenants),
         "load_balancer": any(pool.auto_assign for pool in address_pools(addons).values()),

@@ -48,6 +48,7 @@ class Node:
     names: tuple[str, ...] = ()
     """If set, the node serves TLS, and only for these names."""
     requests: list[str] = field(default_factory=list)
+    clients: set[str] = field(default_factory=set)
     address: str = field(init=False)
 
     def __post_init__(self) -> None:
@@ -61,6 +62,7 @@ class Node:
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 node.requests.append(f"{self.command} {self.path}")
+                node.clients.add(self.client_address[0])
                 if self.path == "/slow":
                     time.sleep(2)
                 with suppress(OSError):
@@ -175,6 +177,15 @@ def nodes(**more: tuple[str, ...]) -> tuple[Node, Node, Node]:
 
 
 HTTPS: Mapping[str, object] = {"protocol": "https", "certificate": "/shop.crt", "key": "/shop.key"}
+
+
+@pytest.mark.parametrize("protocol", ["http", "tls"])
+def test_nodes_are_reached_from_the_address_that_they_admit(protocol: str) -> None:
+    """The kernel would choose 127.0.0.1."""
+    node = Node(21, names=("shop.example.com",) if protocol == "tls" else ())
+    with served((node,), node, protocol=protocol) as proxy:
+        assert proxy.ask("shop.example.com", tls=protocol == "tls")[0] == 200
+    assert node.clients == {f"{NET}.91"}
 
 
 def test_a_slow_request_is_sent_to_one_node_only() -> None:

@@ -1,15 +1,19 @@
 """Two load balancers, each with its own VIP, in front of a small cluster with two applications routed by hostname."""
 
+import json
+import socket
 import ssl
 import subprocess
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
 from ipaddress import IPv4Network
 from pathlib import Path
 
 import pytest
 
+from kbootstrap.components.node import node_ports
 from kbootstrap.lab.spec import standard
 from kbootstrap.pki.ca import CA
 from tests.support.e2e.applications import (
@@ -21,11 +25,13 @@ from tests.support.e2e.applications import (
     in_inventory,
     renew,
     service,
+    wait_for_answers,
 )
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.probe import Probe, probing
 from tests.support.e2e.testbed import Testbed
-from tests.support.e2e.waiting import wait_until
+from tests.support.e2e.waiting import wait_until, wait_until_healthy
+from tests.support.settings.applications import ADMIN
 
 SUBNET = IPv4Network("198.18.54.0/24")
 VIP, SECOND = str(SUBNET[100]), str(SUBNET[101])
@@ -45,6 +51,17 @@ addressType: IPv4
 ports: [{{port: 6443}}]
 endpoints: [{{addresses: [ADDRESS]}}]
 """
+
+INGRESS = """\
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: admin}
+spec:
+  rules:
+    - host: admin.example.com
+      http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
+"""
+TRAEFIK_PORTS = (30008, 30043)
 
 LOST_POWER_SECONDS = 2.0
 HAND_OVER_SECONDS = 1.5
@@ -207,3 +224,90 @@ def test_an_application_without_a_service_is_named(testbed: Testbed) -> None:
     finally:
         testbed.ssh("cp1", "kubectl apply -f -", stdin=service("billing"))
     testbed.run("verify").expect(0, "tests passed")
+
+
+def accepting(testbed: Testbed, *ports: int) -> set[str]:
+    """The nodes that accept a connection from this machine to one of these NodePorts."""
+
+    def accepts(node: str, port: int) -> bool:
+        try:
+            socket.create_connection((str(testbed.spec.hosts[node].address), port), timeout=10).close()
+        except ConnectionRefusedError:
+            return False
+        return True
+
+    return {node for node in testbed.nodes for port in ports if accepts(node, port)}
+
+
+def test_the_node_ports_accept_only_the_load_balancers(testbed: Testbed) -> None:
+    assert accepting(testbed, *NAMES.values()) == set()
+    testbed.ssh("w1", f"nft delete table inet {node_ports.TABLE}")
+    assert accepting(testbed, *NAMES.values()) == {"w1"}
+    testbed.run("status").expect(0, "their NodePorts on w1 accept anybody")
+    testbed.run("verify").expect(7, "The NodePorts of applications refuse a pod")
+    testbed.run("up").expect()
+    assert accepting(testbed, *NAMES.values()) == set()
+    with testbed.without_power("w1"):
+        pass
+    wait_for_answers(testbed)
+    assert accepting(testbed, *NAMES.values()) == set()
+    wait_until_healthy(testbed, seconds=120)
+
+
+def test_traefik_believes_and_admits_only_the_load_balancers(testbed: Testbed) -> None:
+    """`verify` tries it from pods."""
+    client = str(testbed.spec.control_machine)
+    testbed.change({"addons": {"traefik": {}}, "applications": {"admin": ADMIN | {"allowed_sources": [client]}}})
+    testbed.run("up").expect()
+    testbed.ssh("cp1", "kubectl apply -f -", stdin=INGRESS)
+
+    def status() -> int:
+        with closing(HTTPConnection(VIP, timeout=10)) as line:
+            line.request("GET", "/health", headers={"Host": "admin.example.com", "X-Forwarded-For": "192.0.2.1"})
+            return line.getresponse().status
+
+    wait_until(lambda: status() == 200, seconds=30, what="the application responds through the load balancers")
+    assert [status() for _ in range(20)] == [200] * 20, "at Traefik's pods on both nodes"
+    log = testbed.kubectl("-n kube-system logs --selector=app.kubernetes.io/name=traefik --tail=-1")
+    requests = [json.loads(line) for line in log.splitlines() if '"RequestPath":"/health"' in line]
+    assert {request["ClientHost"] for request in requests} == {client}
+    assert accepting(testbed, *TRAEFIK_PORTS) == set()
+    testbed.run("verify").expect(0, "tests passed")
+    testbed.require_converged()
+
+    trusting = {"op": "add", "path": "/spec/template/spec/containers/0/args/-"}
+    trusting["value"] = "--entryPoints.web.forwardedHeaders.insecure=true"
+    testbed.kubectl("""-n kube-system patch configmap traefik -p '{"data": {"refusals.yaml": null}}'""")
+    testbed.kubectl(f"-n kube-system patch deployment traefik --type=json -p '{json.dumps([trusting])}'")
+    testbed.ssh("cp1", "kubectl -n kube-system rollout status deployment/traefik --timeout=200s", timeout=210)
+    testbed.run("verify").expect(7, "Traefik refuses a pod", "Traefik replaces a pod's X-Forwarded-For")
+
+    testbed.change({"applications": {"admin": None}})
+    testbed.run("up").expect()
+    assert accepting(testbed, *TRAEFIK_PORTS) == set(testbed.nodes)
+    testbed.kubectl("delete ingress admin")
+    testbed.write({})
+    testbed.run("up", "--allow-data-loss").expect()
+
+
+def test_a_new_load_balancer_is_admitted_by_a_run_that_is_limited_to_it(testbed: Testbed) -> None:
+    larger = testbed.with_hosts(control_planes=1, workers=1, load_balancers=3)
+    request = f"curl --silent --max-time 5 http://{testbed.spec.hosts['w1'].address}:{NAMES['shop']}/health"
+    assert larger.ssh("lb3", request, check=False) == ""
+    larger.run("up", "--limit", "load-balancer").expect()
+    assert larger.ssh("lb3", request) == "OK"
+    larger.run("node", "remove", "lb3", "--yes", "--no-verify").expect()
+    assert larger.ssh("lb3", request, check=False) == ""
+    testbed.write({})
+
+
+def test_without_applications_the_filter_goes(testbed: Testbed) -> None:
+    traces = f"nft list tables | grep {node_ports.TABLE}; ls {node_ports.RULES} /etc/systemd/system/{node_ports.UNIT}"
+    testbed.write({"applications": None})
+    testbed.run("up").expect()
+    assert accepting(testbed, *NAMES.values()) == set(testbed.nodes)
+    assert [testbed.ssh(node, traces, check=False) for node in testbed.nodes] == ["", ""]
+    testbed.write({})
+    testbed.run("up").expect()
+    testbed.run("reset", "--yes").expect()
+    assert [testbed.ssh(node, traces, check=False) for node in testbed.nodes] == ["", ""]

@@ -8,7 +8,9 @@ from ipaddress import IPv4Network
 import pytest
 
 from kbootstrap.components.registry import replication
+from kbootstrap.components.registry.registry import NGINX_CONFIG, NGINX_UNIT
 from kbootstrap.lab.spec import standard
+from tests.support.contracts.cached import program
 from tests.support.e2e.labs import PREFIX, TestbedFactory
 from tests.support.e2e.registry import PASSWORD, crane, pull, push, registry, wait_until_replicated
 from tests.support.e2e.testbed import Testbed
@@ -37,6 +39,14 @@ def test_a_pushed_image_runs_by_its_own_name_and_by_that_of_another_registry(tes
     testbed.kubectl("delete pod own other --wait=false")
     testbed.run("verify").expect()
     assert testbed.plan() == {}
+
+
+def test_a_user_cannot_replace_an_image_that_kbootstrap_runs(testbed: Testbed) -> None:
+    replacing = ("push", program("pause"), f"{registry(testbed)}/registry.k8s.io/coredns/coredns:v1")
+    assert "kbootstrap runs the images of this repository" in crane(testbed, *replacing)
+    testbed.ssh(testbed.control_planes[-1], f"sed -i 's/return 403;//' {NGINX_CONFIG}; systemctl reload {NGINX_UNIT}")
+    testbed.run("verify").expect(7, "A user cannot push to the repository")
+    testbed.run("up").expect()
 
 
 def test_images_survive_the_loss_of_any_host(testbed: Testbed) -> None:

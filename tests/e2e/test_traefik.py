@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+import pyrage
 import pytest
 import yaml
 
@@ -26,6 +27,11 @@ spec:
     - host: shop.example.com
       http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
 """
+UNGUARDED = (
+    "-n legacy create ingress wiki --rule=wiki.example.com/=wiki:80"
+    " --annotation=nginx.ingress.kubernetes.io/auth-url=https://sso.example.com"
+)
+REFUSED = "traefik would serve this Ingress to everybody"
 MADE = "ingress/shop secret/shop service/shop service/billing deployment/web configmap/corefile poddisruptionbudget/web"
 
 
@@ -80,6 +86,37 @@ def test_its_pods_move_and_no_request_is_lost(with_traefik: Testbed, shop: Named
     testbed.note(f"traefik: {shop.summary(0).splitlines()[0]}")
     assert not shop.failures(), shop.summary(0)
     testbed.require_converged()
+
+
+def test_an_ingress_that_needs_authentication_is_neither_admitted_nor_restored(with_traefik: Testbed) -> None:
+    testbed, key, identity = with_traefik, pyrage.x25519.Identity.generate(), with_traefik.directory / "ingress.key"
+    identity.touch(0o600)
+    identity.write_text(str(key))
+
+    def creating(*options: str) -> str:
+        return testbed.kubectl(f"{UNGUARDED} {' '.join(options)} 2>&1 || true")
+
+    testbed.kubectl("create namespace legacy")
+    try:
+        assert REFUSED in creating()
+        testbed.kubectl("delete validatingadmissionpolicybinding traefik-annotations.kbootstrap.io")
+        wait_until(lambda: "created" in creating(), seconds=30, what="the Ingress is admitted, as by earlier releases")
+        testbed.run("verify").expect(7, "The API refuses an Ingress that asks for authentication")
+        testbed.change({"backup": {"recipients": [str(key.to_public())], "schedule": "off"}})
+        testbed.run("up").expect()
+        testbed.run("status").expect(0, "legacy/wiki")
+        testbed.kubectl("-n legacy create service clusterip wiki --tcp=80")
+        testbed.kubectl("-n legacy create ingress plain --rule=plain.example.com/=wiki:80")
+        testbed.run("backup", "run").expect()
+        testbed.ssh("cp1", "kubectl delete namespace legacy")
+        restore = testbed.run("restore", "--namespace", "legacy", "--identity", str(identity), "--yes")
+        restore.expect(7, "some objects were not restored", "legacy/wiki", REFUSED, "resume --abandon")
+        testbed.note(restore.text)
+        restored = testbed.kubectl("-n legacy get services,ingresses --output=name")
+        assert restored.split() == ["service/wiki", "ingress.networking.k8s.io/plain"]
+        testbed.run("resume", "--abandon", "--yes").expect()
+    finally:
+        testbed.kubectl("delete namespace legacy --ignore-not-found --wait=false")
 
 
 def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Testbed, older: str) -> None:

@@ -21,8 +21,8 @@ from kbootstrap.pki.create import create_pki
 from tests.support.contracts.apiserver import KUBECONFIG, Apiserver, apiserver
 from tests.support.contracts.cached import program
 from tests.support.image_archive import read_file
-from tests.support.settings.addons import objects, with_all_addons
-from tests.support.settings.applications import NOW, write_certificate
+from tests.support.settings.addons import ADDONS, objects
+from tests.support.settings.applications import ADMIN, NOW, behind_traefik, write_certificate
 from tests.support.ssh.server import free_port
 from tests.support.waiting import until
 
@@ -63,6 +63,17 @@ spec:
 """
 SLOW_SECONDS = 3
 
+NODE, ALLOWED_POD, OTHER_POD = "127.244.1.1", "127.244.2.9", "127.244.1.9"
+CLUSTER = behind_traefik(
+    addons=ADDONS.settings.addons,
+    network={"pods": "127.244.0.0/16"},
+    applications={
+        "admin": ADMIN | {"server_names": ["*.admin.example.com"], "allowed_sources": ["127.244.2.0/24"]},
+        "help": ADMIN | {"server_names": ["help.admin.example.com"]},
+        "vault": ADMIN | {"protocol": "tls", "server_names": ["vault.example.com"], "allowed_sources": ["192.0.2.1"]},
+    },
+)
+
 
 class Pod(BaseHTTPRequestHandler):
     """A backend of the Service that returns the request headers it received."""
@@ -86,11 +97,17 @@ class Traefik:
     process: subprocess.Popen[bytes]
     ports: dict[str, int]
 
-    def ask(self, path: str, host: str = SHOP, port: str = "web") -> tuple[int, dict[str, str]]:
+    def ask(self, path: str, host: str = SHOP, port: str = "web", source: str = NODE) -> tuple[int, dict[str, str]]:
         """Return the status (0 without a response) and the headers that the application received."""
-        connection = HTTPConnection("127.0.0.1", self.ports[port], timeout=30)
+        connection = HTTPConnection("127.0.0.1", self.ports[port], timeout=30, source_address=(source, 0))
+        forwarded = {"X-Forwarded-Proto": "https", "X-Forwarded-For": "192.0.2.1", "X-Real-IP": "192.0.2.1"}
         try:
-            connection.request("GET", path, headers={"Host": host, "X-Forwarded-Proto": "https"})
+            if port == "websecure":
+                connection.connect()
+                context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+                context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+                connection.sock = context.wrap_socket(connection.sock, server_hostname=SHOP)
+            connection.request("GET", path, headers={"Host": host, **forwarded})
             answer = connection.getresponse()
             return answer.status, json.loads(answer.read()) if answer.status == 200 and port == "web" else {}
         except OSError:
@@ -153,7 +170,7 @@ class Administrator:
     def install(self, name: str, address: str, pods: int) -> Installed:
         """Apply the objects of the add-on or of an instance, and use its service account's token."""
         _unpack(self.directory)
-        items = objects(name, with_all_addons("applications"))
+        items = objects(name, CLUSTER)
         made = {(item["kind"], item["metadata"]["name"]): item for item in items}
         service = made["Service", "traefik-ping"]["spec"]
         service |= {"clusterIP": address, "ports": [{**service["ports"][0], "port": pods}]}
@@ -212,6 +229,38 @@ def test_an_application_has_its_name_its_path_and_its_certificate(installed: Ins
             trust.wrap_socket(plain, server_hostname=SHOP).close()
         ingress = apiserver.ask("/apis/networking.k8s.io/v1/namespaces/kube-system/ingresses/shop")
         assert ingress["status"] == {"loadBalancer": {"ingress": [{"ip": "198.18.0.100"}]}}
+
+
+def test_only_a_node_is_believed(installed: Installed) -> None:
+    with installed.running() as one:
+        until(lambda: one.startup() == 200)
+        seen = [one.ask("/a", source=source)[1] for source in (NODE, OTHER_POD)]
+    assert [(headers["X-Forwarded-For"], headers["X-Real-Ip"], headers["X-Forwarded-Proto"]) for headers in seen] == [
+        (f"192.0.2.1, {NODE}", "192.0.2.1", "https"),
+        (OTHER_POD, OTHER_POD, "http"),
+    ]
+
+
+def test_a_restricted_name_is_refused_to_those_who_have_not_passed_its_check(installed: Installed) -> None:
+    """No Ingress has these names, so a request that is not refused gets 404."""
+    expected = {
+        ("/", "a.admin.example.com", "web", NODE): 404,
+        ("/", "a.admin.example.com", "web", ALLOWED_POD): 404,
+        ("/", "a.admin.example.com", "websecure", ALLOWED_POD): 404,
+        ("/", "a.admin.example.com", "web", OTHER_POD): 403,
+        ("/", "A.Admin.example.com.:80", "web", OTHER_POD): 403,
+        ("/", "a.admin.example.com", "websecure", OTHER_POD): 403,
+        ("/", "a.admin.example.com", "websecure", NODE): 403,
+        ("/", "help.admin.example.com", "web", OTHER_POD): 404,
+        ("/", "vault.example.com", "websecure", NODE): 404,
+        ("/", "vault.example.com", "websecure", ALLOWED_POD): 403,
+        ("/", "vault.example.com", "web", NODE): 403,
+        ("/.well-known/acme-challenge/a-b_1", "vault.example.com", "web", NODE): 404,
+        ("/.well-known/acme-challenge/../../a", "vault.example.com", "web", NODE): 403,
+    }
+    with installed.running() as one:
+        until(lambda: one.startup() == 200)
+        assert {request: one.ask(*request)[0] for request in expected} == expected
 
 
 def test_another_pod_gets_what_one_does_not_accept(installed: Installed) -> None:

@@ -21,6 +21,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.facts.kubernetes.api import is_builtin
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.edge import published_addons
 from kbootstrap.model.objects.manifests import ManifestReader, Object, ObjectKey, ObjectOrigins
 from kbootstrap.model.sections.addons import enabled_addons, serve_gateways
 from kbootstrap.model.sections.tenants import ENTRY as TENANTS
@@ -53,7 +54,7 @@ def pod_network(ctx: HostContext) -> list[Step]:
     late = own & _after_charts(ctx, entries)
     return [
         *_namespaces(ctx, entries),
-        *_only(ctx, entries, own - late),
+        *_only(ctx, entries, (own - late) | _before_migration(ctx, entries)),
         *release_steps(ctx, of_pod_network=True),
         *_only(ctx, entries, late),
     ]
@@ -85,7 +86,7 @@ def charts(ctx: HostContext) -> list[Step]:
 def _main_step(ctx: HostContext) -> InventoryObjects:
     """Return the step that records and prunes all entries. Raises InvalidInput."""
     entries = _entries(ctx)
-    separate = _after_charts(ctx, entries) | _of_pod_network(ctx)
+    separate = _after_charts(ctx, entries) | _of_pod_network(ctx) | _before_migration(ctx, entries)
     return InventoryObjects(entries, separate, namespaces=named_namespaces(ctx))
 
 
@@ -130,6 +131,13 @@ def _only(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]], keys: fro
 def _of_pod_network(ctx: HostContext) -> frozenset[ObjectKey]:
     """The keys of the objects in the manifests that `network.cni` names."""
     return frozenset(map(ObjectKey.of, ctx.manifests.get(ctx.cluster.settings.network.cni_entry or "", ())))
+
+
+def _before_migration(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]]) -> frozenset[ObjectKey]:
+    """The keys of the ingress controllers' objects while nodes leave flannel, and so the addresses that those trust."""
+    network = ctx.cluster.settings.network
+    names = published_addons(ctx.cluster) if network.former_cni and network.cni_entry else ()
+    return frozenset(ObjectKey.of(item) for name in names for item in entries[name] if is_builtin(item["apiVersion"]))
 
 
 def _namespaces(ctx: HostContext, entries: Mapping[str, tuple[Object, ...]]) -> list[Step]:

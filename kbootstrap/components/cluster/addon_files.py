@@ -5,11 +5,13 @@ from collections.abc import Mapping
 import yaml
 
 from kbootstrap.artifacts.releases import ReleaseSet
+from kbootstrap.components.cluster.traefik_refusals import refusals
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.cilium import NODE_LABEL
 from kbootstrap.components.objects import deep_merge
 from kbootstrap.facts.kubernetes.ingresses import RESTRICTING_ANNOTATION
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.edge import forwarders
 from kbootstrap.model.reference import thresholds
 from kbootstrap.model.sections.addons import DIRECTORY, INGRESS_PORTS, EnabledAddon, enabled_addons, replicas
 from kbootstrap.model.sections.charts import Chart
@@ -62,6 +64,8 @@ def _render(template: str, cluster: Cluster, addon: EnabledAddon, release: Relea
             {each.addon.namespace for each in enabled_addons(cluster.settings.addons) if each.addon.ingress}
         ),
         ingress_ports=INGRESS_PORTS,
+        forwarders=forwarders(cluster, addon.name),
+        refusals=refusals(cluster, addon),
         restricting_annotation=RESTRICTING_ANNOTATION,
         cni_label=NODE_LABEL,
         prefer_workers=_PREFER_WORKERS,

@@ -6,7 +6,7 @@ It is separate from the API proxy, so that a change to one does not reload the o
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from ipaddress import IPv4Network
+from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path, PurePosixPath
 
 from kbootstrap.components.context import HostContext
@@ -89,6 +89,8 @@ class EdgeConfig:
     """
 
     vips: tuple[str, ...]
+    source: IPv4Address
+    """The host's address that the nodes admit to the NodePorts. It may have others."""
     applications: tuple[ApplicationConfig, ...]
     alive: str
     open_files: int
@@ -124,6 +126,7 @@ def edge(ctx: HostContext) -> list[Step]:
     applications, served = ctx.cluster.settings.applications, _certificates(ctx)
     config = EdgeConfig(
         vips=tuple(map(url_host, ctx.cluster.with_vips6(ctx.cluster.vips))),
+        source=ctx.host.address,
         applications=tuple(_application_config(ctx.cluster, name, applications[name]) for name in served),
         alive=f"127.0.0.1:{ports.EDGE_HEALTH}",
         open_files=limit,

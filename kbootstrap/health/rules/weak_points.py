@@ -80,6 +80,12 @@ def _defaults(status: Status) -> Iterator[Problem]:
             "up",
         )
         yield Problem.of("local-path", "volumes-open", what, advice)
+    if hosts := status.defaults.open_node_ports:
+        what = f"their NodePorts on {named(hosts)} accept anybody, not only the load balancers"
+        yield Problem.of("applications", "node-ports-open", what, Advice("{} closes them", "up"))
+    for bypass in status.defaults.bypasses:
+        hint = "see `kbootstrap manual publishing no-way-around-the-load-balancers`"
+        yield Problem.of("applications", "edge-bypass", f"the load balancers can be bypassed: {bypass}", hint)
 
 
 def _single_hosts(status: Status) -> Iterator[Problem]:

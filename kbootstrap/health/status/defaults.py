@@ -1,4 +1,4 @@
-"""What a cluster gets unasked: scheduled snapshots, closed volumes and enforced policies; and what is withheld."""
+"""What a cluster gets unasked: snapshots, closed volumes and ports, and enforced policies; and what is withheld."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -6,10 +6,12 @@ from typing import Any
 
 from kbootstrap.components.cluster import policy_default
 from kbootstrap.components.etcd.snapshot_schedule import SERVICE
+from kbootstrap.components.node.node_ports import IN_FORCE
 from kbootstrap.components.node.volume_directory import is_open
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host, takes_snapshots, volumes_dir
+from kbootstrap.model.edge import bypasses, filters_node_ports
 from kbootstrap.planning.withholding import withhold, withholding_facts
 
 _SNAPSHOT = UnitState(SERVICE)
@@ -29,6 +31,10 @@ class DefaultsState:
     """Whether anything is known to enforce NetworkPolicies."""
     ignored_policies: tuple[str, ...] = ()
     """The policies that exist although nothing is known to enforce them."""
+    open_node_ports: tuple[str, ...] = ()
+    """The nodes that lack the filter of the applications' NodePorts."""
+    bypasses: tuple[str, ...] = ()
+    """The ways around the load balancers that the pod network leaves open."""
 
 
 def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -38,6 +44,8 @@ def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield _SNAPSHOT
     if host.is_node and (directory := volumes_dir(cluster)):
         yield is_open(directory)
+    if filters_node_ports(cluster, host):
+        yield IN_FORCE
 
 
 def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsState:
@@ -48,4 +56,6 @@ def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsStat
     open_volumes = tuple(name for name in facts if directory and facts[name].get(is_open(directory), False))
     enforces = policy_default.as_installed(cluster, facts).enforces_policies
     ignored = () if enforces else policy_default.policy_names(facts)
-    return DefaultsState(snapshots, tuple(withhold(cluster, facts)[1].values()), open_volumes, enforces, ignored)
+    open_node_ports = tuple(name for name in facts if not facts[name].get(IN_FORCE, True))
+    withheld = tuple(withhold(cluster, facts)[1].values())
+    return DefaultsState(snapshots, withheld, open_volumes, enforces, ignored, open_node_ports, (*bypasses(cluster),))

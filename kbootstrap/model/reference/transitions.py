@@ -128,11 +128,13 @@ TRANSITIONS: Mapping[str, str] = MappingProxyType(
                 load_balancer.lvs.scheduler
                 load_balancer.lvs.persistence_seconds load_balancer.lvs.connection_sync ingress_controllers
                 ingress_controllers.node_port ingress_controllers.protocol ingress_controllers.tls_node_port
-                applications applications.protocol
-                applications.server_names applications.certificate applications.key applications.port
-                applications.node_port applications.ingress applications.backend applications.redirect
+                applications.certificate applications.key applications.port applications.backend applications.redirect
                 applications.websockets applications.body_size applications.timeout_seconds
-                applications.allowed_sources applications.headers applications.acme_solver
+                applications.headers applications.acme_solver
+            """,
+            "proxies reload; Traefik's pods are replaced if it changes whom they believe or refuse": """
+                applications applications.protocol applications.server_names applications.node_port
+                applications.ingress applications.allowed_sources
             """,
             "the registry restarts, host by host; its images are kept": "registry registry.port",
             "the next request needs the new credentials": "registry.users registry.users.file",

@@ -30,6 +30,7 @@ from kbootstrap.components.host.software import SERVICES_FILE
 from kbootstrap.components.monitoring.metrics import EXPORTER_HOME, EXPORTER_USER
 from kbootstrap.components.node import cilium, cni_plugins, containerd, flannel, isolation, kube_proxy, kubelet
 from kbootstrap.components.node.network_policies import delete_ipsets, list_ipsets
+from kbootstrap.components.node.node_ports import TABLE as EDGE_TABLE
 from kbootstrap.components.node.other_networks import BRIDGE, FORWARDING, delete_chains, delete_tables, list_tables
 from kbootstrap.components.node.registries import CERTS, PruneRegistries
 from kbootstrap.components.node.reservations import RESET_CPU_WEIGHT
@@ -173,7 +174,7 @@ def _remove_pod_network() -> list[Step]:
     ]
 
 
-_POD_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", GATE_TABLE)
+_POD_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "cni_hostport", GATE_TABLE, EDGE_TABLE)
 _CHAINS = f"KUBE-|FLANNEL-|CNI-|{cilium.CHAINS}"
 """The name prefixes of all chains of kube-proxy, kubelet, flannel, Cilium and the CNI plugins."""
 _SETS = "(inet6:)?KUBE-|cilium_"

@@ -15,8 +15,9 @@ from kbootstrap.kube.client import Client
 from kbootstrap.kube.tls import Credentials
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.edge import applications_of
 from kbootstrap.model.sections.addons import cluster_wide_controllers
-from kbootstrap.model.sections.applications import HTTP_PORT
+from kbootstrap.model.sections.applications import HTTP_PORT, IngressController
 from kbootstrap.model.versions import Version
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.probes import kinds
@@ -210,7 +211,7 @@ def _application(cluster: Cluster, connections: Mapping[str, Connection], emit: 
             lambda _, connection: image.import_on(connection),
         )
     others = tuple(node.name for node in cluster.nodes if node.name not in connections)
-    classes = tuple(cluster_wide_controllers(cluster.settings.addons))
+    classes = tuple(_open_controllers(cluster))
     can_sleep = cluster.kubernetes >= Version(1, 30, 0)
     return Application(image.reference, can_sleep=can_sleep, ingress_classes=classes, avoided_nodes=others)
 
@@ -240,9 +241,15 @@ def _ipv6_probes(routes: Routes, stage: ProbeNamespace, rate: float) -> Iterator
         yield Probe(kinds.probe_name("api-new", kinds.IPV6), (target,), stage.read, rate=rate)
 
 
+def _open_controllers(cluster: Cluster) -> Mapping[str, IngressController]:
+    """The ingress controllers whose NodePorts accept this machine. The others are probed through their applications."""
+    controllers = cluster_wide_controllers(cluster.settings.addons)
+    return {name: one for name, one in controllers.items() if not applications_of(cluster, name)}
+
+
 def _ingress_probes(routes: Routes, settings: ProbeSettings, emit: Sink) -> Iterator[Probe]:
     """Probes of the application by hostname, at each ingress controller's NodePort. They share the rate."""
-    controllers = cluster_wide_controllers(routes.cluster.settings.addons)
+    controllers = _open_controllers(routes.cluster)
     by_description = {
         f"the ingress controller {name}": Probe(
             kinds.probe_name(kinds.INGRESS, name),

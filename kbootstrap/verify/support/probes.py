@@ -9,6 +9,7 @@ import pytest
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.sections.settings import Timeouts
 from kbootstrap.verify.support.fanout import HostGroup
+from kbootstrap.verify.support.manifests import NOBODY
 
 REQUEST_SECONDS = 3
 DEADLINE_SECONDS = 20
@@ -17,7 +18,7 @@ DEADLINE_SECONDS = 20
 _PROBE = """\
 probe() {
   while :; do
-    reply=$(CURL --show-error --max-time "$seconds" ${4:+--header "Host: $4"} "$3" 2>&1)
+    reply=$(CURL --show-error --max-time "$seconds" ${4:+--header "Host: $4"} ${6:+--header "$6"} "$3" 2>&1)
     case $reply in *"$2"*)
       if [ -z "$5" ] || [ "${reply#*"$5"}" = "$reply" ]; then printf '%s\\tok\\n' "$1"; return; fi ;;
     esac
@@ -40,6 +41,8 @@ class Probe:
     host: str = ""
     forbidden: str = ""
     """What the response must not contain."""
+    header: str = ""
+    """Another request header, as `NAME: VALUE`."""
 
     @property
     def key(self) -> str:
@@ -48,9 +51,8 @@ class Probe:
 
 def script(probes: Sequence[Probe], timeouts: Timeouts) -> str:
     """Return a shell script that sends all probes in parallel, and prints `ok` or the failure for each."""
-    lines = [
-        f"probe {shlex.join((probe.key, probe.expected, probe.url, probe.host, probe.forbidden))} &" for probe in probes
-    ]
+    arguments = ((probe.key, probe.expected, probe.url, probe.host, probe.forbidden, probe.header) for probe in probes)
+    lines = [f"probe {shlex.join(words)} &" for words in arguments]
     deadline = f"deadline=$(( $(date +%s) + {timeouts.scaled(DEADLINE_SECONDS)} ))"
     return "\n".join((f"seconds={timeouts.scaled(REQUEST_SECONDS)}", deadline, _PROBE, *lines, "wait"))
 
@@ -78,7 +80,23 @@ class ProbeResults:
         return failed_targets(self.probes[host], kind, self.output[host])
 
 
-def run_probes(hosts: HostGroup, probes: Mapping[str, Sequence[Probe]], timeouts: Timeouts) -> ProbeResults:
-    """Send the probes from all reachable hosts in parallel."""
+def _in_pod(address: str, text: str) -> str:
+    """Return a script that runs `text` without privileges in the network of a local pod, whose image has no curl."""
+    return f"""\
+for network in /run/netns/*; do
+  nsenter --net="$network" ip -oneline address 2>/dev/null | grep -qF ' {address}/' || continue
+  exec nsenter --net="$network" --setuid={NOBODY} --setgid={NOBODY} sh <<'END'
+{text}
+END
+done
+echo 'no network namespace has the address of the test pod, {address}'"""
+
+
+def run_probes(
+    hosts: HostGroup, probes: Mapping[str, Sequence[Probe]], timeouts: Timeouts, pods: Mapping[str, str] | None = None
+) -> ProbeResults:
+    """Send the probes from all reachable hosts in parallel or, given its address for each host, from a pod there."""
     scripts = {name: script(own, timeouts) for name, own in probes.items()}
+    if pods is not None:
+        scripts = {name: _in_pod(pods[name], text) for name, text in scripts.items()}
     return ProbeResults(probes, hosts.run_each(scripts, seconds=DEADLINE_SECONDS + 30))

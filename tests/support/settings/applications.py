@@ -3,9 +3,11 @@
 from datetime import UTC, datetime
 from pathlib import Path
 
+from kbootstrap.model.cluster import Cluster, Role
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
+from tests.support.golden.contexts import cluster, host
 from tests.support.inventories import HOSTS
 
 HEAD = """\
@@ -19,6 +21,7 @@ BALANCERS = """\
 TIER = HEAD + HOSTS + BALANCERS
 NOW = datetime.now(UTC)
 SHOP = "{server_names: [shop.example.com], certificate: shop.crt, key: shop.key, node_port: 30080}"
+ADMIN = {"protocol": "http", "server_names": ["admin.example.com"], "ingress": "traefik"}
 
 
 def write_certificate(directory: Path, ca: CA, name: str, *names: str, days: int = 90, now: datetime = NOW) -> None:
@@ -32,3 +35,18 @@ def write_certificate(directory: Path, ca: CA, name: str, *names: str, days: int
 def applications(**written: str) -> str:
     """An inventory with these applications."""
     return TIER + "applications:\n" + "".join(f"  {name}: {text}\n" for name, text in written.items())
+
+
+def behind_traefik(**settings: object) -> Cluster:
+    """A cluster of cp1, w1 and lb1 in which Traefik serves a restricted application, unless `settings` differ."""
+    hosts = (
+        host("cp1", 11, frozenset({Role.CONTROL_PLANE, Role.ETCD})),
+        host("w1", 21, frozenset({Role.WORKER})),
+        host("lb1", 91, frozenset({Role.LOAD_BALANCER})),
+    )
+    usual = {
+        "endpoint": {"mode": "external", "vip": "198.18.0.100"},
+        "addons": {"traefik": {}},
+        "applications": {"admin": ADMIN | {"allowed_sources": ["192.0.2.0/24"]}},
+    }
+    return cluster(hosts, usual | settings)

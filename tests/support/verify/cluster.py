@@ -28,6 +28,7 @@ class FakeCluster:
     refuses: str = ""
     unissued: str = ""
     """Why there is no certificate."""
+    admits_unguarded: bool = False
     stuck: bool = False
     early: str = "Failed"
     """How the pods end that connect at once although a policy isolates them."""
@@ -40,6 +41,8 @@ class FakeCluster:
             raise ApiError(f"POST {path}", 403, json.dumps({"message": f"{body['kind']} is forbidden"}).encode())
         if self.refuses == "hostPort" and "hostPort" in json.dumps(body):
             raise ApiError(f"POST {path}", 400, json.dumps({"message": "host ports are disallowed"}).encode())
+        if body["metadata"].get("name") == "unguarded" and not self.admits_unguarded:
+            raise ApiError(f"POST {path}", 403, json.dumps({"message": "a policy denied request"}).encode())
         self.created.append(body)
         if body["kind"] == "Namespace":
             made = {"creationTimestamp": datetime.now(UTC).isoformat(), **body["metadata"]}
@@ -57,7 +60,8 @@ class FakeCluster:
             response = {"type": "Ready", "status": "False" if self.unissued else "True", "message": self.unissued}
             return {"status": {"conditions": [response]}}
         if "/services/" in path:
-            return {"status": {"loadBalancer": {"ingress": [{"ip": self.assigned}]}}}
+            status = {"loadBalancer": {"ingress": [{"ip": self.assigned}]}}
+            return {"spec": {"clusterIP": "10.96.8.8"}, "status": status}
         if name not in self.namespaces:
             raise ApiError(f"GET {path}", 404, b"{}")
         return self.namespaces[name]

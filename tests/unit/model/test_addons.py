@@ -17,6 +17,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.endpoint.edge import CONFIG, edge
 from kbootstrap.components.footprint import expected_units
 from kbootstrap.errors import InvalidInput
+from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections import addons
 from kbootstrap.model.sections.addons import PART_OF, Addons, VersionRange, enabled_addons, known_addons
@@ -27,7 +28,7 @@ from kbootstrap.steps.file import File
 from tests.support.golden.contexts import ctx
 from tests.support.inventories import BASE, InventoryLoader
 from tests.support.settings.addons import ADDONS, objects, with_all_addons
-from tests.support.settings.applications import applications
+from tests.support.settings.applications import applications, behind_traefik
 
 
 @pytest.mark.parametrize("name", known_addons())
@@ -267,16 +268,20 @@ def test_ports_and_names_must_be_unique(loader: InventoryLoader, written: str, m
 
 
 @pytest.mark.parametrize(
-    ("topology", "host", "trusts", "vip"),
-    [("applications", "cp1", True, True), ("vip", "cp1", False, True), ("local", "cp1", False, False)],
+    ("cluster", "trusts", "vip"),
+    [
+        (behind_traefik(), True, True),
+        (with_all_addons("applications"), False, True),
+        (with_all_addons("vip"), False, True),
+        (with_all_addons("local"), False, False),
+    ],
 )
-def test_traefik_trusts_only_load_balancers(topology: str, host: str, trusts: bool, vip: bool) -> None:
-    """Forwarded client addresses are trusted only from load balancers, because anyone else could forge them."""
-    rendered = {
-        (item["kind"], item["metadata"]["name"]): item for item in objects("traefik", with_all_addons(topology), host)
-    }
+def test_traefik_trusts_only_load_balancers(cluster: Cluster, trusts: bool, vip: bool) -> None:
+    """Forwarded client addresses are trusted only behind closed NodePorts, because anyone else could forge them."""
+    rendered = {(item["kind"], item["metadata"]["name"]): item for item in objects("traefik", cluster)}
     [container] = rendered["Deployment", "traefik"]["spec"]["template"]["spec"]["containers"]
-    assert ("--entryPoints.web.forwardedHeaders.insecure=true" in container["args"]) is trusts
+    trusting = [flag.partition("=")[0] for flag in container["args"] if "forwardedHeaders" in flag]
+    assert trusting == (["--entryPoints.web.forwardedHeaders.trustedIPs"] if trusts else [])
     assert ("--providers.kubernetesIngress.ingressEndpoint.ip=198.18.0.100" in container["args"]) is vip
     rights = rendered["ClusterRole", "system:traefik"]["rules"]
     assert ({"ingresses/status"} in [set(rule["resources"]) for rule in rights]) is vip

@@ -6,6 +6,7 @@ import pytest
 
 from kbootstrap.engine.plan import Plan, Task
 from kbootstrap.events import Event, Note
+from kbootstrap.facts.fact import Facts
 from kbootstrap.model.reference.openings import host_openings
 from kbootstrap.operations.runner import firewall_peers
 from kbootstrap.operations.runner.run import Run
@@ -13,6 +14,7 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
 from tests.support.fakes import FakeConnection
 from tests.support.firewall_facts import facts
+from tests.support.settings.applications import behind_traefik
 from tests.support.settings.firewalls import managed
 
 CLUSTER = managed()
@@ -43,3 +45,20 @@ def test_excluded_hosts_are_left_alone_and_unreachable_ones_are_reported() -> No
     run = Run(CLUSTER, {}, Request(Kind.UP), None, events.append, limit=limit, peers={"cp1": FakeConnection()})
     firewall_peers.warn_of_absent_peers(run, UP)
     assert [event.host for event in events if isinstance(event, Note)] == ["cp3"]
+
+
+@pytest.mark.parametrize(
+    ("limit", "peers"), [(("lb1",), ["cp1", "w1"]), (("lb1", "!w1"), ["cp1"]), (("w1",), []), ((), [])]
+)
+def test_a_run_on_a_load_balancer_also_connects_the_nodes(limit: tuple[str, ...], peers: list[str]) -> None:
+    assert firewall_peers.firewall_peers(behind_traefik(), UP, limit) == peers
+
+
+def test_the_nodes_that_lack_it_admit_a_load_balancer_before_it_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    peers = {name: FakeConnection(name) for name in ("cp1", "w1")}
+    monkeypatch.setattr(
+        firewall_peers, "read_facts", lambda peer, facts: Facts(dict.fromkeys(facts, peer is peers["cp1"]))
+    )
+    plan = firewall_peers.with_admissions(behind_traefik(), Plan(UP, (Task("load-balancers", "lb1", ()),)), peers)
+    assert [(task.phase, task.host) for task in plan.tasks] == [("edge-filter", "w1"), ("load-balancers", "lb1")]
+    assert [change.title for change in plan.tasks[0].changes] == ["admit lb1 to the NodePorts"]

@@ -100,6 +100,7 @@ FAULTS: list[tuple[set[str], Callable[[], FakeCluster], dict[str, Any]]] = [
     ({"test_address[public]"}, FakeCluster, {"unresponsive": "load-balancer"}),
     ({"test_address[public]"}, lambda: FakeCluster(assigned="198.18.0.99"), {}),
     ({"test_ingress[cp1]"}, FakeCluster, {"unresponsive": "ingress traefik"}),
+    ({"test_unguarded"}, lambda: FakeCluster(admits_unguarded=True), {}),
     ({"test_isolation[cp1]"}, FakeCluster, {"leaks": "closed-cp1 reached web-w1"}),
     ({"test_first_packet[cp1]", "test_first_packet[w1]"}, lambda: FakeCluster(early="Succeeded"), {}),
     ({"test_closed[cp1]"}, FakeCluster, {"volumes": "open"}),

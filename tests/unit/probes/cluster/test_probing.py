@@ -28,6 +28,7 @@ from tests.support.fakes import FakeConnection
 from tests.support.preflight_facts import cluster
 from tests.support.probes.nodes import CONTROL_PLANE, node
 from tests.support.probes.server import OK, Reaction, Request, Server, answer, serving
+from tests.support.settings.applications import behind_traefik
 
 POD = {"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 SETTINGS = ProbeSettings(rate=20)
@@ -147,6 +148,11 @@ def test_probes_start_at_the_lowest_rate(world: World, monkeypatch: pytest.Monke
     recording = run(world, ProbeSettings())
     limits = [limit for _, limit in recording.samples().limits]
     assert (ceilings, limits[0], max(limits)) == ([50], 5, 5)  # a busy machine lowers it further
+
+
+def test_a_controller_behind_the_load_balancers_is_not_probed_at_its_node_port() -> None:
+    addons = {"traefik": {"instances": {"own": {"http_port": 30108, "https_port": 30143}}}}
+    assert [*probing._open_controllers(behind_traefik(addons=addons))] == ["traefik-own"]
 
 
 def test_application_is_probed_through_each_ingress_controller(world: World) -> None:
