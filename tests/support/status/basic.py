@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from ipaddress import IPv4Interface
 from typing import Any
 
+from kbootstrap.components.node import node_ports
 from kbootstrap.components.node.network_policies import UNIT_FILE
 from kbootstrap.errors import Problem
 from kbootstrap.facts.fact import Fact, Facts
@@ -138,6 +139,8 @@ def good(host: Host, fact: Fact[Any]) -> object:
             return ()
         case ObjectList():
             return Listing((), True, NOW)
+        case node_ports.IN_FORCE:
+            return True
         case ServiceRules():
             return frozenset()
         case ApiState():
