@@ -82,6 +82,7 @@ def test_the_advice_leads_to_the_newest_patches_of_the_mirror(aged, tmp_path):
     for version in newest:
         publish(tmp_path, kube_apiserver=version)
     publish(tmp_path, runc=later(DEFAULTS["runc"]), etcd=DEFAULTS["etcd"], containerd=DEFAULTS["containerd"])
+    publish(tmp_path, kube_router=DEFAULTS["kube-router"])
     before = aged.copy()
     report = aged.ok("outdated --json")
     assert aged.changes_since(before) == []

@@ -8,6 +8,7 @@ import pytest
 
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.guards import pods
+from kbootstrap.verify.support.queries import has_cluster_version
 from tests.support.simulated import boundaries
 from tests.support.simulated.clusters import HOSTS, NEW, OLD, address, running
 
@@ -42,7 +43,7 @@ def links(sim):
 
 
 def assert_runs(sim, version):
-    assert {linked for (_, component), linked in links(sim).items() if component.startswith("kube")} == {version}
+    assert {linked for (_, component), linked in links(sim).items() if has_cluster_version(component)} == {version}
     assert f"kubernetes: {version}" in sim.inventory
     sim.ok("status")
 
