@@ -101,6 +101,9 @@ phases:
     checks: [endpoint-ready, nodes-ready, dns-ready]
     always: true
 
+  - phase: reports              # the senders get their token before the add-ons ask for it
+    components: [monitoring-agents]
+
   - phase: addons               # the inventory's add-ons
     hosts: first-control-plane
     components: [pod-network, inventory-objects, charts, custom-objects]

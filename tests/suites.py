@@ -15,9 +15,9 @@ BACKUPS = ("age", "rclone", "restic")
 REGISTRY = ("registry", "syncthing", "crane")
 VOLUMES = ("local-path-provisioner", "busybox")
 ADDON_IMAGES = ("metrics-server", "traefik", *VOLUMES)
-METRICS = ("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics", "node_exporter")
+METRICS = ("victoria-metrics", "vmalert", "vmagent", "alertmanager", "kube-state-metrics", "node_exporter", "vmauth")
 MONITORING_IMAGES = (*METRICS, "victoria-logs", "vlagent")
-PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, "vmauth", *BACKUPS)
+PLATFORM = (*ADDON_IMAGES[1:], *MONITORING_IMAGES, *BACKUPS)
 JOURNEY = ("age", "helm", *VOLUMES)
 """What the cluster of a journey needs."""
 ALERTS = (*JOURNEY, *METRICS, "rclone")
@@ -121,7 +121,7 @@ SUITES = {
         "Clusters, plans, backups and bundles of earlier releases; upgrade paths; upstream's conformance tests",
         95,
         "takeover_latest backup_defaults forks takeover takeover_bundles pinned_binaries upgrade_path etcd_versions"
-        " outdated conformance",
+        " outdated conformance store_defaults",
     ),
     "platforms": Suite(
         "Other distributions, providers, disks and firewalls; LVS, arm64 and Vagrant under emulation",
@@ -178,6 +178,7 @@ NEEDS = {
     "addons scaling": Needs(artifacts=(*JOURNEY, *ADDON_IMAGES)),
     "traefik_binary traefik": Needs(versions=(NEWER,), artifacts=(*ADDON_IMAGES, "age")),
     "alert_rules": Needs(artifacts=("vmalert-tool",)),
+    "store_defaults": Needs(artifacts=(*MONITORING_IMAGES, *VOLUMES)),
     "outage_alerts": Needs(artifacts=ALERTS),
     "platform_monitoring isolation": Needs(artifacts=PLATFORM),
     "registry host_variants": Needs(artifacts=REGISTRY),

@@ -1,7 +1,6 @@
 description: "central, searchable logs of pods, hosts and the API"
 kubernetes: {since: "1.25"}
-images: [victoria-logs, vlagent]
-packages: [systemd-journal-remote]
+images: [victoria-logs, vlagent, vmauth]
 namespace: logs
 private: true
 ready: [statefulsets/logs, daemonsets/agent]

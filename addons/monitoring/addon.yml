@@ -1,6 +1,6 @@
 description: "metrics of hosts, the cluster and applications, with dashboards, and alerts by chat, pager and mail"
 kubernetes: {since: "1.25"}
-images: [victoria-metrics, vmalert, alertmanager, kube-state-metrics]
+images: [victoria-metrics, vmalert, alertmanager, kube-state-metrics, vmauth]
 programs: [vmagent, node_exporter]
 packages: [openssl]
 namespace: monitoring

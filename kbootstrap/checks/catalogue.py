@@ -244,6 +244,13 @@ def addons_ready(scope: CheckContext, *, only_apis: bool = False) -> Check:
     return _workloads_check(scope, "addons-ready", addons)
 
 
+def stores_ready(scope: CheckContext) -> Check:
+    """Check that the add-ons with the data of metrics and logs have rolled out."""
+    addons = (addon for addon in enabled_addons(scope.cluster.settings.addons) if addon.addon.private)
+    check = _workloads_check(scope, "stores-ready", addons)
+    return replace(check, hint=f"{check.hint}; with --ignore-dependents, `rotate` does not wait for these add-ons")
+
+
 def pod_network_ready(scope: CheckContext) -> Check:
     """Check that a pod network that is an add-on has rolled out. That takes longer with each node."""
     settings = scope.cluster.settings
@@ -293,4 +300,5 @@ CHECKS: Mapping[str, Callable[[CheckContext], Check]] = {
     "dns-ready": dns_ready,
     "pod-network-ready": pod_network_ready,
     "addons-ready": addons_ready,
+    "stores-ready": stores_ready,
 }

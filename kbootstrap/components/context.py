@@ -48,6 +48,7 @@ class HostContext:
     - `fast_failover`: whether the cluster has the fast failover timing.
     - `kubeadm_defaults`: whether the cluster was created with kubeadm's DNS port and token lifetime.
     - `isolated`: whether the cluster is a restored copy whose pods must reach nothing outside of it.
+    - `has_store_auth`: whether the stores of metrics and logs ask for a credential; only an old bundle prevents that.
     - `dns_port`: the port of CoreDNS's pods to which the Service forwards.
     """
 
@@ -72,6 +73,7 @@ class HostContext:
     fast_failover: bool = False
     kubeadm_defaults: bool = True
     isolated: bool = False
+    has_store_auth: bool = True
     dns_port: int = dns.PORT
     pulls: frozenset[str] = frozenset()
     chart_images: tuple[str, ...] | None = ()

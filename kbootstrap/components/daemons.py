@@ -249,7 +249,12 @@ DAEMONS = (
         credentials=(reporting.CERTIFICATE,),
         files=(*script_paths(logs.SCRIPT), logs.UPLOAD_STATE),
     ),
-    Daemon(metrics.EXPORTER_UNIT, _with_addon(metrics.ADDON), binaries=(binaries.NODE_EXPORTER,)),
+    Daemon(
+        metrics.EXPORTER_UNIT,
+        _with_addon(metrics.ADDON),
+        binaries=(binaries.NODE_EXPORTER,),
+        files=(metrics.EXPORTER_LOGINS,),
+    ),
     Daemon(metrics.TEXTFILE_UNIT, _with_addon(metrics.ADDON), files=script_paths(metrics.TEXTFILE_SCRIPT)),
     Daemon(
         metrics.AGENT_UNIT,

@@ -7,21 +7,33 @@ from collections.abc import Sequence
 
 from kbootstrap.components.certificates import certificate, key_pair, nearest_api
 from kbootstrap.components.context import HostContext
+from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import replicas, settings_of
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.pki.stores import StoreCredential
 from kbootstrap.steps.certificate import Certificate
+from kbootstrap.steps.file import File
 
 USER = "kbootstrap:reporter"
 """The user that hosts report as. Its RBAC permissions are in the add-on manifests."""
 IDENTITY = paths.PKI / "reporter"
 CERTIFICATE, KEY = key_pair(IDENTITY)
+SECRETS = CONFIG_DIR / "reporter.env"
+"""The senders' environment file, with SENDER_TOKEN and EXPORTER_PASSWORD."""
 
 
 def client_certificate(ctx: HostContext) -> Certificate:
     """Return the step that issues the client certificate with which the host sends metrics and logs."""
     return certificate(ctx, IDENTITY, ctx.pki.kubernetes, CertificateSpec(USER, client=True))
+
+
+def secrets_file(ctx: HostContext) -> File:
+    """Return the step that writes what the host's senders need beyond the API. With it, no stored data can be read."""
+    credential = StoreCredential.of(ctx.pki.kubernetes.key)
+    lines = f"SENDER_TOKEN={credential.sender_token}\nEXPORTER_PASSWORD={credential.exporter_password(ctx.host.name)}\n"
+    return File(SECRETS, lines.encode(), 0o600, secret=True)
 
 
 def api_url(ctx: HostContext, path: str) -> str:

@@ -40,22 +40,32 @@ class Device:
 
 def derive_secret(pki: Pki, purpose: str, length: int = 32) -> bytes:
     """Derive bytes for `purpose` that are unpredictable without the cluster's CA key."""
-    key = load_private(pki.kubernetes.key).private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
+    return derive_from_key(pki.kubernetes.key, purpose, length)
+
+
+def derive_from_key(private: bytes, purpose: str, length: int = 32) -> bytes:
+    """Derive bytes for `purpose` from a private key in PEM. Raises ValueError if that is damaged."""
+    key = load_private(private).private_bytes(Encoding.DER, PrivateFormat.PKCS8, NoEncryption())
     return HKDF(algorithm=SHA256(), length=length, salt=None, info=f"kbootstrap {purpose}".encode()).derive(key)
 
 
 def derive_device(pki: Pki, host: str) -> Device:
     """Derive a host's Syncthing identity from the CA key. It never expires and is known before the host exists."""
-    key = Ed25519PrivateKey.from_private_bytes(derive_secret(pki, f"device {host}"))
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, _SYNCTHING)])
+    certificate, key = self_signed(derive_secret(pki, f"device {host}"), _SYNCTHING)
+    digest = hashlib.sha256(x509.load_pem_x509_certificate(certificate).public_bytes(Encoding.DER)).digest()
+    return Device(_device_id(digest), certificate, key)
+
+
+def self_signed(secret: bytes, common_name: str, *extensions: x509.ExtensionType) -> tuple[bytes, bytes]:
+    """Return a certificate that never expires and its key, PEM. The same 32 bytes always give the same pair."""
+    key = Ed25519PrivateKey.from_private_bytes(secret)
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
     builder = builder.serial_number(1).not_valid_before(datetime(2020, 1, 1, tzinfo=UTC))
+    for extension in extensions:
+        builder = builder.add_extension(extension, critical=False)
     certificate = builder.not_valid_after(datetime(2200, 1, 1, tzinfo=UTC)).sign(key, None)
-    return Device(
-        _device_id(hashlib.sha256(certificate.public_bytes(Encoding.DER)).digest()),
-        certificate.public_bytes(PEM),
-        key.private_bytes(PEM, PrivateFormat.PKCS8, NoEncryption()),
-    )
+    return certificate.public_bytes(PEM), key.private_bytes(PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
 def _device_id(digest: bytes) -> str:

@@ -13,6 +13,7 @@ from kbootstrap.pki.encryption import Encryption, new_secret
 from kbootstrap.pki.issue import create_ca, cross_sign
 from kbootstrap.pki.keys import type_of
 from kbootstrap.pki.rotation_record import Key, Replacement, RetiredEncryption, RotationRecord, Stage
+from kbootstrap.pki.stores import StoreCredential
 
 ALL = "all"
 
@@ -50,7 +51,12 @@ def begin_rotation(
         is_crossed = key == Key.CA and key not in supplied and not expired and _may_sign_cas(old.signer)
         cross = cross_sign(old, new.signer, now) if is_crossed else b""
         pairs[key] = Replacement(
-            old=_terminated(old.certificate), new=new.certificate, key=new.key, expired=expired, cross_certificate=cross
+            old=_terminated(old.certificate),
+            new=new.certificate,
+            key=new.key,
+            expired=expired,
+            cross_certificate=cross,
+            old_store_seed=StoreCredential.of(old.key).seed if key == Key.CA else "",
         )
     if Key.SERVICE_ACCOUNT in keys:
         pair = create_key_pair(key_type or type_of(pki.service_account.private))

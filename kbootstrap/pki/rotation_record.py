@@ -63,6 +63,8 @@ class Replacement(_Stored):
     """Whether the old CA had expired, so that nothing is gained by trusting both."""
     cross_certificate: bytes = b""
     """The new CA, signed by the old one."""
+    old_store_seed: str = Field("", repr=False)
+    """For the Kubernetes CA: the stores' credential that follows from the old key, which the switch deletes."""
 
 
 class RetiredEncryption(_Stored):

@@ -57,6 +57,8 @@ class ClusterArtifacts:
     """The images of the inventory's manifests and charts, for the in-cluster registry."""
     pulls: Mapping[str, Collection[str]] = field(default_factory=dict)
     """The references of the system images that each node pulls itself."""
+    has_store_auth: bool = True
+    """Whether the nodes have or get the image of the stores' auth proxies."""
 
     @property
     def all(self) -> tuple[Artifact, ...]:

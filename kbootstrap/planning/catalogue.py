@@ -7,7 +7,7 @@ from typing import Any
 
 from kbootstrap.components.agent import zipapp
 from kbootstrap.components.binaries import control_plane_binaries, node_binaries
-from kbootstrap.components.cluster.additions import charts, custom_objects, inventory_objects, pod_network
+from kbootstrap.components.cluster.additions import charts, custom_objects, inventory_objects, pod_network, stores
 from kbootstrap.components.cluster.admin import admin
 from kbootstrap.components.cluster.cordons import cordons
 from kbootstrap.components.cluster.core_addons import coredns, kubeadm_dns, kubeadm_proxy, rbac
@@ -180,6 +180,7 @@ COMPONENTS: Mapping[str, Component] = MappingProxyType(
             settings=("addons", "manifests", "tenants"),
             reads_applications=True,
         ),
+        "stores": Component(stores, prepare=(with_secrets,), reads_applications=True),  # only for `rotate`
         "charts": Component(
             charts, prepare=(with_secrets, with_charts), settings=("addons", "charts"), reads_applications=True
         ),

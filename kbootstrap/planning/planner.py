@@ -197,6 +197,7 @@ def _contexts(draft: Draft, artifacts: ClusterArtifacts, now: datetime) -> dict[
             isolated=ISOLATED in markers,
             dns_port=draft.dns_port,
             images=artifacts.images,
+            has_store_auth=artifacts.has_store_auth,
         )
         for name in scope.targets
     }

@@ -9,6 +9,7 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact, ArtifactRef, Origin
 from kbootstrap.artifacts.obtain import get_artifacts
 from kbootstrap.artifacts.store.cache import sha256_of
+from kbootstrap.components import store_auth
 from kbootstrap.components.binaries import Binaries
 from kbootstrap.components.host.packages import missing_packages
 from kbootstrap.components.node.images import NODE_IMAGES, ImportedImages
@@ -29,6 +30,7 @@ from kbootstrap.planning.artifacts import (
     read_inventory_files,
     release_of,
 )
+from kbootstrap.planning.auth_image import lacks_auth_image
 from kbootstrap.planning.binaries import binaries_of, choose_binaries, files_of
 from kbootstrap.planning.images import ImageChooser
 from kbootstrap.planning.installed import InstalledArtifacts
@@ -86,9 +88,11 @@ def fetch_cluster_artifacts(
     for name in targets:
         artifacts[name].update(large[name])
     wanted: dict[ImageName, ArtifactRef | None] = dict.fromkeys(chart_images)
-    for name in (*NODE_IMAGES, *images_of_addons(cluster.settings.addons)):
-        wanted[ImageName.parse(release.image_reference(name))] = release.ref(name)
     pulls: dict[str, set[str]] = {name: set() for name in targets if cluster.host(name).is_node}
+    has_store_auth = not lacks_auth_image(hosts, list(pulls))
+    for name in (*NODE_IMAGES, *images_of_addons(cluster.settings.addons)):
+        if has_store_auth or name != store_auth.IMAGE:
+            wanted[ImageName.parse(release.image_reference(name))] = release.ref(name)
     for image, sources in ImageChooser(hosts, wanted).choose(list(pulls)).items():
         for node, archive in sources.items():
             if archive is None:
@@ -98,7 +102,9 @@ def fetch_cluster_artifacts(
     missing = {name: missing_packages(cluster, cluster.host(name), host_facts) for name, host_facts in facts.items()}
     connections = {name: hosts.connections[name] for name in targets}
     packages = fetch_host_packages(cluster, facts, connections, missing, hosts.emit) if with_packages else {}
-    return ClusterArtifacts(release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls)
+    return ClusterArtifacts(
+        release, artifacts, packages, local_files, cluster_proxy(cluster), pulls=pulls, has_store_auth=has_store_auth
+    )
 
 
 def fetch_for_bare_hosts(hosts: InstalledArtifacts, facts: Mapping[str, Facts], targets: Sequence[str]) -> None:

@@ -62,6 +62,11 @@ def render_file(template: str, /, **values: object) -> bytes:
     return render_in(directory("templates"), template, **values).encode()
 
 
+def macros(template: str, /, **values: object) -> object:
+    """Return the macros and variables that a template (a path under templates/) defines, given these variables."""
+    return _environment(directory("templates")).get_template(template).make_module(values)
+
+
 def template_names(templates: Path) -> list[str]:
     """List the templates in a directory."""
     return _environment(templates).list_templates(extensions=["j2"])

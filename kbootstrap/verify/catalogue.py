@@ -1,5 +1,6 @@
 """Selects the test files in `suites` to run for each host, for the cluster, and as live checks with test pods."""
 
+from kbootstrap.components.store_auth import enabled_stores
 from kbootstrap.health.status.balancing import is_director
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import (
@@ -49,6 +50,7 @@ def live_suites(cluster: Cluster) -> tuple[str, ...]:
         "load_balancer": any(pool.auto_assign for pool in address_pools(addons).values()),
         "storage": bool(storage_classes(addons)),
         "certificates": bool(issuers(addons)),
+        "stores": bool(enabled_stores(cluster)),
     }
     wanted = (name for name, enabled in more.items() if enabled)
     return tuple(f"live/test_{name}.py" for name in (*_LIVE_SUITES, *wanted))

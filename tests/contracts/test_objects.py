@@ -10,7 +10,7 @@ import pytest
 import yaml
 
 from kbootstrap.artifacts.store.cache import Cache
-from kbootstrap.components.cluster.additions import charts, inventory_objects
+from kbootstrap.components.cluster.additions import charts, inventory_objects, stores
 from kbootstrap.components.cluster.chart_drift import ReleaseDrift
 from kbootstrap.components.cluster.charts import Release, Uninstall
 from kbootstrap.components.cluster.core_addons import coredns, rbac
@@ -31,6 +31,7 @@ from tests.support.contracts.cached import program
 from tests.support.contracts.loopback_cluster import Loopback, diff, made
 from tests.support.contracts.objects import APPS, RBAC
 from tests.support.golden import contexts
+from tests.support.rotations import STAGES
 
 pytestmark = pytest.mark.long
 
@@ -315,6 +316,13 @@ def test_built_in_objects_and_add_ons(api: Loopback) -> None:
     ]
     api.up(steps)
     assert drift() == []
+
+    for pki in STAGES:  # a rotation applies only the stores, and leaves nothing to `up`
+        api.up(stores(replace(ctx, keys=pki)))
+    *_, rotated = inventory_objects(replace(ctx, keys=STAGES[-1]))
+    assert isinstance(rotated, InventoryObjects)
+    [task] = api.plan([InventoryObjects({name: rotated.entries[name] for name in entries})]).tasks
+    assert task.changes == ()
 
 
 def test_a_stateful_set_recreates_a_lost_claim(api: Loopback) -> None:

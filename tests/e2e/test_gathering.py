@@ -10,6 +10,7 @@ from kbootstrap.engine.journal import JournalEntry
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.formats import to_value
 from kbootstrap.records.history import DRILL_PREFIX
+from tests.support.e2e import pager, stores
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.waiting import wait_until
 
@@ -88,9 +89,9 @@ def test_host_events_reach_logs_and_alerts(gathering: Testbed) -> None:
     failed = JournalEntry("1", "2026-06-01T00:00:00+00:00", "me", f"{DRILL_PREFIX}nginx-stop", "failed")
     testbed.ssh("cp1", f"echo '{json.dumps(to_value(failed))}' >>{HOST_JOURNAL}; systemctl restart kbootstrap-metrics")
     query = quote("shop-test-entry _HOSTNAME:w2 | limit 1")
-    entry = f"get --raw '/api/v1/namespaces/logs/services/logs:9428/proxy/select/logsql/query?query={query}'"
-    wait_until(lambda: bool(testbed.kubectl(entry)), seconds=60, what="the entry is found")
-    assert json.loads(testbed.kubectl(entry))["_msg"] == "shop-test-entry"
+    entry = f"/select/logsql/query?query={query}"
+    wait_until(lambda: bool(stores.ask(testbed, "logs", entry)), seconds=60, what="the entry is found")
+    assert json.loads(stores.ask(testbed, "logs", entry))["_msg"] == "shop-test-entry"
 
     def notified(alert: str, by: str) -> bool:
         return testbed.ssh("w1", f"grep -c {alert} {by}.log || true").strip() not in ("", "0")
@@ -116,8 +117,7 @@ def what_it_takes(testbed: Testbed) -> Iterator[str]:
 
 def values(testbed: Testbed, query: str) -> dict[str, float]:
     """The results of a query, by pod."""
-    path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(query)}"
-    found = json.loads(testbed.kubectl(f"get --raw '{path}'"))["data"]["result"]
+    found = pager.query(testbed, query)
     return {f"{one['metric']['namespace']}/{one['metric']['pod']}": float(one["value"][1]) for one in found}
 
 
@@ -126,3 +126,4 @@ def test_removal_leaves_nothing_behind(shared: Testbed) -> None:
     assert {line for output in running.values() for line in output.split()} == {"inactive"}
     namespaces = shared.kubectl("get namespaces --output=name").split()
     assert not {"namespace/monitoring", "namespace/logs"} & set(namespaces)
+    assert set(shared.on_all("ls /etc/kbootstrap | grep -cE 'reporter|exporter' || :", shared.nodes).values()) == {"0"}

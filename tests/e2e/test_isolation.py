@@ -6,7 +6,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.support.contracts.objects import NFS, ingress, node_port, pod
-from tests.support.e2e import pager, platform
+from tests.support.e2e import pager, platform, stores
 from tests.support.e2e.labs import TestbedFactory
 from tests.support.e2e.platform import as_member
 from tests.support.e2e.policies import AGNHOST
@@ -49,6 +49,16 @@ def test_pods_reach_no_add_on_and_no_other_tenant(testbed: Testbed) -> None:
     )
     opened = ("kubernetes.default:443", "web.shop:80", "traefik.kube-system:80", "traefik.kube-system:443")
     assert [address for address in (*closed, *opened) if connects(testbed, address)] == list(opened)
+
+
+def test_no_other_pod_reaches_the_views_either(testbed: Testbed) -> None:
+    testbed.kubectl(f"run outsider --image={AGNHOST} -- pause")
+    try:
+        testbed.kubectl("wait --for=condition=Ready pod/outsider --timeout=50s")
+        connect = "kubectl exec outsider -- /agnhost connect --timeout=2s {} 2>/dev/null; echo $?".format
+        assert [testbed.ssh("cp1", connect(at)) for at in ("views.tenant-views:8401", "logs.logs:9428")] == ["1", "0"]
+    finally:
+        testbed.kubectl("delete pod outsider --wait=false")
 
 
 def test_a_new_pod_is_isolated_from_its_first_moment(testbed: Testbed) -> None:
@@ -121,8 +131,8 @@ def test_a_view_is_read_only(testbed: Testbed, path: str) -> None:
 
 
 def test_not_even_an_administrator_deletes_metrics(testbed: Testbed) -> None:
-    path = "/api/v1/namespaces/monitoring/services/monitoring-0:8428/proxy/api/v1/admin/tsdb/delete_series?match[]=up"
-    assert "error" in testbed.ssh("cp1", f"kubectl get --raw '{path}' 2>&1", check=False).lower()
+    path = "/api/v1/admin/tsdb/delete_series?match[]=up"
+    assert "authKey" in stores.ask(testbed, "monitoring", path, pod="monitoring-0", curl="--request POST")
     assert pager.query(testbed, "up")
 
 
@@ -134,9 +144,7 @@ def test_a_pod_cannot_redirect_its_scrape(testbed: Testbed) -> None:
     assert "created" in as_member(testbed, "shop", f"run redirect {flags} --image={AGNHOST} -- netexec")
 
     def errors() -> list[str]:
-        targets = testbed.kubectl(
-            "get --raw /api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/targets"
-        )
+        targets = stores.ask(testbed, "monitoring", "/api/v1/targets")
         active = json.loads(targets)["data"]["activeTargets"]
         return [one["lastError"] for one in active if one["labels"].get("pod") == "redirect"]
 
@@ -167,7 +175,7 @@ def test_a_pod_cannot_forge_log_entries_of_others(testbed: Testbed) -> None:
     finally:
         as_member(testbed, "shop", "delete pods forger-0 forger-1")
     assert found(VIEW("bank"), "") == []
-    assert found(LOGS, f'{{file="{AUDIT}"}}') == []
+    assert stores.ask(testbed, "logs", search(f'_msg:=forged {{file="{AUDIT}"}}')) == ""
 
 
 def test_an_ingress_for_the_probes_path_does_not_stop_traefik(testbed: Testbed) -> None:

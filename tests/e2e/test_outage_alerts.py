@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.support.e2e import pager
+from tests.support.e2e import pager, stores
 from tests.support.e2e.damage import problems
 from tests.support.e2e.drilling import drilled
 from tests.support.e2e.journey import IDENTITY, as_written
@@ -72,7 +72,8 @@ def test_the_watchdog_is_fed(testbed: Testbed) -> None:
 
 
 def test_secrets_stay_secret(testbed: Testbed) -> None:
-    assert pager.TOKEN not in testbed.kubectl("-n monitoring get statefulsets,pods,configmaps --output=yaml")
+    objects = testbed.kubectl("-n monitoring get statefulsets,pods,configmaps --output=yaml")
+    assert (pager.TOKEN in objects, stores.token(testbed, "monitoring") in objects) == (False, False)
     chat = testbed.directory / "chat.url"
     before = chat.read_bytes()
     chat.write_text(pager.url(testbed, "other"))

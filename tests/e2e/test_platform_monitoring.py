@@ -1,11 +1,12 @@
 """Monitoring beside the other add-ons: logs, volumes, ingresses, a full disk and a proxy."""
 
+import json
 import re
 import time
 
 import pytest
 
-from tests.support.e2e import pager, platform
+from tests.support.e2e import pager, platform, stores
 from tests.support.e2e.labs import TestbedFactory
 from tests.support.e2e.pager import configured, wait_for
 from tests.support.e2e.testbed import Testbed
@@ -19,15 +20,34 @@ def testbed(testbeds: TestbedFactory) -> Testbed:
     return made
 
 
-def test_a_stalled_journal_upload_is_restarted(testbed: Testbed) -> None:
-    def processes() -> dict[str, str]:
-        return testbed.on_all("systemctl show --property=MainPID --value journal-upload", ["w1", "w2"])
+def test_a_stalled_journal_upload_is_repeated(testbed: Testbed) -> None:
+    """The agents accept connections and do not respond, for longer than an upload may take."""
+    testbed.on_all("kill -STOP $(pidof vlagent-prod)", testbed.nodes)
+    try:
+        testbed.ssh("w1", "logger during-the-stall")
+        wait_until(
+            lambda: "curl: (" in testbed.ssh("w1", "journalctl -u journal-upload --since=-10s"),
+            seconds=100,
+            what="the upload ends",
+        )
+    finally:
+        testbed.on_all("kill -CONT $(pidof vlagent-prod)", testbed.nodes)
+    query = "/select/logsql/query?query=_msg:=%22during-the-stall%22"
+    wait_until(lambda: bool(stores.ask(testbed, "logs", query)), seconds=90, what="the entry arrives")
 
-    wait_until(lambda: "0" not in processes().values(), seconds=60, what="the uploads run")
-    before = processes()
-    testbed.ssh("w1", f"kill -STOP {before['w1']}")
-    wait_until(lambda: processes()["w1"] not in ("0", before["w1"]), seconds=100, what="it is restarted")
-    assert processes()["w2"] == before["w2"]
+
+def test_verify_detects_an_open_store(testbed: Testbed) -> None:
+    """The server takes the place of its auth proxy."""
+    container = "/spec/template/spec/containers"
+    patch = [
+        {"op": "remove", "path": f"{container}/1"},
+        {"op": "replace", "path": f"{container}/0/args/0", "value": "--httpListenAddr=:9428"},
+    ]
+    testbed.kubectl(f"-n logs patch statefulset logs --type=json --patch='{json.dumps(patch)}'")
+    testbed.ssh("cp1", "kubectl -n logs rollout status statefulset logs --timeout=150s", timeout=180)
+    testbed.run("verify").expect(7, *stores.FOUND_OPEN, "logs/logs-0, port 9428")
+    testbed.run("up").expect()
+    testbed.require_converged()
 
 
 def test_volumes_and_ingresses_have_metrics(testbed: Testbed) -> None:
@@ -54,5 +74,5 @@ def test_settings_for_free_space_and_a_proxy(testbed: Testbed) -> None:
     with configured(testbed, settings):
         testbed.run("up").expect()
         wait_for(testbed, time.time(), 480, alertname="MetricsNotStored")
-        metrics = testbed.kubectl("get --raw /api/v1/namespaces/logs/services/logs:9428/proxy/metrics")
+        metrics = stores.ask(testbed, "logs", "/metrics")
         assert re.search(r"^vl_storage_is_read_only\S* 1$", metrics, re.MULTILINE)

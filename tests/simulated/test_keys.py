@@ -1,9 +1,13 @@
 """Rotations, renewals and kubeconfigs that meet an interruption, a lost host or the wrong inventory."""
 
+import base64
+import re
+
 import pytest
 
+from kbootstrap.components.cluster.secret_values import secret_data
 from tests.support.simulated.clusters import HOSTS, bare, inventory, running
-from tests.support.simulated.outcomes import SMALL, advice, assert_settled, unfinished
+from tests.support.simulated.outcomes import RESTORE, SMALL, advice, assert_settled, unfinished
 from tests.support.simulated.simulation import INVENTORY
 
 pytestmark = pytest.mark.long
@@ -33,6 +37,28 @@ def test_a_resumed_rotation_keeps_its_pause(sim, phase):
     sim.ok("resume -y")
     assert trusted_cas(sim) == 1
     assert_settled(sim, SMALL)
+
+
+def store_tokens(sim):
+    """The token of w1's senders, and all that the auth proxy of the log agents accepts."""
+    config = secret_data(sim.api.find("secrets", "logs", "auth-9429"))["vmauth.yaml"]
+    sent = re.search(r"SENDER_TOKEN=(\w+)", sim["w1"].sh("cat /etc/kbootstrap/reporter.env"))[1]
+    return sent, set(re.findall("[0-9a-f]{64}", base64.b64decode(config).decode()))
+
+
+def test_the_stores_accept_the_hosts_token_throughout_a_rotation_and_after_a_restore(sim):
+    sim.inventory = f"addons: {{local-path: {{}}, logs: {{}}}}\n{sim.inventory}"
+    printed, seen = sim.ok("up --debug --verbose").text, []
+    sim.ok("backup run")
+    old, _ = store_tokens(sim)
+    printed += sim.ok("rotate all -y --no-backup --debug", after_phase=lambda _: seen.append(store_tokens(sim))).text
+    new, accepted = store_tokens(sim)
+    assert all(sent in of_proxy for sent, of_proxy in seen)
+    assert (old != new, accepted) == (True, {new})
+    assert [token for token in (old, new) if token in printed] == []
+    sim.ok("plan")
+    sim.ok(RESTORE)
+    assert store_tokens(sim) == (new, {new})
 
 
 def test_after_the_last_stage_only_a_new_command_rotates_again(sim):

@@ -71,6 +71,18 @@ def inventory_objects(ctx: HostContext) -> list[Step]:
     return [*([] if ctx.cluster.settings.network.cni_entry else _namespaces(ctx, step.entries)), step]
 
 
+def stores(ctx: HostContext) -> list[Step]:
+    """Apply only the add-ons that have the credential of the stores of metrics and logs, as its rotation requires.
+
+    Healthy when their pods are ready.
+    """
+    names = [addon.name for addon in enabled_addons(ctx.cluster.settings.addons) if addon.addon.private]
+    if not (names and is_first_control_plane(ctx)):
+        return []
+    objects = _addon_objects(ctx, {})
+    return [InventoryObjects({name: objects[name] for name in names}, is_partial=True)]
+
+
 def charts(ctx: HostContext) -> list[Step]:
     """Apply the inventory's charts, repair their drift, and uninstall releases that were removed from the inventory.
 

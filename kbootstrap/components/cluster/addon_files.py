@@ -9,6 +9,7 @@ from kbootstrap.components.cluster.traefik_refusals import refusals
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.node.cilium import NODE_LABEL
 from kbootstrap.components.objects import deep_merge
+from kbootstrap.components.store_auth import auth_macros
 from kbootstrap.facts.kubernetes.ingresses import RESTRICTING_ANNOTATION
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.edge import forwarders
@@ -31,10 +32,8 @@ def manifests(ctx: HostContext, addon: EnabledAddon) -> Mapping[str, str]:
     """The rendered manifests of an add-on, by template name."""
     names = (name for name in template_names(directory(DIRECTORY) / addon.addon.name) if name != VALUES)
     proxy = ctx.http_proxy.environment if ctx.http_proxy else {}
-    return {
-        name: _render(name, ctx.cluster, addon, ctx.release, files=ctx.files, secrets=ctx.secrets, proxy=proxy)
-        for name in names
-    }
+    more = {"files": ctx.files, "secrets": ctx.secrets, "proxy": proxy, "auth": auth_macros(ctx)}
+    return {name: _render(name, ctx.cluster, addon, ctx.release, **more) for name in names}
 
 
 def charts(cluster: Cluster, release: ReleaseSet, *, fast_failover: bool = False) -> Mapping[str, Chart]:

@@ -1,7 +1,10 @@
 """How a plan describes the change of an object, and which changes lose data."""
 
+import re
+
 import yaml
 
+from kbootstrap.components import store_auth
 from kbootstrap.masking.data import mask_versions
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.steps.file import diff_text
@@ -85,4 +88,5 @@ def fingerprint_text(item: Object) -> str:
     if item["kind"] == "Secret":
         metadata = {**item["metadata"], "annotations": MASKED}
         item = {**item, "metadata": metadata, "data": MASKED, "stringData": MASKED}
-    return yaml.safe_dump(dict(item), sort_keys=False)
+    # Each plan for a new cluster has other keys, and so another credential.
+    return re.sub(f"(?<={re.escape(store_auth.ANNOTATION)}: ).*", MASKED, yaml.safe_dump(dict(item), sort_keys=False))

@@ -163,12 +163,14 @@ class InventoryObjects(FollowUpStep):
 
     Steps with `only_separate` apply the `separate` objects: the pod network's, and those whose CRDs charts may bring.
     `namespaces` are named elsewhere in the inventory, and stay even if no entry has them.
+    A step that `is_partial` has only some of the inventory's entries, and leaves the others alone.
     """
 
     entries: Mapping[str, tuple[Object, ...]]
     separate: frozenset[ObjectKey] = frozenset()
     only_separate: bool = False
     namespaces: frozenset[str] = frozenset()
+    is_partial: bool = False
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (LastAppliedRecords(), self._live_objects)
@@ -282,8 +284,12 @@ class InventoryObjects(FollowUpStep):
 
     def _dropped(self, facts: Facts) -> list[_Removal]:
         before = {} if self.only_separate else _recorded(facts)  # the main step prunes
+        before = {key: value for key, value in before.items() if self._covers(value[0])}
         staying = {*self._wanted, *(ObjectKey(*NAMESPACE, "", name) for name in SYSTEM_NAMESPACES | self.namespaces)}
         return [_Removal(key, *before[key]) for key in reversed(before) if key not in staying]
+
+    def _covers(self, entry: str) -> bool:
+        return not self.is_partial or entry in self.entries
 
     def _records(self, facts: Facts, pending: Sequence[LastApplied]) -> tuple[list[LastApplied], list[str]]:
         """The last-applied records to write before any object is applied, and the Secrets to delete at the end."""
@@ -300,7 +306,8 @@ class InventoryObjects(FollowUpStep):
             for record in (*(LastApplied(*entry) for entry in self.entries.items()), *pending, *started)
         }
         current = {*records, *(record.name for record in jobs.values())}
-        return [record for name, record in records.items() if name not in stored], [*sorted(stored.keys() - current)]
+        old = sorted(name for name, record in stored.items() if name not in current and self._covers(record.entry))
+        return [record for name, record in records.items() if name not in stored], old
 
     def _change(
         self,

@@ -6,6 +6,7 @@ from typing import Any
 from kbootstrap.components.cluster.inventory_objects import KEEP_ANNOTATION
 from kbootstrap.components.cluster.tenant_admission import admission_policies
 from kbootstrap.components.cluster.tenant_hostnames import hostname_policies
+from kbootstrap.components.store_auth import VIEWS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.objects.manifests import Object
 from kbootstrap.model.sections.addons import INGRESS_PORTS, PART_OF, enabled_addons, ingress_controllers
@@ -110,7 +111,7 @@ def _outside_pods(network: Network) -> Iterator[Mapping[str, Any]]:
 
 
 def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
-    """NetworkPolicies that shield add-ons without a login from new tenant pods, whose egress policy may lag behind.
+    """NetworkPolicies that shield metrics and logs from new tenant pods, whose egress policy may lag behind.
 
     With flannel, a node's traffic comes from the first two addresses of its subnet; for other CNIs that is unknown.
     kube-router's --netpol-default-deny is no alternative: it rejects those addresses, too.
@@ -123,13 +124,14 @@ def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
     ):
         return
     subnets = (subnet for cidr in cidrs for subnet in cidr.subnets(new_prefix=max(network.node_prefix, cidr.prefixlen)))
-    peers = [
-        {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}},
+    others = {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}}
+    nodes = [
         *_outside_pods(network),
         *({"ipBlock": {"cidr": f"{subnet.network_address}/31"}} for subnet in subnets),
     ]
     for addon in enabled_addons(cluster.settings.addons):
         if addon.addon.private:
+            peers = nodes if addon.name == VIEWS else [others, *nodes]  # the views' only client is the API's proxy
             spec = {"podSelector": {"matchLabels": {PART_OF: addon.name}}, "ingress": [{"from": peers}]}
             yield _object("networking.k8s.io/v1", "NetworkPolicy", f"{NAME}-tenants", addon.addon.namespace, spec=spec)
 

@@ -2,9 +2,9 @@
 
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.monitoring import logs, metrics
-from kbootstrap.components.reporting import CERTIFICATE, KEY, client_certificate
+from kbootstrap.components.reporting import CERTIFICATE, KEY, SECRETS, client_certificate, secrets_file
 from kbootstrap.model.sections.addons import settings_of
-from kbootstrap.steps.file import Absent
+from kbootstrap.steps.file import Absent, Directory
 from kbootstrap.steps.step import Step
 
 
@@ -16,5 +16,6 @@ def monitoring_agents(ctx: HostContext) -> list[Step]:
     senders = {metrics.ADDON: metrics.metrics, logs.ADDON: logs.journal}
     wanted = [sender for addon, sender in senders.items() if settings_of(ctx.cluster.settings.addons, addon)]
     if not wanted:
-        return [Absent(CERTIFICATE), Absent(KEY)]
-    return [client_certificate(ctx), *(step for sender in wanted for step in sender(ctx))]
+        return [Absent(CERTIFICATE), Absent(KEY), Absent(SECRETS)]
+    credentials = (client_certificate(ctx), Directory(SECRETS.parent), secrets_file(ctx))
+    return [*credentials, *(step for sender in wanted for step in sender(ctx))]

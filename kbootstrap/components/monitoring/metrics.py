@@ -14,15 +14,18 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.etcd import backup
 from kbootstrap.components.host.system import CONFIG_DIR, system_user
 from kbootstrap.components.objects import yaml_file
-from kbootstrap.components.reporting import CERTIFICATE, KEY, api_url, storage_pod_paths
+from kbootstrap.components.reporting import CERTIFICATE, KEY, SECRETS, api_url, storage_pod_paths
 from kbootstrap.components.service import NETWORK_SANDBOX, STRICT_SANDBOX, Service, flags, unit_path, unit_word
 from kbootstrap.components.shell.scripts import install_script, script_paths
+from kbootstrap.components.store_auth import HEADER, bearer
 from kbootstrap.facts.installed.renewal import LAST_RENEWAL, TIMER_ERROR
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.addons import settings_of
 from kbootstrap.pki import paths
+from kbootstrap.pki.derived import htpasswd
+from kbootstrap.pki.stores import StoreCredential
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 
@@ -38,6 +41,8 @@ TEXTFILE_SCRIPT = LIBEXEC / "host-metrics"
 EXPORTER_USER = "prometheus"
 """The user of Debian's package too, so that the exporter can read the same text files."""
 EXPORTER_HOME = NODE_EXPORTER.current.parent
+EXPORTER_LOGINS = CONFIG_DIR / "node-exporter.yaml"
+_SCRAPER = "vmagent"
 _IGNORED_MOUNTS = "^/(dev|proc|run|sys|media|var/lib/docker/.+|var/lib/containers/storage/.+)($|/)"
 """The default would add series for the mounts of every pod in /run."""
 
@@ -69,7 +74,7 @@ class HostMetricsScript:
 def metrics(ctx: HostContext) -> list[Step]:
     """Install the services that collect and send the host's metrics.
 
-    Healthy when http://127.0.0.1:8429/targets on the host has no target that is down.
+    Healthy when `journalctl -u vmagent` has no new errors.
     """
     directory = PurePosixPath(ctx.cluster.settings.backup.metrics)
     textfile = directory / "kbootstrap-host.prom"
@@ -79,14 +84,21 @@ def metrics(ctx: HostContext) -> list[Step]:
         *NODE_EXPORTER.install(ctx),
         *VMAGENT.install(ctx),
         system_user(EXPORTER_USER, EXPORTER_HOME),
-        Directory(CONFIG.parent),
         Directory(UNSENT),
         File(CONFIG, yaml_file(_config(ctx))),
         *install_script(TEXTFILE_SCRIPT, **asdict(own)),
-        *exporter.steps(EXPORTER_UNIT, *NODE_EXPORTER.inputs(ctx)),
         *writer.steps(TEXTFILE_UNIT, *script_paths(TEXTFILE_SCRIPT)),
-        *agent.steps(AGENT_UNIT, *VMAGENT.inputs(ctx), CONFIG, CERTIFICATE, paths.CA_CERTIFICATE),
+        *agent.steps(AGENT_UNIT, *VMAGENT.inputs(ctx), CONFIG, SECRETS, CERTIFICATE, paths.CA_CERTIFICATE),
+        _exporter_logins(ctx),  # once the agent has the password
+        *exporter.steps(EXPORTER_UNIT, *NODE_EXPORTER.inputs(ctx)),
     ]
+
+
+def _exporter_logins(ctx: HostContext) -> File:
+    """Return the step that writes node_exporter's web configuration, which it reads for each request."""
+    password = StoreCredential.of(ctx.pki.kubernetes.key).exporter_password(ctx.host.name)
+    user, _, hashed = htpasswd(ctx.pki, _SCRAPER, password.encode()).strip().partition(":")
+    return File(EXPORTER_LOGINS, yaml_file({"basic_auth_users": {user: hashed}}), secret=True)
 
 
 def _exporter(ctx: HostContext, directory: PurePosixPath) -> Service:
@@ -97,6 +109,7 @@ def _exporter(ctx: HostContext, directory: PurePosixPath) -> Service:
         command=(
             str(NODE_EXPORTER.path()),
             f"--web.listen-address=127.0.0.1:{ports.NODE_EXPORTER}",
+            f"--web.config.file={EXPORTER_LOGINS}",
             f"--collector.textfile.directory={directory}",
             f"--collector.filesystem.mount-points-exclude={_IGNORED_MOUNTS}",
             "--collector.netdev.address-info",  # shows which host holds a virtual IP
@@ -124,10 +137,11 @@ def _agent(ctx: HostContext) -> Service:
         {
             "promscrape.config": CONFIG,
             "promscrape.maxScrapeSize": "64MB",
-            "httpListenAddr": f"127.0.0.1:{ports.VMAGENT}",
+            "httpListenAddr": "",  # it would pass on what any local user writes
             "remoteWrite.url": tuple(
                 api_url(ctx, f"{path}/api/v1/write") for path in storage_pod_paths(ctx.cluster, ADDON, STORAGE_PORT)
             ),
+            "remoteWrite.headers": f"{HEADER}: {bearer('%{SENDER_TOKEN}')}",  # vmagent expands the variable
             "remoteWrite.tlsCAFile": paths.CA_CERTIFICATE,
             "remoteWrite.tlsCertFile": CERTIFICATE,
             "remoteWrite.tlsKeyFile": KEY,
@@ -145,6 +159,7 @@ def _agent(ctx: HostContext) -> Service:
         documentation="https://docs.victoriametrics.com/victoriametrics/vmagent/",
         command=(str(VMAGENT.path()), *arguments),
         limit_nofile=ctx.cluster.settings.systemd.limit_nofile,
+        environment_file=SECRETS,
         options={**STRICT_SANDBOX, "ReadWritePaths": str(UNSENT)},
     )
 
@@ -157,9 +172,9 @@ def _config(ctx: HostContext) -> Mapping[str, Any]:
 def _jobs(ctx: HostContext) -> Iterator[Mapping[str, Any]]:
     """The host's scrape jobs, with the names that dashboards expect."""
     host, name = ctx.host, ctx.host.name
-    yield _job("node", name, f"127.0.0.1:{ports.NODE_EXPORTER}", _DROP_IDLE_STATES)
+    yield _exporter_job("node", name, _DROP_IDLE_STATES)
     # Only its `up` series is kept: the alert HostSilent must not wait for the scrape interval.
-    heartbeat = _job("heartbeat", name, f"127.0.0.1:{ports.NODE_EXPORTER}", _DROP_ALL)
+    heartbeat = _exporter_job("heartbeat", name, _DROP_ALL)
     yield {**heartbeat, "scrape_interval": "5s", "params": {"collect[]": ["time"]}}
     if host.is_etcd:
         yield _job("etcd", name, f"127.0.0.1:{ports.ETCD_METRICS}")
@@ -200,6 +215,11 @@ def _job(name: str, host: str, target: str, *relabelled: Mapping[str, Any]) -> M
         "static_configs": [{"targets": [target], "labels": {"instance": host}}],
         "metric_relabel_configs": [dict(rule) for rule in relabelled],  # a shared object would become a YAML alias
     }
+
+
+def _exporter_job(name: str, host: str, relabelled: Mapping[str, Any]) -> Mapping[str, Any]:
+    login = {"username": _SCRAPER, "password": "%{EXPORTER_PASSWORD}"}
+    return {**_job(name, host, f"127.0.0.1:{ports.NODE_EXPORTER}", relabelled), "basic_auth": login}
 
 
 def _secure(job: Mapping[str, Any], *, verified: bool = True) -> Mapping[str, Any]:

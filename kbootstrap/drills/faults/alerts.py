@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from shlex import quote
 
 from kbootstrap.components.monitoring.metrics import ADDON
+from kbootstrap.components.store_auth import bearer, mounted_token
 from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.model.drill import Condition, Drill, Rule
 from kbootstrap.drills.model.measure import met_within
@@ -47,15 +48,19 @@ class _AlertPoller:
     """A poller that queries each Alertmanager from its own node, which needs neither the API nor the network."""
 
     alert: str
-    pods: dict[str, str] = field(default_factory=dict)
-    """The Alertmanager pod addresses, by node."""
+    pods: dict[str, tuple[str, str]] = field(default_factory=dict)
+    """The address and UID of the Alertmanager pods, by node."""
     earlier: set[str] = field(default_factory=set)
     polled: float = 0.0
 
     def prepare(self, ctx: DrillContext) -> None:
         """Record the Alertmanager pods' addresses, and the alerts that were firing before the fault."""
         pods = ctx.try_list(_PODS, retry=True)
-        self.pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in pods if pod["status"].get("podIP")}
+        self.pods = {
+            pod["spec"]["nodeName"]: (pod["status"]["podIP"], pod["metadata"]["uid"])
+            for pod in pods
+            if pod["status"].get("podIP")
+        }
         self.earlier = self._firing(ctx)
 
     def fired(self, ctx: DrillContext) -> str | None:
@@ -71,12 +76,14 @@ class _AlertPoller:
         # A pod on a partitioned host could not send notifications.
         cut_off = ctx.targets if self.alert == HOST_SILENT else ()
         alerts = set()
-        for node, address in self.pods.items():
+        for node, (address, uid) in self.pods.items():
             if node in cut_off or node not in ctx.connections:
                 continue
             url = f"http://{address}:{port}/api/v2/alerts?filter=alertname%3D{self.alert}"
+            header = f"sed 's/^/Authorization: {bearer('')}/' {mounted_token(uid)}"  # the token stays on the node
+            query = f"{header} | {CURL} --max-time 2 --header @- {quote(url)}"
             try:
-                response = json.loads(ctx.try_run(ctx.connections[node], f"{CURL} --max-time 2 {quote(url)}") or "")
+                response = json.loads(ctx.try_run(ctx.connections[node], query) or "")
             except ValueError:
                 continue
             for alert in response if isinstance(response, list) else ():

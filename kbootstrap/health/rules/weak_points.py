@@ -86,6 +86,9 @@ def _defaults(status: Status) -> Iterator[Problem]:
     for bypass in status.defaults.bypasses:
         hint = "see `kbootstrap manual publishing no-way-around-the-load-balancers`"
         yield Problem.of("applications", "edge-bypass", f"the load balancers can be bypassed: {bypass}", hint)
+    for addon in status.defaults.open_stores:
+        advice = Advice("{} closes it; with a bundle, that must be a new one", "up")
+        yield Problem.of(addon, "store-open", "any pod can read and write its data, without a credential", advice)
 
 
 def _single_hosts(status: Status) -> Iterator[Problem]:

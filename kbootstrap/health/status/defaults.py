@@ -1,17 +1,20 @@
-"""What a cluster gets unasked: snapshots, closed volumes and ports, and enforced policies; and what is withheld."""
+"""What a cluster gets unasked: snapshots, closed volumes, ports and stores, enforced policies; and what is withheld."""
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from kbootstrap.components import store_auth
 from kbootstrap.components.cluster import policy_default
 from kbootstrap.components.etcd.snapshot_schedule import SERVICE
 from kbootstrap.components.node.node_ports import IN_FORCE
 from kbootstrap.components.node.volume_directory import is_open
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.facts.kubernetes.workloads import WorkloadImages
 from kbootstrap.facts.system.units import NO_UNIT, UnitState
 from kbootstrap.model.cluster import Cluster, Host, takes_snapshots, volumes_dir
 from kbootstrap.model.edge import bypasses, filters_node_ports
+from kbootstrap.model.sections.addons import PART_OF
 from kbootstrap.planning.withholding import withhold, withholding_facts
 
 _SNAPSHOT = UnitState(SERVICE)
@@ -35,6 +38,8 @@ class DefaultsState:
     """The nodes that lack the filter of the applications' NodePorts."""
     bypasses: tuple[str, ...] = ()
     """The ways around the load balancers that the pod network leaves open."""
+    open_stores: tuple[str, ...] = ()
+    """The add-ons that serve their metrics or logs without a credential."""
 
 
 def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
@@ -46,6 +51,8 @@ def default_facts(cluster: Cluster, host: Host) -> Iterator[Fact[Any]]:
         yield is_open(directory)
     if filters_node_ports(cluster, host):
         yield IN_FORCE
+    if host.is_control_plane:
+        yield from map(_images_of, store_auth.enabled_stores(cluster))
 
 
 def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsState:
@@ -57,5 +64,17 @@ def defaults_state(cluster: Cluster, facts: Mapping[str, Facts]) -> DefaultsStat
     enforces = policy_default.as_installed(cluster, facts).enforces_policies
     ignored = () if enforces else policy_default.policy_names(facts)
     open_node_ports = tuple(name for name in facts if not facts[name].get(IN_FORCE, True))
+    open_stores = tuple(addon for addon in store_auth.enabled_stores(cluster) if _lacks_auth(addon, facts))
     withheld = tuple(withhold(cluster, facts)[1].values())
-    return DefaultsState(snapshots, withheld, open_volumes, enforces, ignored, open_node_ports, (*bypasses(cluster),))
+    return DefaultsState(
+        snapshots, withheld, open_volumes, enforces, ignored, open_node_ports, (*bypasses(cluster),), open_stores
+    )
+
+
+def _images_of(addon: str) -> WorkloadImages:
+    return WorkloadImages(((addon, f"{PART_OF}={addon}"),))
+
+
+def _lacks_auth(addon: str, facts: Mapping[str, Facts]) -> bool:
+    images = {image for of_host in facts.values() for image in of_host.get(_images_of(addon), frozenset())}
+    return bool(images) and not any(f"/{store_auth.IMAGE}:" in image for image in images)

@@ -17,7 +17,7 @@ _PACKAGES: Mapping[Like, tuple[str, ...]] = {
         *("ca-certificates", "curl", "dbus", "gawk", "iptables"),
         # The binaries of these move into RPM packages; their libraries stay.
         *("nginx", "libnginx-mod-stream", "keepalived", "conntrack", "ethtool", "ipset", "ipvsadm", "logrotate"),
-        *("jq", "openssl", "socat", "systemd-journal-remote"),
+        *("jq", "openssl", "socat"),
     ),
 }
 

@@ -44,7 +44,6 @@ package nginx-mod-stream 'Requires: nginx' '' /usr/lib64/nginx/modules/ngx_strea
 package keepalived '' '' /usr/sbin/keepalived /usr/lib/systemd/system/keepalived.service
 package conntrack-tools '' '' /usr/sbin/conntrack
 package perl-interpreter '' '' /usr/bin/perl
-package systemd-journal-remote '' '' /usr/lib/systemd/systemd-journal-upload
 for name in ethtool ipset ipvsadm logrotate; do package $name '' '' /usr/sbin/$name; done
 for name in jq openssl socat; do package $name '' '' /usr/bin/$name; done
 # shellcheck disable=SC2016,SC2086 # expanded in the chroot; a list

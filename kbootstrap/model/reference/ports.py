@@ -22,7 +22,6 @@ CILIUM_PEERS, CILIUM_HEALTH = 4240, 9879
 METALLB_PEERS = 7946
 REGISTRY_SYNC = 22000
 IPVS_SYNC = 8848
-VMAGENT = 8429
 NODE_EXPORTER = 19100
 """Not node_exporter's default port, because hosts may already run their own."""
 IP_PROTOCOLS = {"ipip": "4", "vrrp": "112"}
@@ -178,7 +177,6 @@ def declared_ports(settings: Settings) -> tuple[Port, ...]:
         Port(PROXY_HEALTH, "nginx", "the proxy's health", _PROXIES),
         Port(EDGE_HEALTH, "nginx", "the application proxy's health", _EDGES),
         Port(KUBECONFIG_WEBHOOK, "nginx", "the check for revoked kubeconfigs", _CONTROL_PLANE),
-        Port(VMAGENT, "vmagent", "the metrics agent", _MONITORED),
         Port(KUBELET_HEALTH, "kubelet", "kubelet's health", _NODES),
         *_metrics_ports(settings, "kube-proxy", "kube-proxy's metrics", _KUBE_PROXIES),
         *_metrics_ports(settings, "kube-controller-manager", "kube-controller-manager", _CONTROL_PLANE),

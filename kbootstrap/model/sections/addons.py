@@ -138,7 +138,7 @@ class Addon(Section):
     volumes: bool = Field(default=False, description="whether it needs volumes of the default StorageClass")
     issuer: str | None = Field(None, description="ClusterIssuer that issues certificates without an external service")
     enforces_policies: bool = Field(default=False, description="whether it enforces NetworkPolicies")
-    private: bool = Field(default=False, description="whether it serves data without authentication")
+    private: bool = Field(default=False, description="whether it serves metrics or logs, and has their credential")
     chart: Chart | None = Field(None, description="Helm chart that it installs, with values from values.yaml.j2")
     chart_images: tuple[str, ...] = Field((), description="the repositories of that chart's images, or their parents")
     stepwise: bool = Field(default=False, description="whether its chart must be upgraded one minor version at a time")

@@ -15,6 +15,7 @@ from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.artifacts import fetch_artifacts, wanted_artifacts, with_artifact_settings
+from kbootstrap.planning.auth_image import dispensable_images
 
 
 def open_verified(path: Path, trusted: Sequence[str], emit: Sink) -> Bundle:
@@ -45,15 +46,17 @@ def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink)
     """Load a bundle into the cache and return the cluster configured to use only its artifacts.
 
     Raises InvalidInput and ArtifactError, also if the bundle lacks an artifact. The planner can do without
-    kube-router where that is only a default.
+    kube-router where that is only a default, and without the image of the stores' auth proxies.
     """
     bundle = open_verified(path, trusted, emit)
     load_bundle(bundle, emit)
     versions = _other_versions(cluster, bundle, emit) | dict(cluster.settings.artifacts.versions.items())
     cluster = with_artifact_settings(cluster, source="cache", images="depot", packages="depot", versions=versions)
+    wanted = wanted_artifacts(policy_default.decline(cluster))
+    required = [ref for ref in wanted if ref.name not in dispensable_images(cluster)]
     try:
         for arch in bundle.contents.architectures:
-            fetch_artifacts(cluster, wanted_artifacts(policy_default.decline(cluster)), arch, emit)
+            fetch_artifacts(cluster, required, arch, emit)
     except ArtifactError as error:
         raise ArtifactError(
             f"{path} was created for a different inventory: {error.message}",

@@ -119,7 +119,8 @@ STATE = (
 _KUBECONFIGS = ("admin", "controller-manager", "scheduler", "kubelet", "kube-proxy", "kube-router", "flannel")
 _COMPONENTS = (*(value for value in vars(binaries).values() if isinstance(value, binaries.Binaries)), FALLBACK)
 _SETTINGS = """kube-*.json etcd-defrag.json volume-backup.json volume-backup.conf nginx.conf *-apiservers.conf
-    keepalived.conf lvs.nft isolation.nft policies.nft edge-filter.nft metrics.yaml disks .replaced"""
+    keepalived.conf lvs.nft isolation.nft policies.nft edge-filter.nft metrics.yaml
+    node-exporter.yaml reporter.env disks .replaced"""
 
 PROGRAMS = (
     Content(KUBERNETES, " ".join((*(f"{name}.conf" for name in _KUBECONFIGS), "resolv.conf", _PARTIAL))),

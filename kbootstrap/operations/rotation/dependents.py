@@ -7,6 +7,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
 
+from kbootstrap.components import store_auth
 from kbootstrap.components.cluster.core_addons import DNS_WORKLOADS
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.node.kubelet import POD_TOKENS
@@ -30,6 +31,9 @@ _OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"
 def clients(hosts: RotationHosts, record: RotationRecord) -> list[str]:
     """Describe the credentials that stop working when the old keys are dropped, and that only their users can renew."""
     credentials = [*_kubeconfigs(hosts, record), *_secrets_with_certificates(hosts, record)]
+    if Key.CA in record.pairs:
+        stores = store_auth.enabled_stores(hosts.cluster)
+        credentials += [f"copies of the token in Secret {name}/{store_auth.SECRET}, as in a Grafana" for name in stores]
     if Key.SERVICE_ACCOUNT in record.pairs:
         credentials += [
             f"the token in Secret {name}, which gets a new one" for name in old_token_secrets(hosts, record)

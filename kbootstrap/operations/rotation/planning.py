@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
+from kbootstrap.components.store_auth import enabled_stores
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.errors import Advice, KbootstrapError, PreflightFailed
 from kbootstrap.facts.fact import read_facts
@@ -19,7 +20,7 @@ from kbootstrap.pki.certificate import parse_certificates
 from kbootstrap.pki.encryption import SECRETS
 from kbootstrap.pki.kms import configured_encryption, former_plugins
 from kbootstrap.pki.replacement import ALL, begin_rotation, keys_named
-from kbootstrap.pki.rotation_record import RotationRecord
+from kbootstrap.pki.rotation_record import Key, RotationRecord
 from kbootstrap.pki.supplied import replacement_cas
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.transport.parallel import on_all
@@ -41,11 +42,16 @@ class PlannedRotation:
     """The pods that must restart before the switch."""
 
 
-def rotation_playbook() -> Playbook:
-    """The phases of `up` that bring the hosts to a stage of a rotation."""
+def rotation_playbook(record: RotationRecord, *, force: bool = False) -> Playbook:
+    """The phases of `up` that bring the hosts to a stage of a rotation.
+
+    The stores' credential changes with the CA. Unless forced, each stage waits until their pods accept it.
+    """
     playbook = builtin_playbook("up")
-    empty = {"components": (), "checks": (), "always": False}
-    phases = (phase.model_copy(update=empty) if phase.phase in _SKIPPED_PHASES else phase for phase in playbook.phases)
+    updates = {name: {"components": (), "checks": (), "always": False} for name in _SKIPPED_PHASES}
+    if Key.CA in record.pairs:
+        updates["addons"] = {"components": ("stores",), "checks": () if force else ("stores-ready",)}
+    phases = (phase.model_copy(update=updates.get(phase.phase)) for phase in playbook.phases)
     return playbook.model_copy(update={"phases": tuple(phases)})
 
 
@@ -73,6 +79,8 @@ def plan_rotation(run: Run, hosts: RotationHosts, pki: Pki, name: str) -> Planne
     except KbootstrapError as error:  # the rotation may be what brings the API back
         affected, stranded = (f"unknown clients: {error.message}",), ()
     replaced = (*_replaced(record), *(_plugin_changes(pki, cluster) if record.encryption_secret else ()))
+    if Key.CA in record.pairs and (stores := enabled_stores(cluster)):
+        replaced += (f"the credential of {' and '.join(stores)}, whose pods restart in each stage",)
     if name == ALL and cluster.settings.backup.on:
         replaced += ("the key that signs backups; the former ones stay trusted",)
     return PlannedRotation(record, pki.rotation.in_progress, replaced, affected, pending, stranded)
@@ -82,7 +90,7 @@ def _pending_changes(run: Run, record: RotationRecord) -> tuple[str, ...]:
     """Run the checks of `up`, and describe its changes. There is no such plan with an expired CA."""
     if any(pair.expired for pair in record.pairs.values()):
         return ()
-    plan = check_and_plan(run, PlaybookRequest(rotation_playbook())).plan
+    plan = check_and_plan(run, PlaybookRequest(rotation_playbook(record))).plan
     due = ((change.title, task.host) for task in plan.tasks for change in task.changes if not change.losses)
     by_title = grouped(due, lambda pair: pair[0])
     return tuple(f"{title}, on {named(host for _, host in pairs)}" for title, pairs in by_title.items())

@@ -219,7 +219,7 @@ class Rotation:
         """Record the stage on the control-plane hosts, and bring all hosts to it."""
         run.emit(Note(description))
         _store(self.hosts, self.record)
-        return converge_now(run, PlaybookRequest(rotation_playbook()))
+        return converge_now(run, PlaybookRequest(rotation_playbook(self.record, force=self.options.force)))
 
     def _wait_for_new_tokens(self, run: Run, find_old: Callable[[], list[str]], kind: str) -> None:
         """Wait until `find_old` names no object with a token from the old key. Raises CheckFailed unless forced."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import quote
 
+from tests.support.e2e import stores
 from tests.support.e2e.testbed import Testbed
 from tests.support.e2e.waiting import wait_until
 
@@ -83,8 +84,7 @@ def pages(testbed: Testbed) -> list[Page]:
 
 def query(testbed: Testbed, expression: str) -> list[dict[str, Any]]:
     """Query the metrics as an administrator."""
-    path = f"/api/v1/namespaces/monitoring/services/monitoring:8428/proxy/api/v1/query?query={quote(expression)}"
-    return json.loads(testbed.kubectl(f"get --raw '{path}'"))["data"]["result"]
+    return json.loads(stores.ask(testbed, "monitoring", f"/api/v1/query?query={quote(expression)}"))["data"]["result"]
 
 
 def alerts(testbed: Testbed, since: float, status: str = "firing") -> list[tuple[float, dict]]:

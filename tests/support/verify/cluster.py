@@ -32,6 +32,9 @@ class FakeCluster:
     stuck: bool = False
     early: str = "Failed"
     """How the pods end that connect at once although a policy isolates them."""
+    store: str = "missing 'Authorization' request header"
+    """What a pod gets from the stores of metrics and logs."""
+    dials: bool = True
     replicates: bool = True
     assigned: str = "198.18.0.200"
     """The address of a Service of type LoadBalancer."""
@@ -84,6 +87,9 @@ class FakeCluster:
         return [[node, "Ready"] for node in (*NODES, *self.other_nodes) if node not in self.unready]
 
     def text(self, path: str) -> str:
+        if "/dial?" in path:
+            response = path.split("/")[6].partition(":")[0] if "request=hostname" in path else self.store
+            return json.dumps({"responses": [response]} if self.dials else {"errors": ["timeout"]})
         return self.log
 
     def run(self, namespace: str, pod: str, command: Sequence[str]) -> str:
@@ -94,7 +100,7 @@ class FakeCluster:
         status = {"conditions": [ready], "phase": "Pending", "podIP": f"10.244.{NODES.index(node)}.9"}
         containers = [{"ports": [{"name": "dns", "containerPort": 1053}]}]
         return {
-            "metadata": {"name": f"web-{node}"},
+            "metadata": {"name": f"web-{node}", "labels": {"app.kubernetes.io/name": "monitoring"}},
             "spec": {"nodeName": node, "containers": containers},
             "status": status,
         }

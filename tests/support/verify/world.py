@@ -93,8 +93,14 @@ class RecordedKube:
     """A Kube that has the recorded objects."""
 
     objects: dict[str, Object] = field(default_factory=lambda: recorded("api"))
+    headers: Mapping[str, str] = field(default_factory=dict)
 
     def get(self, path: str, **query: str) -> Object:
+        if path.endswith("/secrets/credential"):
+            return {"data": {"token": "dDBrZW4="}}
+        is_of_store = re.match("/api/v1/namespaces/(monitoring|logs)/services/.*/proxy", path)
+        if is_of_store and self.headers != {"X-Kbootstrap-Authorization": "Bearer t0ken"}:
+            raise ApiError(f"GET {path}", 401, b"{}")
         if path not in self.objects:
             raise ApiError(f"GET {path}", 404, json.dumps({"message": f"{path} not found"}).encode())
         return self.objects[path]

@@ -125,7 +125,7 @@ def test_restore_stops_the_api_clients_and_backups() -> None:
 
 
 def test_validation_knows_the_ports_of_optional_daemons() -> None:
-    assert taken_ports(TOPOLOGIES["addons"]).keys() >= {2381, 6444, 8429, 10248, 19100, 20244}
+    assert taken_ports(TOPOLOGIES["addons"]).keys() >= {2381, 6444, 10248, 19100, 20244}
     assert 20244 not in taken_ports(TOPOLOGIES["vip"])
     assert 22000 in taken_ports(TOPOLOGIES["load-balancers"])
 

@@ -269,3 +269,30 @@ def test_a_host_gets_exactly_the_binaries_that_its_components_deliver(topology):
             step for component, _ in contexts.steps(cluster, host.name) for step in COMPONENTS[component].steps(own)
         ]
         assert {step.path for step in steps if isinstance(step, ArtifactFile)} == set(files.values())
+
+
+def without_auth_image(site, **addons):
+    """Supply the hosts from a cache with all that an earlier release's bundle has."""
+    addons, get = {"logs": {}, **addons}, site.cache.find
+    site.supply(addons=addons)
+    site.cache.find = lambda wanted: {ref: file for ref, file in get(wanted).items() if ref.name != "vmauth"}
+    site.supply(addons=addons, artifacts={"source": "cache", "images": "control-machine"})
+
+
+def test_a_bundle_without_the_auth_image_installs_open_stores_and_says_so(site):
+    without_auth_image(site)
+    assert (site.chosen.has_store_auth, "vlagent" in site.chosen.artifacts["w1"]) == (False, True)
+    assert "any pod can read and write the data of logs, since the bundle or cache lacks" in site.warnings
+    assert [title for title in site.changes("w1") if "vmauth" in title] == []
+
+
+def test_such_a_bundle_does_not_open_closed_stores(site):
+    site.install("cp1")
+    site.images["cp1"][RELEASE.image_reference("vmauth")] = Imported(digest("vmauth"), pinned=True)
+    without_auth_image(site)
+    assert (site.chosen.has_store_auth, site.content("w1", "vmauth")) == (True, "exported by cp1")
+
+
+def test_the_tenants_views_cannot_do_without_that_image(site):
+    with pytest.raises(ArtifactError, match="vmauth"):
+        without_auth_image(site, **{"tenant-views": {}})

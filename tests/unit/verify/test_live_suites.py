@@ -37,6 +37,9 @@ class FakeHost:
     answered: str = "answer 0 1 129 128 0 1 0 1 0 0 0 0\n"
     """The response of the host's cluster DNS pod to queries for external names."""
     volumes: str = "closed"
+    store: str = "401 0"
+    gossip: str = "000 56"
+    """The status and exit code of curl for the stores of metrics and logs, and for the Alertmanagers' gossip."""
     lost: str = ""
     """The host becomes unreachable when a script contains this text."""
 
@@ -46,6 +49,9 @@ class FakeHost:
     def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         if self.lost and self.lost in script:
             raise Unreachable("the connection was lost", host=self.name)
+        if "/metrics; echo" in script:
+            results = (self.gossip if "https://" in line else self.store for line in script.splitlines())
+            return self._result(script, "\n".join(results))
         if "etcdctl" in script:
             return self._result(script, self.stored)
         if "audit.log" in script:
@@ -110,6 +116,11 @@ FAULTS: list[tuple[set[str], Callable[[], FakeCluster], dict[str, Any]]] = [
     ({"test_names_outside"}, FakeCluster, {"answered": "answer\n"}),
     ({"test_encryption_at_rest"}, FakeCluster, {"stored": "k8s......v1..Secret"}),
     ({"test_audit_log"}, FakeCluster, {"audited": "0"}),
+    ({"test_closed_to_pods"}, lambda: FakeCluster(store="vm_rows 1"), {}),
+    ({"test_closed_to_pods"}, lambda: FakeCluster(dials=False), {}),
+    ({"test_closed_to_local_users"}, FakeCluster, {"store": "200 0"}),
+    ({"test_closed_to_local_users"}, FakeCluster, {"store": "000 28"}),
+    ({"test_closed_to_local_users"}, FakeCluster, {"gossip": "000 35"}),
 ]
 
 

@@ -8,6 +8,7 @@ from kbootstrap.components.reporting import storage_pod_paths
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.stores import with_credential
 from kbootstrap.waiting import poll_until_empty
 
 FIRST_SECONDS = 60.0
@@ -21,7 +22,8 @@ def test_logs(api: Kube, cluster: Cluster, hosts: HostGroup) -> None:
     """There are entries from every host's journal, and from pods on every node."""
     names = {hostname: name for name, hostname in hosts.run("hostname").items()}
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
-    missing = poll_until_empty(lambda: sorted(_missing(api, cluster, names)), seconds, PAUSE)
+    store = with_credential(api, ADDON)
+    missing = poll_until_empty(lambda: sorted(_missing(store, cluster, names)), seconds, PAUSE)
     assert missing == [], "on the host: journalctl -u journal-upload; kubectl -n logs logs daemonset/agent"
 
 

@@ -9,6 +9,7 @@ from kbootstrap.components.monitoring.metrics import ADDON, STORAGE_PORT
 from kbootstrap.components.reporting import service_proxy_path, storage_pod_paths
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.verify.support.kube import Kube
+from kbootstrap.verify.support.stores import with_credential
 from kbootstrap.waiting import poll_until_empty
 
 FIRST_SECONDS = 90.0
@@ -18,46 +19,52 @@ OWN_ALERTS = service_proxy_path(ADDON, "own-alerts", 8880)
 
 
 @pytest.fixture
+def store(api: Kube) -> Kube:
+    """The API client, with the add-on's credential."""
+    return with_credential(api, ADDON)
+
+
+@pytest.fixture
 def pods(cluster: Cluster) -> Sequence[str]:
     """The API paths of the pods that store metrics."""
     return storage_pod_paths(cluster, ADDON, STORAGE_PORT)
 
 
-def test_metrics(api: Kube, cluster: Cluster, pods: Sequence[str]) -> None:
+def test_metrics(store: Kube, cluster: Cluster, pods: Sequence[str]) -> None:
     """There are recent metrics from every host and from each of its daemons."""
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
-    missing = poll_until_empty(lambda: sorted(_missing(api, cluster, pods)), seconds, PAUSE)
-    assert missing == [], "on the host: journalctl -u vmagent, and curl http://127.0.0.1:8429/targets"
+    missing = poll_until_empty(lambda: sorted(_missing(store, cluster, pods)), seconds, PAUSE)
+    assert missing == [], "on the host: journalctl -u vmagent"
 
 
-def _missing(api: Kube, cluster: Cluster, pods: Sequence[str]) -> Iterator[str]:
+def _missing(store: Kube, cluster: Cluster, pods: Sequence[str]) -> Iterator[str]:
     for pod in pods:
-        series = api.get(f"{pod}/api/v1/query", query='up{job!="pods"}')["data"]["result"]
+        series = store.get(f"{pod}/api/v1/query", query='up{job!="pods"}')["data"]["result"]
         up = {(one["metric"].get("instance"), one["metric"]["job"]): one["value"][1] for one in series}
         yield from (f"{host.name}: all metrics" for host in cluster.hosts if (host.name, "node") not in up)
         yield from (f"{instance}: {spec}" for (instance, spec), value in up.items() if value != "1")
 
 
-def test_alerts(api: Kube, pods: Sequence[str]) -> None:
+def test_alerts(store: Kube, pods: Sequence[str]) -> None:
     """All built-in rules are evaluated."""
     for pod in pods:
-        groups = api.get(f"{pod}/vmalert/api/v1/rules")["data"]["groups"]
+        groups = store.get(f"{pod}/vmalert/api/v1/rules")["data"]["groups"]
         assert groups, "kubectl -n monitoring logs statefulset/monitoring vmalert"
         assert _errors(groups) == {}
 
 
-def test_own_alerts(api: Kube) -> None:
+def test_own_alerts(store: Kube) -> None:
     """The rules of the ConfigMap own-alerts are loaded and evaluated."""
     hint = "kubectl -n monitoring logs statefulset/own-alerts"
-    is_loaded = "vmalert_config_last_reload_successful 0" not in api.text(f"{OWN_ALERTS}/metrics")
+    is_loaded = "vmalert_config_last_reload_successful 0" not in store.text(f"{OWN_ALERTS}/metrics")
     assert is_loaded, hint
-    assert _errors(api.get(f"{OWN_ALERTS}/api/v1/rules")["data"]["groups"]) == {}, hint
+    assert _errors(store.get(f"{OWN_ALERTS}/api/v1/rules")["data"]["groups"]) == {}, hint
 
 
 def _errors(groups: Sequence[dict[str, Any]]) -> dict[str, str]:
     return {rule["name"]: rule["lastError"] for group in groups for rule in group["rules"] if rule["lastError"]}
 
 
-def test_dashboards(api: Kube, pods: Sequence[str]) -> None:
+def test_dashboards(store: Kube, pods: Sequence[str]) -> None:
     """The dashboards load: one bad file in the ConfigMap own-dashboards hides them all."""
-    assert api.get(f"{pods[0]}/vmui/custom-dashboards")["dashboardsSettings"]
+    assert store.get(f"{pods[0]}/vmui/custom-dashboards")["dashboardsSettings"]

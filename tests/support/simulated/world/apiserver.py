@@ -8,6 +8,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 
 import yaml
 
+from kbootstrap.components.cluster.secret_values import secret_data
 from kbootstrap.facts.kubernetes.api import list_path
 from tests.support.simulated.shell.filters import digest
 from tests.support.simulated.world import etcd
@@ -165,6 +166,8 @@ class Apiserver:
 
     def apply(self, item, namespace="default"):
         metadata = item["metadata"]
+        if item["kind"] == "Secret" and item.get("stringData"):
+            item = {key: value for key, value in item.items() if key != "stringData"} | {"data": secret_data(item)}
         return self.patch(
             plural(item["kind"]), metadata.get("namespace", namespace), metadata["name"], item, replace=True
         )

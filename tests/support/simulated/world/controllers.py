@@ -43,8 +43,11 @@ def settle(world):
         smoke.settle(api, kubelets, manager, scheduler)
         for deployment in api.list("deployments") if smoke.runs_controllers(manager) else ():
             _deploy(api, deployment, kubelets, can_schedule=bool(scheduler))
-        for daemon_set in api.list("daemonsets", labels="k8s-app=kube-dns") if manager else ():
-            _count_daemons(api, daemon_set["metadata"], len(kubelets))
+        for labels in ("k8s-app=kube-dns", "kbootstrap.io/objects-of=logs") if manager else ():
+            for daemon_set in api.list("daemonsets", labels=labels):
+                _count_daemons(api, daemon_set["metadata"], len(kubelets))
+            for stateful_set in api.list("statefulsets", labels=labels):
+                _count_replicas(api, stateful_set["metadata"], stateful_set["spec"]["replicas"])
         for budget in api.list("poddisruptionbudgets") if manager else ():
             _count_disruptions(api, budget["metadata"], budget["spec"])
 
@@ -173,6 +176,13 @@ def _count_daemons(api, metadata, nodes):
     )
     status |= {"currentNumberScheduled": nodes, "observedGeneration": 1, **_conditions(True)}
     api.patch("daemonsets", metadata["namespace"], metadata["name"], {"status": status})
+
+
+def _count_replicas(api, metadata, replicas):
+    """Report a StatefulSet as ready, with the default that the API would add. Its pods are not simulated."""
+    status = dict.fromkeys(("replicas", "updatedReplicas", "readyReplicas", "availableReplicas"), replicas)
+    patch = {"spec": {"updateStrategy": {}}, "status": status | {"observedGeneration": 1}}
+    api.patch("statefulsets", metadata["namespace"], metadata["name"], patch)
 
 
 def _count_disruptions(api, metadata, spec):

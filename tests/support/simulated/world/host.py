@@ -156,6 +156,9 @@ class Host:
 
     def _execute(self, path, shell, *arguments):
         text = self.disk.text(path)
+        if path.endswith("/journal-upload"):  # a script that never ends
+            self._start_daemon(shell.fork(), "journal-upload", "", arguments)
+            raise Blocked(path)
         if text.startswith("#!/bin/sh"):
             return shell.script(text, (path, *arguments))
         name, version = text.split()[1:] if text.startswith("\x7fELF") else (posixpath.basename(path), "")

@@ -131,3 +131,11 @@ def test_pods_reach_all_but_other_tenants_and_add_ons(
 def test_addons_have_ingress_policies_against_tenants(labels: dict[str, str], address: str, *, expected: bool) -> None:
     [rule] = objects(addons={"logs": {}})["NetworkPolicy", "logs", "kbootstrap-tenants"]["spec"]["ingress"]
     assert any(_is_peer(peer, labels, {}, IPv4Address(address)) for peer in rule["from"]) is expected
+
+
+@pytest.mark.parametrize(("address", "expected"), [("10.244.7.4", False), ("10.244.7.0", True), ("198.18.0.11", True)])
+def test_only_nodes_reach_the_views(address: str, *, expected: bool) -> None:
+    made = objects(addons={"logs": {}, "tenant-views": {}})
+    [rule] = made["NetworkPolicy", "tenant-views", "kbootstrap-tenants"]["spec"]["ingress"]
+    labels = {"kubernetes.io/metadata.name": "grafana"} if not expected else {}
+    assert any(_is_peer(peer, labels, {}, IPv4Address(address)) for peer in rule["from"]) is expected

@@ -79,6 +79,13 @@ def test_a_bundle_that_lacks_an_image(cluster: Cluster, tmp_path: Path) -> None:
     assert "bundle create" in (caught.value.hint or "")
 
 
+def test_an_earlier_bundle_may_lack_the_image_of_the_auth_proxies(cluster: Cluster, tmp_path: Path) -> None:
+    with_logs = contexts.cluster(cluster.hosts, {"addons": {"logs": {}}})
+    use_bundle(with_logs, bundle_for(with_logs, tmp_path, without="vmauth"), (), ignore)
+    cached = {one.artifact.ref for one in default_cache().contents()}
+    assert [ref.name for ref in wanted_artifacts(with_logs) if ref not in cached] == ["vmauth"]
+
+
 def test_a_bundle_for_another_architecture(cluster: Cluster, tmp_path: Path) -> None:
     supplied = use_bundle(cluster, bundle_for(cluster, tmp_path), (), ignore)
     with pytest.raises(ArtifactError, match="linux/arm64") as caught:
