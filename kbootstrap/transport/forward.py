@@ -4,6 +4,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from multiprocessing.connection import wait
 
 from paramiko import Channel, ChannelException, SSHException, Transport
@@ -22,6 +23,8 @@ CONNECT_SECONDS = 10.0
 """Timeout for connecting to the local end of a forwarded port."""
 
 Address = tuple[str, int]
+Admit = Callable[[socket.socket], bytes | None]
+"""Gets a new client, and returns the first bytes to send for it, or None to close its connection. May raise OSError."""
 
 
 class Pipes:
@@ -111,11 +114,12 @@ def listen(port: int) -> socket.socket:
 
 
 @contextmanager
-def forward(listener: socket.socket, dial: Callable[[], Stream]) -> Iterator[None]:
+def forward(listener: socket.socket, dial: Callable[[], Stream], admit: Admit = lambda _: b"") -> Iterator[None]:
     """Forward each connection that `listener` accepts to a new stream from `dial`, while the context is open."""
     pipes = Pipes()
     stop, stopped = socket.socketpair()  # shutting down the listener would end accept() only on Linux
-    thread = threading.Thread(target=_accept, args=(listener, stopped, dial, pipes), daemon=True)
+    serve = partial(_forward_outbound, dial=dial, admit=admit, pipes=pipes)
+    thread = threading.Thread(target=_accept, args=(listener, stopped, serve), daemon=True)
     thread.start()
     try:
         yield
@@ -125,24 +129,29 @@ def forward(listener: socket.socket, dial: Callable[[], Stream]) -> Iterator[Non
         pipes.close()
 
 
-def _accept(listener: socket.socket, stopped: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
+def _accept(listener: socket.socket, stopped: socket.socket, serve: Callable[[socket.socket], None]) -> None:
     with stopped, suppress(OSError):
         listener.setblocking(False)
         while stopped not in wait([listener, stopped]):
             with suppress(BlockingIOError, ConnectionAbortedError):  # the client has already given up
                 local, _ = listener.accept()
                 local.setblocking(True)  # on macOS it inherits the listener's mode
-                threading.Thread(target=_forward_outbound, args=(local, dial, pipes), daemon=True).start()
+                threading.Thread(target=serve, args=(local,), daemon=True).start()
 
 
-def _forward_outbound(local: socket.socket, dial: Callable[[], Stream], pipes: Pipes) -> None:
+def _forward_outbound(local: socket.socket, dial: Callable[[], Stream], admit: Admit, pipes: Pipes) -> None:
     try:
         local.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if (first := admit(local)) is None:
+            local.close()
+            return
         channel = dial()
     except (DialFailed, Unreachable, OSError):
         # The remote end refused: close the local client's connection.
         local.close()
         return
+    with suppress(OSError, EOFError, SSHException):  # `join` then finds the stream closed
+        channel.sendall(first)
     pipes.join(local, channel)
 
 

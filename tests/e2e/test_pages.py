@@ -3,6 +3,7 @@
 import json
 import select
 import signal
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from urllib.request import ProxyHandler, build_opener
@@ -55,6 +56,29 @@ def testbed(shared_cluster: Shared) -> Iterator[Testbed]:
 def test_a_page_opens(testbed: Testbed, name: str) -> None:
     with opened(testbed, name) as page:
         assert "<html" in fetch(page["url"]).lower()
+
+
+def test_only_its_user_gets_the_data_and_no_other_site(testbed: Testbed) -> None:
+    with opened(testbed, "silences") as page:
+        url = f"{page['url']}api/v2/silences"
+
+        def status(*options: str, user: int | None = None) -> str:
+            curl = ["curl", "--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}"]
+            return subprocess.check_output([*curl, *options, url], user=user, text=True, timeout=60)
+
+        refused = (status(user=65534), status("-H", "Host: site.example"), status("-H", "Origin: https://site.example"))
+        assert (status(), set(refused)) == ("200", {"403"})
+
+
+def test_pages_open_without_the_key_of_the_ca(testbed: Testbed) -> None:
+    """As without any control-plane host, the token comes from a node that runs one of the pods."""
+    key = "/etc/kubernetes/pki/ca.key"
+    testbed.on_all(f"mv {key} {key}.away", testbed.control_planes)
+    try:
+        with opened(testbed, "logs") as page:
+            assert "<html" in fetch(page["url"]).lower()
+    finally:
+        testbed.on_all(f"mv {key}.away {key}", testbed.control_planes)
 
 
 def test_pages_open_without_the_api_and_with_a_dead_pod(testbed: Testbed) -> None:

@@ -34,8 +34,8 @@ def open_(
 ) -> None:
     """Open an add-on's web page over SSH.
 
-    Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. Only the console needs the
-    Kubernetes API.
+    Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. It serves only your own
+    user. Only the console needs the Kubernetes API.
     """
     from kbootstrap.operations.pages.catalogue import find_page
     from kbootstrap.operations.pages.forwarding import open_page

@@ -16,6 +16,11 @@ class AddonPage:
     addon: Addon
     page: Page
 
+    @property
+    def path(self) -> str:
+        """The page's path as a browser requests it, without the fragment."""
+        return self.page.path.partition("#")[0]
+
     def is_enabled(self, cluster: Cluster) -> bool:
         """Whether the inventory enables the add-on that serves this page."""
         return settings_of(cluster.settings.addons, self.addon.name) is not None

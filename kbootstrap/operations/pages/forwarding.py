@@ -12,7 +12,9 @@ from kbootstrap.errors import CheckFailed, HostsFailed, InvalidInput, Kbootstrap
 from kbootstrap.events import Note, Sink
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.operations.pages.admission import Admission
 from kbootstrap.operations.pages.catalogue import AddonPage
+from kbootstrap.operations.pages.credential import find_token
 from kbootstrap.operations.pages.login import create_token
 from kbootstrap.operations.pages.service import Service, find_service
 from kbootstrap.transport.connection import Connection, DialFailed
@@ -64,13 +66,13 @@ def open_page(cluster: Cluster, target: AddonPage, *, port: int | None, admin: b
     if admin and account is None:
         raise InvalidInput("the requested web UI has no login for administrators", hint="leave out --admin")
     with _listen(port, target.page.port, emit) as listener, _connect_nodes(cluster, emit) as nodes:
-        service = _first_route(cluster, target, nodes, emit)
+        service, admission = _first_route(cluster, target, nodes, emit)
         control_planes = [node for name, node in nodes.items() if cluster.host(name).is_control_plane]
         token = create_token(control_planes, target.addon.namespace, account) if account else None
         for node in nodes.values():
             if node is not service.node:
                 node.close()
-        with forward(listener, service.dial):
+        with forward(listener, service.dial, admission.admit):
             yield OpenPage(f"http://{LOOPBACK}:{listener.getsockname()[1]}{target.page.path}", service, token)
 
 
@@ -104,11 +106,14 @@ def _connect_nodes(cluster: Cluster, emit: Sink) -> Iterator[Mapping[str, Connec
     raise HostsFailed("no node is reachable over SSH to forward the page through", failures)
 
 
-def _first_route(cluster: Cluster, target: AddonPage, nodes: Mapping[str, Connection], emit: Sink) -> Service:
+def _first_route(
+    cluster: Cluster, target: AddonPage, nodes: Mapping[str, Connection], emit: Sink
+) -> tuple[Service, Admission]:
     failures: dict[str, KbootstrapError] = {}
     for name, node in nodes.items():
         try:
-            return find_service(cluster, target, node)
+            service = find_service(cluster, target, node)
+            return service, Admission(target.path, find_token(cluster, target, service, nodes))
         except (CheckFailed, Unreachable) as error:
             error.host = name
             failures.setdefault(error.message, error)

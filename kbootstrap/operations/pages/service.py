@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from ipaddress import IPv4Address
 
+from kbootstrap.components.store_auth import HEADER, bearer
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.facts.network.dns import NOERROR, dns_query
 from kbootstrap.model.cluster import Cluster
@@ -43,12 +44,10 @@ class Service:
 
 
 def find_service(cluster: Cluster, target: AddonPage, node: Connection) -> Service:
-    """Resolve a web UI's Service through `node`, and return it if it answers HTTP. Raises CheckFailed, Unreachable."""
+    """Resolve a web UI's Service through `node`. Raises CheckFailed, Unreachable."""
     name = f"{target.page.service}.{target.addon.namespace}.svc.{cluster.settings.network.domain}"
     address = _resolve(Service(node, cluster.dns_addresses[0], DNS_PORT), name)
-    service = Service(node, address, target.page.port)
-    _require_page(service, target)
-    return service
+    return Service(node, address, target.page.port)
 
 
 def _resolve(dns: Service, name: str) -> IPv4Address:
@@ -66,9 +65,10 @@ def _resolve(dns: Service, name: str) -> IPv4Address:
     raise CheckFailed(f"the cluster DNS cannot resolve {name} (response code {rcode})", hint=hint)
 
 
-def _require_page(service: Service, target: AddonPage) -> None:
-    path = target.page.path.partition("#")[0]
-    request = f"GET {path} HTTP/1.0\r\nHost: {LOOPBACK}\r\n\r\n".encode()
+def is_refused(service: Service, target: AddonPage, token: str | None = None) -> bool:
+    """Whether the page asks for another credential. Raises CheckFailed if it does not work, and Unreachable."""
+    path, credential = target.path, f"{HEADER}: {bearer(token)}\r\n" if token else ""
+    request = f"GET {path} HTTP/1.0\r\nHost: {LOOPBACK}\r\n{credential}\r\n".encode()
     name = f"{target.addon.namespace}/{target.page.service}"
     hint = Advice(f"run {{}}, or `kubectl -n {target.addon.namespace} describe pods`", "status")
     with _request(service, request, f"no pod of the Service {name} is ready", hint) as stream:
@@ -77,6 +77,7 @@ def _require_page(service: Service, target: AddonPage) -> None:
         raise CheckFailed(f"the Service {name} does not speak HTTP", hint=hint)
     if (status := int(line[1])) == HTTPStatus.NOT_FOUND or status >= HTTPStatus.INTERNAL_SERVER_ERROR:
         raise CheckFailed(f"the Service {name} responds to {path} with status {status}", hint=hint)
+    return status == HTTPStatus.UNAUTHORIZED
 
 
 @contextmanager

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from http.server import BaseHTTPRequestHandler
 from ipaddress import IPv4Network
+from pathlib import Path
 from socketserver import BaseRequestHandler, StreamRequestHandler, ThreadingTCPServer
 from types import SimpleNamespace
 from typing import Any
@@ -19,13 +20,15 @@ import pytest
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.main import run
+from kbootstrap.components import store_auth
 from kbootstrap.errors import CheckFailed, Unreachable
 from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.sections.addons import Addons, known_addons
-from kbootstrap.operations.pages import forwarding, login, service
+from kbootstrap.operations.pages import credential, forwarding, login, service
+from kbootstrap.pki.stores import StoreCredential
 from kbootstrap.transport.connection import DialFailed
 from kbootstrap.transport.session import SshConnection
-from tests.support.golden.contexts import TOPOLOGIES
+from tests.support.golden.contexts import TOPOLOGIES, pki
 from tests.support.ssh.server import Server, free_port, make_server
 
 __all__ = ["make_server"]
@@ -59,6 +62,8 @@ class World:
     web: ThreadingTCPServer = field(init=False)
     rcode: int = 0
     status: int = 200
+    token: str = ""
+    """What the page asks for."""
     queries: list[bytes] = field(default_factory=list)
     meanwhile: list[Callable[[], object]] = field(default_factory=list)
     out: str = ""
@@ -110,7 +115,10 @@ def world(
 
     class Web(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            if world.status:
+            if world.token and self.headers[store_auth.HEADER] != f"Bearer {world.token}":
+                self.send_response_only(401)
+                self.end_headers()
+            elif world.status:
                 self.send_response_only(world.status)
                 self.end_headers()
                 self.wfile.write(f"page {self.path}".encode())
@@ -137,6 +145,44 @@ def test_forwards_the_services_port_until_interrupted(world: World) -> None:
     assert world.err == "Forwarding through cp1. Press Ctrl-C to stop.\n"
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port), 5)
+
+
+@pytest.fixture
+def closed(world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
+    """The page asks for a token, and the hosts have their CA key and their pods' tokens in `tmp_path`."""
+    world.token = StoreCredential.of(pki().kubernetes.key).token
+    monkeypatch.setattr(credential, "paths", SimpleNamespace(CA_KEY=tmp_path / "ca.key"))
+    monkeypatch.setattr(credential, "mounted_token", lambda uid: tmp_path / f"{uid}.token")
+    (tmp_path / "another-pod.token").write_text("0" * 64)
+    return world
+
+
+@pytest.mark.parametrize("source", ["ca.key", "store.token"])
+def test_the_credential_is_added_and_never_shown(closed: World, tmp_path: Path, source: str) -> None:
+    (tmp_path / source).write_text(pki().kubernetes.key.decode() if source == "ca.key" else closed.token)
+    closed.meanwhile = [closed.browse]
+    assert closed.open("logs", "--debug") == 0, closed.err
+    assert closed.token not in closed.out + closed.err
+    assert pki().kubernetes.key.decode().splitlines()[1] not in closed.err
+
+
+def test_no_address_is_printed_without_an_accepted_credential(closed: World) -> None:
+    assert (closed.open("logs"), closed.out) == (7, "")
+    assert "no reachable node has a credential that the add-on logs accepts" in closed.err
+
+
+def test_a_request_for_another_host_name_is_refused(world: World) -> None:
+    responses = []
+
+    def browse() -> None:
+        browser = http.client.HTTPConnection(urlsplit(world.out).netloc, timeout=30)
+        browser.request("GET", "/select/vmui/", headers={"Host": "site.example"})
+        responses.append((response := browser.getresponse()).status)
+        responses.append(response.read())
+
+    world.meanwhile = [browse]
+    assert world.open("logs") == 0
+    assert responses == [403, b"`kbootstrap open` refuses this request: use the address that it has printed.\n"]
 
 
 def test_json_is_one_line(world: World) -> None:
