@@ -1,4 +1,4 @@
-"""A cluster of the latest release gets closed stores of metrics and logs. The second test continues from the first."""
+"""A cluster of the latest release gets closed stores and enforced policies. Each test continues from the one before."""
 
 import json
 import time
@@ -9,10 +9,11 @@ from urllib.parse import quote
 import pytest
 
 from kbootstrap.lab.spec import standard
-from tests.support.e2e import pager, stores
+from tests.support.e2e import applications, pager, stores
 from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.probe import probing
 from tests.support.e2e.releases import LATEST, RELEASE_HOSTS, current_artifacts, with_release
-from tests.support.e2e.testbed import Testbed
+from tests.support.e2e.testbed import CHANGES, Outcome, Testbed
 from tests.support.e2e.waiting import wait_until
 
 SUBNET = IPv4Network("198.18.223.0/24")
@@ -20,6 +21,7 @@ INTERVAL = 30
 """The default scrape interval, in seconds."""
 PODS = ("monitoring-0", "monitoring-1")
 SILENCES = "/api/v2/silences"
+DENY = "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: deny}, spec: {podSelector: {}}}"
 
 
 @pytest.fixture(scope="module")
@@ -28,6 +30,7 @@ def testbed(testbeds: TestbedFactory) -> Testbed:
     addons = {"local-path": {}, "monitoring": {}, "logs": {}}
     made = testbeds(spec, {"artifacts": current_artifacts(), "addons": addons})
     with_release(made, LATEST).run("up").expect(0, "is ready")
+    applications.deploy(made)
     wait_for_samples(made, time.time())
     return made
 
@@ -82,25 +85,47 @@ def entries(testbed: Testbed, message: str) -> list[str]:
     return stores.ask(testbed, "logs", f"/select/logsql/query?query={quote(f'_msg:={message}')}").splitlines()
 
 
-def test_takeover(testbed: Testbed) -> None:
+def up_unnoticed(testbed: Testbed) -> Outcome:
+    """Run `up`, during which no request to the application may fail, and the metrics may have no gap."""
+    since = time.time()
+    with probing(applications.everywhere(testbed)) as probe:
+        outcome = testbed.run("up", "--verbose", "--debug")
+    testbed.note(probe.summary(0))
+    assert (bool(probe.requests), probe.failures()) == (True, []), outcome.out
+    require_no_gap(testbed, since)
+    return outcome
+
+
+def test_takeover_with_a_policy_that_never_applied(testbed: Testbed) -> None:
+    testbed.ssh("cp1", "kubectl apply --filename=-", stdin=DENY)
     add_silence(testbed, "before")
     add_entry(testbed, "before")
-    testbed.run("status").expect(0, "store-open")
+    testbed.run("status").expect(0, "store-open", "policies-not-enforced")
     testbed.run("verify").expect(7, *stores.FOUND_OPEN, "monitoring-0, port 8428")
 
-    since = time.time()
-    printed = testbed.run("up", "--verbose", "--debug").expect(0, "is ready").text
-    require_no_gap(testbed, since)
+    printed = up_unnoticed(testbed).expect(CHANGES, "default/deny", "addons.network-policies").text
     add_silence(testbed, "after")
     add_entry(testbed, "after")
     assert (silences(testbed), len(entries(testbed, "before"))) == ({"before", "after"}, 1)
-    testbed.run("verify").expect(0, "tests passed")
     assert "store-open" not in testbed.run("status").expect().text
-    testbed.require_converged()
+    assert not testbed.ssh("w1", "pgrep kube-router", check=False)
 
     secrets = [stores.token(testbed, "logs"), *testbed.ssh("w1", "cut -d= -f2 /etc/kbootstrap/reporter.env").split()]
     shown = testbed.on_all("cat /proc/[0-9]*/cmdline /var/log/pods/*/*/*.log 2>/dev/null | tr '\\0' ' '; journalctl")
     assert [secret for secret in secrets if secret in "".join((printed, *shown.values()))] == []
+
+
+def test_without_that_policy_the_next_up_enforces_them(testbed: Testbed) -> None:
+    testbed.kubectl("delete networkpolicy deny")
+    up_unnoticed(testbed).expect(0, "is ready")
+    testbed.run("verify").expect(0, "tests passed")
+    testbed.require_converged()
+
+    testbed.ssh("cp1", "kubectl apply --filename=-", stdin=DENY)
+    address = testbed.kubectl("get pods --selector=app=web --output=jsonpath={.items[0].status.podIP}")
+    request = f"curl --silent --max-time 3 http://{address}:8080/health"
+    wait_until(lambda: not testbed.ssh("cp1", request, check=False), seconds=30, what="the policy cuts it off")
+    testbed.kubectl("delete networkpolicy deny")
 
 
 def test_a_rotation_replaces_the_credential(testbed: Testbed) -> None:

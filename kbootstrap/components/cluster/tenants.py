@@ -111,10 +111,9 @@ def _outside_pods(network: Network) -> Iterator[Mapping[str, Any]]:
 
 
 def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
-    """NetworkPolicies that shield metrics and logs from new tenant pods, whose egress policy may lag behind.
+    """NetworkPolicies that keep tenants' pods from metrics and logs, and all pods from the views, which have no login.
 
     With flannel, a node's traffic comes from the first two addresses of its subnet; for other CNIs that is unknown.
-    kube-router's --netpol-default-deny is no alternative: it rejects those addresses, too.
     """
     network = cluster.settings.network
     cidrs = (network.pods, *network.former_pods)
