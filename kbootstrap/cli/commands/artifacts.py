@@ -119,7 +119,7 @@ def _defaults(
 
     if inventory is None:
         release = _release(kubernetes)
-        return release, (*release.refs(), release.ref("kube-router")), SourceSettings()
+        return release, _refs(release, None), SourceSettings()
     from kbootstrap.layouts.catalogue import layout_of
     from kbootstrap.planning import artifacts
 
@@ -247,7 +247,7 @@ def _release(kubernetes: str | None) -> "ReleaseSet":
 
 
 def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
-    """Resolve NAME or NAME=VERSION arguments. Default: what every cluster needs, or what is published for a Mac."""
+    """Resolve NAME or NAME=VERSION arguments. Default: those of a default cluster, or what is published for a Mac."""
     from kbootstrap.artifacts.obtain import jobs_for
 
     refs = []
@@ -256,7 +256,7 @@ def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux")
         refs.append(replace(ref, version=str(parse_version(version))) if equals else ref)
     if not refs and system == "darwin":
         refs = [ref for ref in release.refs(*release.entries) if jobs_for([ref], "arm64", system)[0].download]
-    return tuple(dict.fromkeys(refs)) or release.refs()
+    return tuple(dict.fromkeys(refs)) or (*release.refs(), release.ref("kube-router"))
 
 
 def show(stored: Iterable["CachedFile"], console: Output, *, wide: bool = False) -> None:

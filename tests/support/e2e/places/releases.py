@@ -65,6 +65,11 @@ class _Release:
         archive = self._github("flannel-io/flannel") / f"flannel-v{self.version}-linux-{ARCH}.tar.gz"
         self._list_asset("flannel-io/flannel", self._pack(archive, "", "mk-docker-opts.sh", "README.md"))
 
+    def kube_router(self) -> None:
+        name = f"kube-router_{self.version}_linux_{ARCH}.tar.gz"
+        archive = self._pack(self._github("cloudnativelabs/kube-router") / name, "", "LICENSE", "README.md")
+        archive.with_name("checksums.txt").write_text(_sums(archive, name.replace(ARCH, "s390x")))
+
     def age(self) -> None:
         archive = self._github("FiloSottile/age") / f"age-v{self.version}-linux-{ARCH}.tar.gz"
         self._list_asset("FiloSottile/age", self._pack(archive, "age/", "LICENSE", "age-keygen"))
@@ -109,6 +114,7 @@ _BINARIES = {
     _Release.cni_plugins: "bridge loopback host-local portmap bandwidth firewall tuning",
     _Release.crictl: "crictl",
     _Release.flannel: "flanneld",
+    _Release.kube_router: "kube-router",
     _Release.age: "age",
     _Release.crane: "crane",
     _Release.helm: "helm",
