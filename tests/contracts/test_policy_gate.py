@@ -17,6 +17,7 @@ pytestmark = pytest.mark.skipif(
 
 OLD, NEW, NODE, LAN = "10.244.0.2", "10.244.0.3", "10.244.0.1", "198.18.0.1"
 OLD6, NEW6 = "fd00:10:244::2", "fd00:10:244::3"
+WATCH = ("sh", "-c", "echo >>watched; echo ADDED; exec sleep 60")
 
 SETUP = """\
 mount -t tmpfs tmpfs /run
@@ -81,7 +82,7 @@ COMMIT
 @pytest.fixture
 def node(tmp_path):
     """Return a function that runs syncs, each of IPv4 unless it has an IPv6 address, and then makes connections."""
-    config = Config("cni0", ["10.244.0.0/16", "fd00:10:244::/56"], "/run", str(tmp_path / "no-policies"), 1)
+    config = Config("cni0", ["10.244.0.0/16", "fd00:10:244::/56"], "/run", str(tmp_path / "no-policies"), WATCH, 1)
     (tmp_path / "config").write_text(json.dumps({"config": config._asdict()}))
     (tmp_path / "agent.pyz").write_bytes(archive("policies"))
     job = f"{os.environ.get('AGENT_PYTHON', sys.executable)} agent.pyz policies config"
@@ -119,6 +120,7 @@ def test_without_a_policy_no_packet_passes_a_rule(node, tmp_path):
     assert (tmp_path / "no-policies").exists()
     assert node([sync(OLD)], [("new", LAN)]) == ["dropped"]
     assert not (tmp_path / "no-policies").exists()
+    assert (tmp_path / "watched").read_text() == "\n", "only the sync without a policy has waited for one"
 
 
 def test_the_hosts_firewall_still_decides(node):

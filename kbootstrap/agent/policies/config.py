@@ -15,4 +15,6 @@ class Config(NamedTuple):
     """Has a file for each IP family that kube-router has synced since its start, with the addresses of the pods."""
     no_policies: str
     """A file that exists while the cluster has no NetworkPolicy. It survives a reboot."""
+    watch: Sequence[str]
+    """A command that prints something once a NetworkPolicy exists."""
     scale: float

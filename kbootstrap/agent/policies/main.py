@@ -5,15 +5,18 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 
 from kbootstrap.agent.policies.config import Config
 from kbootstrap.agent.policies.gate import FAMILIES, gate, removal
 from kbootstrap.agent.policies.sync import read_sync
-from kbootstrap.agent.programs import run
+from kbootstrap.agent.programs import ProgramError, run, stream
 from kbootstrap.agent.system import read, remove, write
 
 _RESTORE_SCALE = 12
 """Thousands of policies take longer than a quick program."""
+_IDLE_SECONDS = 30
+"""The longest pause, and so the longest delay of a first policy if the watch's apiserver dies silently."""
 
 
 def main(config: Config, arguments: Sequence[str]) -> None:
@@ -37,3 +40,11 @@ def main(config: Config, arguments: Sequence[str]) -> None:
         run("nft", "-f", "-", scale=config.scale, stdin="".join(map(removal, FAMILIES)))
         write(config.no_policies, "")
     write(record, " ".join(sync.pods or ()))
+    if sync.pods is None and family == "ip":
+        _await_policy(config)
+
+
+def _await_policy(config: Config) -> None:
+    """Keep kube-router waiting while there is no policy. It would run dozens of programs for each event of any pod."""
+    with suppress(ProgramError):
+        next(stream(config.watch, _IDLE_SECONDS), None)

@@ -82,7 +82,7 @@ def network_policies(ctx: HostContext) -> list[Step]:
         KUBE_ROUTER.activate(ctx),
         kubeconfig(ctx, KUBECONFIG, nearest_api(ctx), USER),
         unpacker(),
-        *policy_gate.install(cluster),
+        *policy_gate.install(ctx, unpacked_files(KUBECONFIG)[1]),
         *service.steps(UNIT, *KUBE_ROUTER.inputs(ctx), KUBECONFIG, *policy_gate.INPUTS),
     ]
 

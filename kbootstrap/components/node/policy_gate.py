@@ -3,6 +3,7 @@
 It is closed on a node where no pod has run since the boot, unless the node last saw a cluster without policies.
 """
 
+import shlex
 from pathlib import PurePosixPath
 
 from kbootstrap.agent.policies.config import Config
@@ -10,13 +11,17 @@ from kbootstrap.agent.policies.gate import FAMILIES, TABLE, gate
 from kbootstrap.checks import endpoints
 from kbootstrap.components.agent import Job
 from kbootstrap.components.binaries import LIBEXEC
+from kbootstrap.components.certificates import nearest_api
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR
 from kbootstrap.components.node.other_networks import BRIDGE, delete_tables
 from kbootstrap.components.node.pods import KUBELET_UNIT
+from kbootstrap.facts.kubernetes.policies import POLICIES
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import has_kube_router
+from kbootstrap.pki import paths
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, SharedFile
 from kbootstrap.steps.step import Step
@@ -47,9 +52,12 @@ def policy_gate(ctx: HostContext) -> list[Step]:
     return [_closed(ctx.cluster), Command("hold new pods until their policies apply", CLOSE, is_done, shown=False)]
 
 
-def install(cluster: Cluster) -> list[Step]:
-    """Write what kube-router's unit runs."""
-    config = Config(BRIDGE, _pod_cidrs(cluster), str(RUNTIME), str(NO_POLICIES), cluster.settings.timeouts.of_daemons)
+def install(ctx: HostContext, client: PurePosixPath) -> list[Step]:
+    """Write what kube-router's unit runs. `client` has its certificate and key."""
+    cluster, url = ctx.cluster, f"https://{nearest_api(ctx)}{POLICIES}?watch=true"
+    watch = shlex.split(f"{CURL} --fail --no-buffer --cacert {paths.CA_CERTIFICATE} --cert {client} {url}")
+    scale = cluster.settings.timeouts.of_daemons
+    config = Config(BRIDGE, _pod_cidrs(cluster), str(RUNTIME), str(NO_POLICIES), watch, scale)
     return [
         _closed(cluster),
         *JOB.install(config),

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.kube.requests import AS_METADATA, LIST_TIMEOUT, ApiResponse, quick
 
+POLICIES = "/apis/networking.k8s.io/v1/networkpolicies"
 KUBE_ROUTER_ROLE = "kbootstrap:network-policies"
 """The name of kube-router's ClusterRole and its binding, in every release."""
 
@@ -24,7 +25,7 @@ class PolicyState(ApiFact[Policies | None]):
     """The policies; None if they cannot be listed. Read on a control-plane host."""
 
     requests = (
-        *quick("/apis/networking.k8s.io/v1/networkpolicies", accept=AS_METADATA, seconds=LIST_TIMEOUT),
+        *quick(POLICIES, accept=AS_METADATA, seconds=LIST_TIMEOUT),
         *quick(f"/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/{KUBE_ROUTER_ROLE}"),
     )
 
