@@ -41,9 +41,8 @@ def filters_node_ports(cluster: Cluster, host: Host) -> bool:
 
 
 def tells_pods_from_nodes(network: Network) -> bool:
-    """Whether the nodes' own addresses in the pod CIDR are known. With flannel, they are the first two of a subnet."""
-    addresses = sum(cidr.num_addresses for cidr in (network.pods, *network.former_pods))
-    return network.cni == "flannel" and addresses >> (32 - network.node_prefix) <= _MAX_SUBNETS
+    """Whether the nodes' own addresses in the pod CIDR are known."""
+    return network.flannel_node_addresses(_MAX_SUBNETS) is not None
 
 
 def forwarders(cluster: Cluster, controller: str) -> list[IPv4Network]:
@@ -62,7 +61,7 @@ def forwarders(cluster: Cluster, controller: str) -> list[IPv4Network]:
         outside = [IPv4Network(host.address) for host in cluster.hosts]
     else:
         outside = _all_but(pods)
-    inside = _node_addresses(pods, network.node_prefix) if tells_pods_from_nodes(network) else pods
+    inside = network.flannel_node_addresses(_MAX_SUBNETS) or pods
     return list(collapse_addresses((*outside, *inside)))
 
 
@@ -71,11 +70,6 @@ def _all_but(cidrs: list[IPv4Network]) -> list[IPv4Network]:
     for cidr in collapse_addresses(cidrs):
         rest = [part for one in rest for part in (one.address_exclude(cidr) if cidr.subnet_of(one) else (one,))]
     return rest
-
-
-def _node_addresses(pods: list[IPv4Network], prefix: int) -> list[IPv4Network]:
-    subnets = (subnet for cidr in pods for subnet in cidr.subnets(new_prefix=max(prefix, cidr.prefixlen)))
-    return [IPv4Network((subnet.network_address, 31)) for subnet in subnets]
 
 
 def bypasses(cluster: Cluster) -> Iterator[str]:

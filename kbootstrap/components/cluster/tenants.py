@@ -113,21 +113,13 @@ def _outside_pods(network: Network) -> Iterator[Mapping[str, Any]]:
 def _addon_ingress_policies(cluster: Cluster) -> Iterator[Object]:
     """NetworkPolicies that keep tenants' pods from metrics and logs, and all pods from the views, which have no login.
 
-    With flannel, a node's traffic comes from the first two addresses of its subnet; for other CNIs that is unknown.
+    They admit the nodes, so there are none where the nodes' addresses are unknown.
     """
     network = cluster.settings.network
-    cidrs = (network.pods, *network.former_pods)
-    if (
-        network.cni != "flannel"
-        or sum(cidr.num_addresses for cidr in cidrs) >> (32 - network.node_prefix) > _MAX_SUBNETS
-    ):
+    if (addresses := network.flannel_node_addresses(_MAX_SUBNETS)) is None:
         return
-    subnets = (subnet for cidr in cidrs for subnet in cidr.subnets(new_prefix=max(network.node_prefix, cidr.prefixlen)))
     others = {"namespaceSelector": {"matchExpressions": [{"key": TENANT, "operator": "DoesNotExist"}]}}
-    nodes = [
-        *_outside_pods(network),
-        *({"ipBlock": {"cidr": f"{subnet.network_address}/31"}} for subnet in subnets),
-    ]
+    nodes = [*_outside_pods(network), *({"ipBlock": {"cidr": str(cidr)}} for cidr in addresses)]
     for addon in enabled_addons(cluster.settings.addons):
         if addon.addon.private:
             peers = nodes if addon.name == VIEWS else [others, *nodes]  # the views' only client is the API's proxy

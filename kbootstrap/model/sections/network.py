@@ -107,6 +107,17 @@ class Network(Section):
             return ()
         return (self.pods, self.pods6) if self.pods6 else (self.pods,)
 
+    def flannel_node_addresses(self, max_subnets: int) -> list[IPv4Network] | None:
+        """Return the nodes' own IPv4 addresses in the pod CIDRs: with flannel, the first two of each node subnet.
+
+        None for another pod network, or if there are more than `max_subnets` subnets.
+        """
+        cidrs, prefix = (self.pods, *self.former_pods), self.node_prefix
+        if self.cni != "flannel" or sum(cidr.num_addresses for cidr in cidrs) >> (32 - prefix) > max_subnets:
+            return None
+        subnets = (subnet for cidr in cidrs for subnet in cidr.subnets(new_prefix=max(prefix, cidr.prefixlen)))
+        return [IPv4Network((subnet.network_address, 31)) for subnet in subnets]
+
     @property
     def service_cidrs(self) -> tuple[IpNetwork, ...]:
         """The current Service CIDR of each IP family."""
