@@ -34,7 +34,7 @@ def _real_path(machine: Machine, command: str) -> str:
 
 
 def _units(machine: Machine, command: str) -> str:
-    running = (unit for unit in command.split() if unit in machine.units)
+    running = (unit for unit in command.split() if {unit, f"{unit}.service"} & machine.units.keys())
     return "\n\n".join(f"Id={unit}\nActiveState=active\nUnitFileState=enabled" for unit in running)
 
 
@@ -52,6 +52,7 @@ def _sockets(machine: Machine, _command: str) -> str:
 _OWN: Mapping[str, Callable[[Machine, str], str]] = {
     "cat -- /run/flannel/": lambda machine, _: f"FLANNEL_SUBNET={machine.api.ranges[0]}",
     "cat ": _file,
+    "dpkg-query ": lambda _machine, _command: "install ok installed",
     "grep ": _file,
     "stat ": _stat,
     "realpath ": _real_path,
