@@ -10,6 +10,7 @@ from pathlib import PurePosixPath
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.components.context import HostContext
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Step
@@ -124,7 +125,8 @@ def control_plane_binaries(ctx: HostContext) -> list[Step]:
 
 def node_binaries(ctx: HostContext) -> list[Step]:
     """Deliver the node binaries."""
-    return [step for binaries in of_nodes(ctx.cluster) for step in binaries.deliver(ctx)]
+    for_policies = [KUBE_ROUTER] if has_kube_router(ctx.cluster.settings.addons) else []
+    return [step for binaries in (*of_nodes(ctx.cluster), *for_policies) for step in binaries.deliver(ctx)]
 
 
 def of_nodes(cluster: Cluster) -> list[Binaries]:
