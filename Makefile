@@ -1,5 +1,5 @@
 # `make demo` and `make test` install what they need, as root on Debian or Ubuntu.
-# `make quick` needs only Python 3.11 or newer, and must work with the make 3.81, bash 3.2 and BSD tools of macOS.
+# `make quick` needs only Python, and must work with the make 3.81, bash 3.2 and BSD tools of macOS.
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
 .DEFAULT_GOAL := help
@@ -21,7 +21,6 @@ UNIT := $(PYTEST) --numprocesses=4 tests/unit tests/golden
 # By module and in order, so that each server starts once, and the contract tests do not wait alone at the end.
 LOCAL := GOGC=400 $(PYTEST) --numprocesses=4 --dist=loadfile --no-loadscope-reorder tests/golden tests/contracts tests/unit
 FETCH := $(KBOOTSTRAP) artifacts fetch --inventory $(INVENTORY)
-PYTHONS = $(shell sed -n 's/.*"Programming Language :: Python :: \(.*\)",/\1/p' pyproject.toml)
 NEWER = $(shell $(BIN)/python -c 'from tests.support.e2e.versions import NEWER; print(NEWER)')
 
 LAB_PACKAGES := python3 python3-venv ca-certificates mmdebstrap systemd-container openssh-client iproute2 procps util-linux kmod
@@ -30,14 +29,17 @@ TEST_PACKAGES := openssh-server sudo nftables iptables nginx-light libnginx-mod-
   libcap2-bin tcsh zsh fish busybox-static age jq
 
 .PHONY: help demo demo-down quick test check unit simulated binaries contracts suites bench lock clean lab-packages test-packages installed \
-  check-when-idle test-stages test-journey-local coverage pythons release-check
+  check-when-idle test-stages test-journey-local coverage release-check
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z0-9%-]+:.*## / { sub("%", "NAME", $$1); printf "  make %-15s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-$(VENV)/.installed: requirements.lock pyproject.toml kbootstrap/__init__.py scripts/make-venv
+$(VENV)/.installed: requirements.lock pyproject.toml kbootstrap/__init__.py scripts/make-venv $(BIN)/python
 	@scripts/make-venv $(VENV)
 	@touch $@
+
+# The link dangles if its Python was in the cache, and that has been deleted.
+$(BIN)/python: ;
 
 # These two come before $(VENV)/.installed among prerequisites: they install Python.
 lab-packages:
@@ -118,17 +120,13 @@ test-%: installed ## Run a suite, or its PART=a,b (as root); test-journeys and t
 coverage: $(VENV)/.installed ## Report what the unit, golden and simulated tests cover; details in build/coverage
 	@$(UNIT) tests/simulated --cov=kbootstrap --cov-report=term:skip-covered --cov-report=html:build/coverage
 
-pythons: ## Run the unit tests with each supported Python; python3.11 and the others must be in PATH
-	@failed=; for version in $(PYTHONS); do PYTHON=python$$version $(MAKE) unit VENV=build/venv-$$version || failed+=" $$version"; done; \
-	  [ -z "$$failed" ] || { echo "failed with Python$$failed"; exit 1; }
-
 release-check: test-packages $(VENV)/.installed ## Run all that a release needs, or its PART=a,b (as root, many hours)
 	@$(BIN)/python -m tests.release_check
 
 bench: lab-packages $(VENV)/.installed ## Benchmark against other ways to do the same work; writes docs/benchmarks.md
 	@$(BIN)/python benchmarks/run.py --page
 
-lock: ## Regenerate requirements.lock from pyproject.toml
+lock: ## Regenerate the lock files, with the latest versions
 	@scripts/make-lock
 
 clean: ## Remove generated files from this directory

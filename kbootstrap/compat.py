@@ -1,4 +1,4 @@
-"""Calls that differ between Linux and macOS, or between versions of Python."""
+"""Calls that differ between Linux and macOS, and TLS verification as the hosts do it."""
 
 import resource
 import socket
@@ -35,7 +35,7 @@ def set_ack_timeout(sock: socket.socket, seconds: float) -> None:
 def verifying_context(ca: str | None = None) -> ssl.SSLContext:
     """Return a TLS client context that trusts the certificates in `ca` (PEM), or else those of the system.
 
-    Python 3.13 and later by default reject a CA without the key usage extension, as `openssl req -x509` makes it, and
+    By default, Python rejects a CA without the key usage extension, as `openssl req -x509` makes it, and
     many certificates of HTTP proxies. Go and curl, and thus the hosts, accept them.
     """
     context = ssl.create_default_context(cadata=ca)

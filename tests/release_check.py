@@ -11,7 +11,6 @@ from tests.suites import SUITES, TESTS
 PARTS = {
     "test": "test",
     "local": "test-journey-local",
-    "pythons": "pythons",
     "coverage": "coverage",
     **{name.removeprefix("journey-"): f"test-{name}" for name, suite in SUITES.items() if suite.is_journey},
     "takeover": "test-releases PART=takeover_latest,takeover,takeover_bundles",

@@ -21,10 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-24.04]
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
-        include:
-          - {os: macos-15, python: "3.15"}
+        os: [ubuntu-24.04, macos-15]
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -32,7 +29,7 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: requirements.lock
       # With CI set, a skipped test fails. Those that need root or Linux run in the job `test`.

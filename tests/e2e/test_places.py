@@ -11,6 +11,7 @@ from typing import Any
 import pyrage  # type: ignore[import-untyped]
 import pytest
 
+from kbootstrap.artifacts.bundles import provide_python
 from kbootstrap.lab.spec import Options, standard
 from tests.support.e2e.labs import PREFIX, Shared, TestbedFactory
 from tests.support.e2e.observe import pods, running_units
@@ -28,9 +29,9 @@ IDENTITY = "--identity=age.txt"
 SLOW_SECONDS = 2.5
 CONFIG_MAP = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: NAME\n"
 _COLLECT_WHEELS = """\
-import pathlib, sysconfig
+import pathlib
 from kbootstrap.artifacts.bundles.wheels import collect_wheels
-collect_wheels([sysconfig.get_python_version()], ["amd64"], pathlib.Path.cwd())
+collect_wheels(["amd64"], pathlib.Path.cwd())
 """
 
 
@@ -57,11 +58,13 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
     subprocess.run([PROGRAM.with_name("python"), "-c", _COLLECT_WHEELS], cwd=work, check=True, timeout=900)
     backend = ["download", "--quiet", "--dest=wheels", "hatchling"]  # packs an editable installation
     subprocess.run([sys.executable, "-m", "pip", *backend], cwd=work, check=True, timeout=300)
+    python = [sys.executable, "-I", provide_python.__file__, "download", "conda-forge", "x86_64"]
+    subprocess.run(python, cwd=work, check=True, timeout=300)
     return work / "wheels"
 
 
 def create_bundle(testbed: Testbed, wheels: Path) -> None:
-    pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)}
+    pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels), "CONDA_CHANNEL_ALIAS": wheels.parent.as_uri()}
     replace(testbed, environment={**testbed.environment, **pip}).run("bundle", "create", "--out", "all.bundle").expect()
 
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 def at_most_calls(limit):
     """Require that the block, and the threads that it starts, make at most `limit` function calls.
 
-    Earlier tests leave threads, which cProfile counts too since Python 3.12, and garbage with finalizers.
+    Earlier tests leave threads, which cProfile counts too, and garbage with finalizers.
     """
     calls = 0
 

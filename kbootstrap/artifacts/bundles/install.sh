@@ -14,11 +14,12 @@ foreign_files() {
   [ -e "$1" ] || return 0
   if [ ! -f "$1/pyvenv.cfg" ]; then
     find -H "$1" -maxdepth 0 ! -type d
-    find -H "$1" -mindepth 1 -maxdepth 1
+    find -H "$1" -mindepth 1 -maxdepth 1 ! -name conda-python
     return
   fi
   find -H "$1" -mindepth 1 -maxdepth 1 ! -name bin ! -name include ! -name lib ! -name lib64 ! -name pyvenv.cfg \
-    ! -name .gitignore
+    ! -name .gitignore ! -name conda-python
+  [ -d "$1/lib" ] || return 0
   find "$1/lib" -mindepth 1 -maxdepth 1 ! -name 'python3*'
   # pip marks each package that was installed by name, and records the commands of all.
   find "$1/lib" -path '*/site-packages/*.dist-info/REQUESTED' ! -path '*/site-packages/kbootstrap-*' \
@@ -49,7 +50,7 @@ Move them away, or set KBOOTSTRAP_HOME to a new directory."
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
-tar -xf "$bundle" -C "$work" wheels 2>/dev/null || fail "$bundle does not contain kbootstrap: it may be cut off"
+tar -xf "$bundle" -C "$work" wheels python 2>/dev/null || fail "$bundle does not contain kbootstrap: it may be cut off"
 ls "$work"/wheels/*"$(uname -m)"*.whl >/dev/null 2>&1 ||
   fail "the bundle is not for this machine's architecture: also pass \`--arch $arch\` to \`kbootstrap bundle create\`"
 
@@ -67,11 +68,11 @@ if ! python3 -c 'import ensurepip, venv' 2>/dev/null || ! command -v ssh >/dev/n
   apt_get install --yes --no-install-recommends python3-venv openssh-client
 fi
 
-python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-  fail "kbootstrap needs Python 3.11, which $PRETTY_NAME does not have: use a machine with Debian 12, Ubuntu 24.04 or later"
-rm -rf "$home"
-python3 -m venv "$home"
-"$home/bin/pip" install --quiet --disable-pip-version-check --no-index --find-links "$work/wheels" kbootstrap
+export PIP_NO_INDEX=1 PIP_FIND_LINKS="$work/wheels"
+python=$(python3 -I "$work/python/provide_python.py" install "$home/conda-python" --packages "$work/python")
+[ ! -e "$home" ] || find -H "$home" -mindepth 1 -maxdepth 1 ! -name conda-python ! -name pyvenv.cfg -exec rm -rf {} +
+"$python" -m venv "$home"
+"$home/bin/pip" install --quiet --disable-pip-version-check kbootstrap
 mkdir -p "$commands"
 ln -sf "$home/bin/kbootstrap" "$commands/kbootstrap"
 "$commands/kbootstrap" version

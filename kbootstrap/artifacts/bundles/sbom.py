@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from kbootstrap.artifacts.artifact import ArtifactKind
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
+from kbootstrap.artifacts.bundles.provide_python import CHANNEL
 
 _TYPES: Mapping[str, str] = {ArtifactKind.IMAGE: "container", ArtifactKind.PACKAGE: "library", "wheel": "library"}
 """CycloneDX component types by artifact kind; other kinds are applications."""
@@ -50,6 +51,8 @@ def _component(item: BundleItem, modules: Mapping[str, str], distribution: str) 
 def _purl(item: BundleItem, modules: Mapping[str, str], distribution: str) -> str:
     """The package URL (github.com/package-url) that scanners use to look up the package."""
     name, version = quote(item.name), quote(item.version)
+    if item.path.endswith(".conda"):
+        return f"pkg:conda/{name}@{version}?channel={CHANNEL}"
     if item.kind == ArtifactKind.PACKAGE:
         release = item.path.split("/")[1].removesuffix(f"-{item.arch}")
         return f"pkg:deb/{distribution}/{name}@{version}?distro={release}"

@@ -10,11 +10,11 @@ import venv
 import zipfile
 from collections.abc import Collection
 from importlib.metadata import Distribution, distribution
-from itertools import product
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from kbootstrap.artifacts.artifact import MACHINES
+from kbootstrap.artifacts.bundles.provide_python import CLIENT_LOCK, VERSION
 from kbootstrap.artifacts.process import run_tool
 from kbootstrap.errors import ArtifactError
 
@@ -30,8 +30,8 @@ _EPOCH = (1980, 1, 1, 0, 0, 0)
 """The oldest time that a zip file can hold."""
 
 
-def collect_wheels(pythons: Collection[str], architectures: Collection[str], work: Path) -> list[Path]:
-    """Collect wheels of kbootstrap and its installed dependencies for these Python versions (`3.11`).
+def collect_wheels(architectures: Collection[str], work: Path) -> list[Path]:
+    """Collect wheels of kbootstrap and its installed dependencies, and the one that `provide_python` needs.
 
     pip downloads them using this machine's pip configuration. Raises ArtifactError.
     """
@@ -44,12 +44,13 @@ def collect_wheels(pythons: Collection[str], architectures: Collection[str], wor
         raise ArtifactError(f"cannot create a venv to pack wheels: {error}", hint="install python3-venv") from error
     own = _own_wheel(work, pip)
     pinned = work / "constraints.txt"
-    for python, arch in product(sorted(pythons), architectures):
-        pinned.write_text("".join(f"{name}=={version}\n" for name, version in _dependency_versions(python).items()))
+    pinned.write_text("".join(f"{name}=={version}\n" for name, version in _dependency_versions().items()))
+    for arch in architectures:
         platforms = [f"--platform=manylinux_2_{minor}_{MACHINES[arch]}" for minor in _GLIBC]
         platforms.append(f"--platform=manylinux2014_{MACHINES[arch]}")
-        options = ("--only-binary=:all:", *platforms, f"--python-version={python}", f"--constraint={pinned}")
-        _run_pip(pip, work, "download", *options, f"--dest={directory}", own)
+        options = ("--only-binary=:all:", *platforms, f"--python-version={VERSION}", f"--dest={directory}")
+        _run_pip(pip, work, "download", *options, f"--constraint={pinned}", own)
+        _run_pip(pip, work, "download", *options, f"--requirement={CLIENT_LOCK}")
     return sorted(directory.iterdir())
 
 
@@ -82,8 +83,8 @@ def _own_wheel(work: Path, pip: Path) -> Path:
     return target
 
 
-def _dependency_versions(python: str) -> dict[str, str]:
-    """The installed versions of kbootstrap's direct and transitive dependencies, unless they need a later Python."""
+def _dependency_versions() -> dict[str, str]:
+    """The installed versions of kbootstrap's direct and transitive dependencies."""
     packages: dict[str, Distribution] = {}
     pending = [NAME]
     while pending:
@@ -96,9 +97,4 @@ def _dependency_versions(python: str) -> dict[str, str]:
             packages[name] = package
             pending += [match[0] for text in package.requires or () if (match := _REQUIREMENT.match(text))]
     del packages[NAME]
-    return {name: package.version for name, package in sorted(packages.items()) if _runs_on(package, python)}
-
-
-def _runs_on(package: Distribution, python: str) -> bool:
-    oldest = re.search(r">=\s*3\.(\d+)", "".join(package.metadata.get_all("Requires-Python") or ()))
-    return oldest is None or int(oldest[1]) <= int(python.partition(".")[2])
+    return {name: package.version for name, package in sorted(packages.items())}

@@ -118,7 +118,7 @@ def histories(results: Sequence[DrillResult]) -> list[DrillHistory]:
 def combined_availability(histories: Sequence[DrillHistory], rates: Rates) -> Availability | None:
     """Return the availability if every drill's fault occurs at its rate, without overlap; None without measurements."""
     expected = [(rates.of(history.drill), history.mttr) for history in histories if history.mttr is not None]
-    faults = math.fsum(rate for rate, _ in expected)  # sum() rounds differently since Python 3.12
+    faults = sum(rate for rate, _ in expected)
     if not faults:
         return None
     return Availability(YEAR_SECONDS / faults, math.fsum(rate * mttr for rate, mttr in expected) / faults)

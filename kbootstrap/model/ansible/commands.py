@@ -24,6 +24,7 @@ _SETTINGS = {
     "ANSIBLE_INVENTORY_ANY_UNPARSED_IS_FAILED": "1",
     "ANSIBLE_TRANSFORM_INVALID_GROUP_CHARS": "ignore",
 }
+_REINSTALL = "reinstall kbootstrap, which brings ansible-core: `uv tool install --reinstall .` in a checkout"
 _TIMEOUT = 120
 _MESSAGE = re.compile(r"^\[(WARNING|ERROR)\]: (.*)$", re.MULTILINE)
 """The first line of a message. Later lines may quote the file, including passwords."""
@@ -86,15 +87,14 @@ class Ansible:
                 env=environment | _SETTINGS | {name: str(path) for name, path in own.items()} | settings,
             )  # fmt: skip
         except OSError as error:
-            hint = f"{sys.executable} -m pip install ansible-core"
-            raise CommandFailed(f"{command[0]} cannot be run: {error.strerror}", hint=hint) from None
+            raise CommandFailed(f"{command[0]} cannot be run: {error.strerror}", hint=_REINSTALL) from None
         except subprocess.TimeoutExpired:
             raise CommandFailed(f"{program} timed out after {_TIMEOUT} s") from None
         if result.returncode and result.stderr.startswith("Traceback"):  # before it has read anything
             raise CommandFailed(
                 f"{program} does not start on Python {platform.python_version()}",
                 output=result.stderr.splitlines()[-1],
-                hint=f"{sys.executable} -m pip install --upgrade ansible-core",
+                hint=_REINSTALL,
             )
         if result.returncode:
             raise AnsibleFailed([text for _, text in _MESSAGE.findall(result.stderr)] or [f"{program} failed"])

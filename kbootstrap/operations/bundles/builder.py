@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kbootstrap.artifacts.artifact import Architecture, Artifact
+from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind
 from kbootstrap.artifacts.bundles.contents import BundleItem
 from kbootstrap.artifacts.bundles.licences import wheel_license
 from kbootstrap.artifacts.store.cache import CachedFile, sha256_of
@@ -50,6 +50,21 @@ class BundleBuilder:
             sha256=sha256_of(file),
             size=file.stat().st_size,
             licence=wheel_license(file),
+        )
+        self._put(item, file)
+
+    def add_conda_package(self, path: str, file: Path, licence: str, arch: str) -> None:
+        """Add a package of the control machine's Python to the bundle, at `path`."""
+        name, version, _build = file.name.rsplit("-", 2)
+        item = BundleItem(
+            path=path,
+            kind=ArtifactKind.PACKAGE,
+            name=name,
+            version=version,
+            sha256=sha256_of(file),
+            size=file.stat().st_size,
+            licence=licence,
+            arch=None if arch == Architecture.AMD64 or file.parent.name == "noarch" else arch,
         )
         self._put(item, file)
 

@@ -1,5 +1,7 @@
 """Create an air-gap bundle with everything that an inventory needs."""
 
+import os
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from importlib.metadata import version
@@ -8,7 +10,8 @@ from itertools import product
 from pathlib import Path
 
 from kbootstrap.artifacts import bundles
-from kbootstrap.artifacts.artifact import Architecture, Artifact, ArtifactKind, with_architecture
+from kbootstrap.artifacts.artifact import MACHINES, Architecture, Artifact, ArtifactKind, with_architecture
+from kbootstrap.artifacts.bundles import provide_python
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
 from kbootstrap.artifacts.bundles.licences import deb_license
 from kbootstrap.artifacts.bundles.reading import Bundle
@@ -19,10 +22,10 @@ from kbootstrap.artifacts.catalogue import load_catalogue
 from kbootstrap.artifacts.deb.packages import fetch_packages
 from kbootstrap.artifacts.deb.repositories import PACKAGES, file_name, package_index, repository_path
 from kbootstrap.artifacts.deb.sources import read_os_release
+from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.store.cache import Cache, default_cache
 from kbootstrap.components.cluster import addon_files
 from kbootstrap.components.host.packages import ALL
-from kbootstrap.errors import ArtifactError
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
@@ -39,8 +42,9 @@ from kbootstrap.planning.remote_charts import fetch_chart
 
 CONTROL_MACHINE = ("python3-venv", "openssh-client")
 """The OS packages that kbootstrap itself needs."""
-PYTHON, OLDEST_PYTHON = "python3", (3, 11)
 INSTALLER = "install.sh"
+PYTHON = "python"
+"""The directory with `provide_python.py` and its packages."""
 SBOM_FILE = "bill.cdx.json"
 _NO_IMAGES = (
     "the images that your manifests and charts use are not in the bundle, as the inventory has no `registry` for them"
@@ -93,8 +97,8 @@ def create_bundle(cluster: Cluster, options: BundleOptions, target: Path, emit: 
             builder.add_document(f"{directory}/{PACKAGES}", package_index(debs).encode(), work)
             emit(Progress(f"packages for {release}", 1, 1, "steps"))
         emit(Progress(NAME, 0, None, "steps"))
-        pythons = _python_versions({release: debs for (release, _), debs in packages.items()})
-        for wheel in collect_wheels(pythons, architectures, work):
+        _add_python(builder, architectures, cache, work)
+        for wheel in collect_wheels(architectures, work):
             builder.add_wheel(wheel)
         emit(Progress(NAME, 1, 1, "steps"))
         builder.add_document(INSTALLER, files(bundles).joinpath(INSTALLER).read_bytes(), work)
@@ -190,29 +194,21 @@ def _modules() -> dict[str, str]:
     return {command: recipe.module for recipe in recipes for command in recipe.commands}
 
 
-def _python_versions(debs_by_release: Mapping[str, Sequence[Artifact]]) -> set[str]:
-    """Return the Python versions of these distribution releases that kbootstrap supports, e.g. `3.11`.
-
-    Raises ArtifactError.
-    """
-    versions = {
-        ".".join(deb.ref.version.split(".")[:2])
-        for debs in debs_by_release.values()
-        for deb in debs
-        if deb.ref.name == PYTHON
-    }
-    usable = {version for version in versions if tuple(map(int, version.split("."))) >= OLDEST_PYTHON}
-    if not usable:
-        raise ArtifactError(
-            f"kbootstrap does not support the Python version of {', '.join(debs_by_release)}",
-            hint="also pass --release for the machine that will run kbootstrap",
-        )
-    return usable
+def _add_python(builder: BundleBuilder, architectures: Sequence[str], cache: Cache, work: Path) -> None:
+    """Add what `install.sh` needs on a machine whose own Python is too old."""
+    script, directory = Path(provide_python.__file__), cache.root / "python-packages"
+    command = (sys.executable, "-I", script, "download", directory, *(MACHINES[arch] for arch in architectures))
+    run_tool(command, work, os.environ, LOCK_SECONDS, subject=f"Python {provide_python.VERSION}", action="the download")
+    for arch in architectures:
+        for package in provide_python.packages_for(MACHINES[arch]):
+            builder.add_conda_package(f"{PYTHON}/{package.path}", directory / package.path, package.licence, arch)
+    for file in (script, provide_python.PACKAGES_LOCK, provide_python.CLIENT_LOCK):
+        builder.add_document(f"{PYTHON}/{file.name}", file.read_bytes(), work)
 
 
 def _installer_first(items: Iterable[BundleItem]) -> tuple[BundleItem, ...]:
-    """Sort the installer's files (documents, wheels) to the start of the bundle, since it may be on a slow disk."""
-    return tuple(sorted(items, key=lambda item: (item.kind != "document", item.kind != "wheel", item.path)))
+    """Sort the installer's files, which are not for the cache, to the start of the bundle: it may be on a slow disk."""
+    return tuple(sorted(items, key=lambda item: (item.kind != "document", bool(item.keys), item.path)))
 
 
 def _new_files(builder: BundleBuilder, since: Bundle | None) -> Mapping[str, Path]:

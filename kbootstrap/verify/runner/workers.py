@@ -38,9 +38,7 @@ CLEANUP_SECONDS = 45.0
 
 def prepare() -> None:
     """Start multiprocessing's fork server for the pytest sessions early, so that its imports overlap other work."""
-    # Every session runs the main script again, and Python 3.11 ignores "__main__" here: name what it imports.
-    imported = [value.__module__ for value in vars(sys.modules["__main__"]).values() if isfunction(value)]
-    multiprocessing.get_context("forkserver").set_forkserver_preload([*imported, __name__, f"{__package__}.preload"])
+    multiprocessing.get_context("forkserver").set_forkserver_preload(["__main__", __name__, f"{__package__}.preload"])
     forkserver.ensure_running()
 
 

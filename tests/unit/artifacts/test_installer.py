@@ -13,6 +13,8 @@ from pathlib import Path
 
 import pytest
 
+from kbootstrap.artifacts.bundles import provide_python
+
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="the script is for Linux")]
 
 
@@ -45,6 +47,7 @@ class Machine:
         write_wheel(wheels, "dependency", version)
         with tarfile.open(self.directory / "test.bundle", "w") as bundle:
             bundle.add(wheels, "wheels")
+            bundle.add(provide_python.__file__, "python/provide_python.py")
         for name, body in {"id": "echo 1000", "ssh": "true", "python3": f'exec "{sys.executable}" "$@"'}.items():
             (tools / name).write_text(f"#!/bin/sh\n{body}\n")
             (tools / name).chmod(0o755)
@@ -93,7 +96,7 @@ def test_a_file_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["backup.key", "bin/kubectl", "lib/notes", "lib/python3.11/site-packages/ansible-9.dist-info/REQUESTED"]
+    "name", ["backup.key", "bin/kubectl", "lib/notes", "lib/python3.15/site-packages/ansible-9.dist-info/REQUESTED"]
 )
 def test_an_installation_with_additions_is_refused(home: Path, tmp_path: Path, name: str) -> None:
     (home / name).parent.mkdir(parents=True, exist_ok=True)

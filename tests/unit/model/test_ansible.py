@@ -451,7 +451,7 @@ def test_without_ansible(import_: Import, monkeypatch: pytest.MonkeyPatch) -> No
     monkeypatch.setattr("sys.executable", "/nowhere/python")
     with pytest.raises(CommandFailed, match="/nowhere/ansible-inventory cannot be run") as caught:
         import_(MASTER)
-    assert "pip install ansible-core" in str(caught.value.hint)
+    assert "uv tool install --reinstall" in str(caught.value.hint)
 
 
 def test_an_ansible_that_does_not_start_is_not_blamed_on_the_file(import_, tmp_path, monkeypatch):

@@ -122,7 +122,7 @@ def test_a_server_without_tls(tmp_path: Path) -> None:
     async def greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.read(65536)  # closing with an unread ClientHello would reset the connection
         writer.write(b"220 ready\r\n")
-        writer.close()  # since Python 3.12, the server waits for its connections when it stops
+        writer.close()  # the server waits for its connections when it stops
 
     async def ask(tls: ssl.SSLContext) -> RequestOutcome:
         async with await asyncio.start_server(greet, "127.0.0.1", 0) as mail:
