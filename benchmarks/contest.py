@@ -39,7 +39,7 @@ class Spread:
     greatest: float
 
     @classmethod
-    def of(cls, values: list[float]) -> "Spread":
+    def of(cls, values: list[float]) -> Spread:
         return cls(median(values), min(values), max(values))
 
 

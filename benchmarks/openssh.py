@@ -42,7 +42,7 @@ class OpenSsh:
         return ["ssh", "-F", str(self.config), "-o", "BatchMode=yes", host]
 
 
-def _output(host: str, done: "subprocess.CompletedProcess[bytes]") -> bytes:
+def _output(host: str, done: subprocess.CompletedProcess[bytes]) -> bytes:
     if done.returncode != 0:
         output = (done.stdout[-2000:] + done.stderr).decode(errors="replace")
         raise CommandFailed(f"ssh exited with code {done.returncode}", host=host, output=output)

@@ -4,7 +4,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from statistics import median
-from types import MappingProxyType
 
 from benchmarks.contest import Outcome
 from benchmarks.costs import Costs
@@ -17,7 +16,7 @@ def with_tables(
     page: str,
     outcomes: Sequence[Outcome],
     costs: Mapping[str, Sequence[Costs]],
-    tables: Mapping[str, Iterable[Sequence[str]]] = MappingProxyType({}),
+    tables: Mapping[str, Iterable[Sequence[str]]] = frozendict({}),
 ) -> str:
     """Return the page with the measured tables between its markers. Raises ValueError if a marker is missing."""
     for name, found in costs.items():

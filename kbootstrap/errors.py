@@ -3,7 +3,6 @@
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
-from types import MappingProxyType
 from typing import Self
 
 from kbootstrap.masking.text import mask, mask_message
@@ -29,12 +28,12 @@ class Advice(str):
         advice.commands = parsed
         return advice
 
-    def __add__(self, other: str) -> "Advice":
+    def __add__(self, other: str) -> Advice:
         joined = Advice(f"{self}{other}")
         joined.commands = (*self.commands, *advised_commands(other))
         return joined
 
-    def __radd__(self, other: str) -> "Advice":
+    def __radd__(self, other: str) -> Advice:
         return Advice(other) + self
 
 
@@ -53,10 +52,10 @@ class KbootstrapError(Exception):
 
     exit_code = 1
     code = "failed"
-    problems: tuple["Problem", ...] = ()
+    problems: tuple[Problem, ...] = ()
     nothing_changed = False
     """Whether it has stopped an operation before its first change. Only the runner sets it."""
-    details: Mapping[str, tuple[str, ...]] = MappingProxyType({})
+    details: Mapping[str, tuple[str, ...]] = frozendict({})
     """What a stopped rollout has changed and put back, by the keys of the JSON output."""
 
     def __init__(

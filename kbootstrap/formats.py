@@ -10,9 +10,9 @@ from dataclasses import is_dataclass
 from functools import cache, reduce
 from operator import attrgetter, or_
 from types import NoneType, UnionType
-from typing import Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, get_args, get_origin, get_type_hints
 
-T = TypeVar("T")
+lazy from pydantic import TypeAdapter
 
 JSON_FIELDS = {
     "artifacts.availability.Availability": "name version lookups newer",
@@ -181,7 +181,7 @@ def problems_value(problems: Iterable[object], output: str) -> list[dict[str, An
     return [{key: to_value(getattr(problem, name)) for key, name in fields.items()} for problem in problems]
 
 
-def from_value(cls: type[T], value: object) -> T:
+def from_value[T](cls: type[T], value: object) -> T:
     """Build an instance of a class in JSON_FIELDS from parsed JSON. Raises ValueError if `value` does not fit it.
 
     Unknown keys are ignored, so that a later release can add some.
@@ -212,8 +212,6 @@ def _is_declared(hint: object) -> bool:
 
 @cache
 def _validator(hint: Any) -> Callable[[object], object]:  # noqa: ANN401 - any type annotation
-    from pydantic import TypeAdapter  # noqa: PLC0415 - slow to import
-
     adapter = TypeAdapter(hint)
     return lambda value: adapter.validate_json(json.dumps(value), strict=True)
 

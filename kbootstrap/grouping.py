@@ -1,10 +1,6 @@
 """Helpers to group items and abbreviate host lists."""
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
-K = TypeVar("K")
 
 MOST_LINES = 20
 """Maximum hosts shown one per line, so that a healthy cluster's status fits on a 40-line screen."""
@@ -12,7 +8,7 @@ NAMED = 10
 """Maximum host names in one list."""
 
 
-def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+def grouped[T, K](items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     """Group items by key, preserving the order of both items and keys."""
     groups: dict[K, list[T]] = {}
     for item in items:

@@ -2,16 +2,14 @@
 
 from collections.abc import Callable
 from operator import not_
-from typing import TypeVar, cast
+from typing import cast
 
 from tenacity import Retrying, retry_if_exception_type, retry_if_not_result, stop_after_delay, wait_fixed
-
-T = TypeVar("T")
 
 Errors = type[Exception] | tuple[type[Exception], ...]
 
 
-def poll(
+def poll[T](
     read: Callable[[], T], seconds: float, pause: float, *, until: Callable[[T], object] = bool, ignoring: Errors = ()
 ) -> T:
     """Call `read`, with a `pause` in between, until its result satisfies `until` or `seconds` have passed.
@@ -27,11 +25,11 @@ def poll(
     )(read)
 
 
-def poll_until_empty(find: Callable[[], T], seconds: float, pause: float) -> T:
+def poll_until_empty[T](find: Callable[[], T], seconds: float, pause: float) -> T:
     """Poll until `find` returns nothing, such as no problems. Return what is left at the timeout."""
     return poll(find, seconds, pause, until=not_)
 
 
-def retry(action: Callable[[], T], seconds: float, pause: float, errors: Errors) -> T:
+def retry[T](action: Callable[[], T], seconds: float, pause: float, errors: Errors) -> T:
     """Repeat `action` while it raises one of `errors`, and return its result. Raises the last error at the timeout."""
     return poll(action, seconds, pause, until=lambda _result: True, ignoring=errors)

@@ -12,7 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from hashlib import sha256
 from pathlib import PurePosixPath
-from types import MappingProxyType
 
 from benchmarks.simulated.machine import Machine
 from benchmarks.simulated.recorded import listening
@@ -164,7 +163,7 @@ def _disks(_machine: Machine, questions: str) -> bytes:
     return f"{100 * GIB} {80 * GIB} 6000000 5000000 /\n".encode() * len(paths)
 
 
-_BATCHES: Mapping[str, Callable[[Machine, str], bytes]] = MappingProxyType(
+_BATCHES: Mapping[str, Callable[[Machine, str], bytes]] = frozendict(
     {
         "tar --create": _paths,
         "systemctl show --property=Id,LoadState": _units,
@@ -260,7 +259,7 @@ def _known_order(machine: Machine) -> str:
     return "\n".join(line.partition(" ")[2] for line in lines if line[:1].isdigit())
 
 
-_SINGLES: Mapping[str, Callable[[Machine], str]] = MappingProxyType(
+_SINGLES: Mapping[str, Callable[[Machine], str]] = frozendict(
     {
         Identity().command: _identity,
         STATES.command: lambda _: " VRRP Instance = api\n   State = BACKUP\n",

@@ -95,7 +95,7 @@ def _invoke(arguments: list[str]) -> int:
         outcome = build_app()(arguments, prog_name="kbootstrap", standalone_mode=False)
     except KbootstrapError as error:
         return _fail(error, arguments)
-    except (KeyboardInterrupt, typer.Abort):
+    except KeyboardInterrupt, typer.Abort:
         outcome = INTERRUPTED
     except typer.Exit as exit_:
         outcome = exit_.exit_code

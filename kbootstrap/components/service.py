@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from pathlib import PurePosixPath
-from types import MappingProxyType
 from typing import Literal
 
 from kbootstrap.model.proxy_config import ProxyConfig
@@ -19,13 +18,11 @@ NGINX = "/usr/sbin/nginx"
 PRIVATE = 0o600
 """The mode that the CIS benchmark asks for in the unit files of etcd, the control plane and the kubelet."""
 
-HTTP2_PING: Mapping[str, str] = MappingProxyType(
-    {"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "5", "HTTP2_PING_TIMEOUT_SECONDS": "5"}
-)
+HTTP2_PING: Mapping[str, str] = frozendict({"HTTP2_READ_IDLE_TIMEOUT_SECONDS": "5", "HTTP2_PING_TIMEOUT_SECONDS": "5"})
 """Makes client-go ping a connection after 5 s of silence and close it after another 5 s. With the defaults of 30 and
 15 s, a client would hang that long when its apiserver loses power."""
 
-NETWORK_SANDBOX: Mapping[str, str] = MappingProxyType(
+NETWORK_SANDBOX: Mapping[str, str] = frozendict(
     {
         "LockPersonality": "yes",
         "NoNewPrivileges": "yes",
@@ -40,7 +37,7 @@ NETWORK_SANDBOX: Mapping[str, str] = MappingProxyType(
 )
 """Sandbox for daemons that change the host's network: they keep their capabilities, but cannot write /usr or /etc."""
 
-STRICT_SANDBOX: Mapping[str, str] = MappingProxyType(
+STRICT_SANDBOX: Mapping[str, str] = frozendict(
     {
         **NETWORK_SANDBOX,
         "CapabilityBoundingSet": "",

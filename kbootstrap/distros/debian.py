@@ -6,7 +6,6 @@ command is retried.
 
 from collections.abc import Iterable, Sequence
 from shlex import quote
-from types import MappingProxyType
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
 from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
@@ -116,7 +115,7 @@ class Debian(Distro):
     """Debian and its derivatives."""
 
     ids = ("debian", "ubuntu")
-    oldest = MappingProxyType({"debian": (12,), "ubuntu": (22, 4)})
+    oldest = frozendict({"debian": (12,), "ubuntu": (22, 4)})
     supported = "Debian 12 and later, Ubuntu 22.04 and later"
 
     package_manager = "apt-get"

@@ -2,7 +2,6 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
-from types import MappingProxyType
 
 from kbootstrap.facts.system.updates import Update, Updates
 from kbootstrap.resources import plain_script
@@ -43,7 +42,7 @@ class Distro(ABC):
     """The command that takes `install NAME` and `remove NAME`."""
     repair_command: str
     """The first thing to try on a host with broken packages."""
-    renamed: Mapping[str, str] = MappingProxyType({})
+    renamed: Mapping[str, str] = frozendict({})
     """The family's names for Debian's packages, where they differ."""
     base_packages: tuple[str, ...] = ()
     """What every host needs, and every Debian host has anyway."""
@@ -56,7 +55,7 @@ class Distro(ABC):
     has_selinux: bool = False
     has_network_manager: bool = False
     has_needrestart: bool = False
-    conflicting_units: Mapping[str, str] = MappingProxyType({})
+    conflicting_units: Mapping[str, str] = frozendict({})
     """Units that are known to break Kubernetes, each with what it does."""
 
     list_packages: str

@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Sequence
-from types import MappingProxyType
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
 from kbootstrap.facts.system.boot import REQUIRED
@@ -98,13 +97,13 @@ class Rhel(Distro):
     """The RHEL family."""
 
     ids = ("rhel", "centos", "openEuler")
-    oldest = MappingProxyType({"rhel": (9,), "rocky": (9,), "almalinux": (9,), "centos": (9,), "openEuler": (24, 3)})
+    oldest = frozendict({"rhel": (9,), "rocky": (9,), "almalinux": (9,), "centos": (9,), "openEuler": (24, 3)})
     supported = "RHEL, Rocky Linux, AlmaLinux and CentOS Stream 9 and later, openEuler 24.03 and later"
     experimental = True
 
     package_manager = "dnf"
     repair_command = "dnf check"
-    renamed = MappingProxyType(
+    renamed = frozendict(
         {
             "conntrack": "conntrack-tools",
             "iproute2": "iproute",
@@ -121,7 +120,7 @@ class Rhel(Distro):
     nginx_stream_module = "/usr/lib64/nginx/modules/ngx_stream_module.so"
     has_selinux = True
     has_network_manager = True
-    conflicting_units = MappingProxyType(
+    conflicting_units = frozendict(
         {
             "fapolicyd.service": "denies binaries that no package has installed",
             "nm-cloud-setup.service": "adds routing rules that bypass the routes to pods",

@@ -6,7 +6,6 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from operator import attrgetter
 from pathlib import PurePosixPath
-from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -187,7 +186,7 @@ def make_plan(
     playbook: Playbook,
     steps: Mapping[str, HostSteps],
     facts: Mapping[str, Facts],
-    groups: Mapping[str, str] = MappingProxyType({}),
+    groups: Mapping[str, str] = frozendict({}),
 ) -> Plan:
     """Compute the pending changes on every host from its facts.
 

@@ -94,7 +94,7 @@ class Playbook(Section):
     phases: tuple[Phase, ...]
 
     @model_validator(mode="after")
-    def _validate_phases(self) -> "Playbook":
+    def _validate_phases(self) -> Playbook:
         defined: set[str] = set()
         for phase in self.phases:
             if phase.phase in defined:

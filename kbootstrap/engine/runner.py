@@ -70,7 +70,7 @@ class Runner:
     """Facts by host that need not be read again, because the plan changes nothing."""
     _failures: dict[TaskId, KbootstrapError] = field(default_factory=dict)
     _running: dict[Future[None], TaskId] = field(default_factory=dict)
-    _ended: "SimpleQueue[Future[None]]" = field(init=False)
+    _ended: SimpleQueue[Future[None]] = field(init=False)
     _changing: frozenset[str] = field(init=False)
     """The phases that change any host."""
 

@@ -20,7 +20,7 @@ class _FileAttributes(Section):
     secret: bool = Field(False, description="mask the content in diffs")
 
     @model_validator(mode="after")
-    def _absolute(self) -> "_FileAttributes":
+    def _absolute(self) -> _FileAttributes:
         if not self.path.is_absolute():
             raise ValueError(f"{self.path} must be an absolute path on the host")
         return self
@@ -33,7 +33,7 @@ class FileStep(_FileAttributes):
     source: Path | None = Field(None, description="a local file, relative to the playbook")
 
     @model_validator(mode="after")
-    def _one_content(self) -> "FileStep":
+    def _one_content(self) -> FileStep:
         if (self.content is None) == (self.source is None):
             raise ValueError("specify either `content` or `source` for a `file` step")
         return self
@@ -78,7 +78,7 @@ class UserStep(Section):
     command: CommandStep | None = None
 
     @model_validator(mode="after")
-    def _one_kind(self) -> "UserStep":
+    def _one_kind(self) -> UserStep:
         kinds_set = [name for name in type(self).model_fields if getattr(self, name) is not None]
         if len(kinds_set) != 1:
             kinds = ", ".join(type(self).model_fields)

@@ -6,7 +6,7 @@ import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, Generic, Self, TypeVar, cast
+from typing import Any, ClassVar, Self, cast
 
 from tenacity import retry, retry_if_exception_type, stop_after_attempt
 
@@ -15,8 +15,6 @@ from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.transport.connection import CommandNotStarted, Connection, Result
 from kbootstrap.transport.log import LOG, excerpt, log_as
 from kbootstrap.transport.timeouts import scale_assignment, scaled
-
-T = TypeVar("T")
 
 READ_TIMEOUT = 60.0
 """Timeout in seconds for a batch, before scaling. A batch only reads, so a host that needs longer is stuck."""
@@ -48,7 +46,7 @@ def pause(seconds: int) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Unknown(Generic[T]):
+class Unknown[T]:
     """A parser's result for a fact that could not be read: the `value` that indicates this, and the reason."""
 
     value: T
@@ -56,7 +54,7 @@ class Unknown(Generic[T]):
     """It is logged and shown, so it holds no secret."""
 
 
-class Fact(ABC, Generic[T]):
+class Fact[T](ABC):
     """A query to a host: a shell script and a parser for its output.
 
     Facts are frozen dataclasses. Equal facts are read once, and one script reads all facts of a class, so the state
@@ -95,11 +93,11 @@ class Facts:
     def __init__(self, values: Mapping[Fact[Any], object] | None = None) -> None:
         self._values = dict(values or {})
 
-    def __getitem__(self, fact: Fact[T]) -> T:
+    def __getitem__[T](self, fact: Fact[T]) -> T:
         value = self._values[fact]
         return cast(T, value.value if isinstance(value, Unknown) else value)
 
-    def get(self, fact: Fact[T], default: T) -> T:
+    def get[T](self, fact: Fact[T], default: T) -> T:
         """Return the fact's value, or `default` if it was not gathered."""
         return self[fact] if fact in self._values else default
 
@@ -114,7 +112,7 @@ class Facts:
     def __iter__(self) -> Iterator[Fact[Any]]:
         return iter(self._values)
 
-    def merged(self, other: "Facts") -> "Facts":
+    def merged(self, other: Facts) -> Facts:
         """Return the union of both sets of facts; values in `other` take precedence."""
         return Facts({**self._values, **other._values})
 
@@ -157,7 +155,7 @@ def read_facts(
     return Facts(parse_batch(groups, boundary, result))
 
 
-def read_fact(connection: Connection, fact: Fact[T]) -> T:
+def read_fact[T](connection: Connection, fact: Fact[T]) -> T:
     """Read one fact from a host, like `read_facts`."""
     return read_facts(connection, (fact,))[fact]
 
@@ -227,7 +225,7 @@ def parse_batch(groups: Sequence[Sequence[Fact[Any]]], boundary: str, result: Re
     return values
 
 
-class CommandFact(Fact[T]):
+class CommandFact[T](Fact[T]):
     """A fact that is read by a shell command of its own, rather than by one script for all facts of its class."""
 
     @property

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from kbootstrap.components.cluster.kubectl import FIELD_MANAGER
 from kbootstrap.components.cluster.manifests import MANAGED_BY
@@ -15,8 +14,6 @@ from kbootstrap.facts.kubernetes.webhooks import Webhook, Webhooks
 from kbootstrap.grouping import grouped
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import poll
-
-T = TypeVar("T")
 
 _BUDGETS = DisruptionBudgets()
 
@@ -79,7 +76,7 @@ def read_workload(api: Connection, nodes: Collection[str]) -> Workload:
     )
 
 
-def _known(api: Connection, facts: Facts, fact: Fact[T | None]) -> T:
+def _known[T](api: Connection, facts: Facts, fact: Fact[T | None]) -> T:
     if (value := facts[fact]) is None:
         raise CheckFailed(
             "cannot list pods from the API, so it is unknown whether they can be evicted",

@@ -7,7 +7,6 @@ they are selected on the server, by node and by label.
 
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from types import MappingProxyType
 
 from kbootstrap.guards.balancers import apiserver_stopped, out_of_balancers
 from kbootstrap.guards.context import GuardContext
@@ -20,7 +19,7 @@ from kbootstrap.guards.vips import vips_moved
 
 Guard = Callable[[GuardContext], AbstractContextManager[None]]
 
-GUARDS: Mapping[str, Guard] = MappingProxyType(
+GUARDS: Mapping[str, Guard] = frozendict(
     {
         "out-of-balancers": out_of_balancers,
         "apiserver-stopped": apiserver_stopped,

@@ -66,7 +66,7 @@ class Baseline(BaseModel):
             failed={owner: frozenset(pod.name for pod in group if _has_failed(pod)) for owner, group in owned.items()},
         )
 
-    def extending(self, earlier: "Baseline") -> "Baseline":
+    def extending(self, earlier: Baseline) -> Baseline:
         """Return this baseline, with the state that an earlier run recorded for the owners that it knew."""
         return Baseline(
             run=self.run,

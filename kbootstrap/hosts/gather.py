@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from dataclasses import dataclass, field, replace
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from kbootstrap.errors import KbootstrapError, Problem
 from kbootstrap.facts.fact import PATIENCE, Fact, Facts, read_facts, read_missing
@@ -26,7 +26,6 @@ MIN_WAIT_SECONDS = 10.0
 SSH_HINT = "is it powered on, and does `ssh` to it work by hand?"
 _SHUTTING_DOWN = KbootstrapError("it is shutting down", hint="try again once it has booted")
 
-T = TypeVar("T")
 
 FactsOfHost = Callable[[Host], Sequence[Fact[Any]]]
 """A callback that returns the facts to read from a host."""
@@ -110,7 +109,7 @@ def without_mismatches(cluster: Cluster, facts: GatheredFacts) -> GatheredFacts:
     return GatheredFacts(own.seen, {**facts.unread, **own.unread}, identified.identity, identified.mismatches)
 
 
-def query_hosts(cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
+def query_hosts[T](cluster: Cluster, query: Callable[[Connection], T]) -> dict[str, T | KbootstrapError]:
     """Call a function on the connection to each host and return its result or error.
 
     A host that hangs, for example on a dead disk, does not block the results of the others.
@@ -161,7 +160,7 @@ def _answers(outcomes: Mapping[str, Facts | KbootstrapError]) -> GatheredFacts:
     )
 
 
-def _query_with_timeout(
+def _query_with_timeout[T](
     cluster: Cluster, connections: Mapping[str, Connection], query: Callable[[Connection], T], patience: int = 1
 ) -> Mapping[str, T | KbootstrapError]:
     """Query every host, and give up on those that take much longer than most."""
@@ -195,7 +194,7 @@ def with_short_timeout(cluster: Cluster) -> Cluster:
     return replace(cluster, settings=cluster.settings.model_copy(update={"timeouts": shorter}))
 
 
-def _query(connection: Connection, query: Callable[[Connection], T]) -> T | KbootstrapError:
+def _query[T](connection: Connection, query: Callable[[Connection], T]) -> T | KbootstrapError:
     try:
         return query(connection)
     except KbootstrapError as error:

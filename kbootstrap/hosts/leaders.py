@@ -5,7 +5,6 @@ the meantime hits its old connection in TIME_WAIT, and never gets a response.
 """
 
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
 
 from kbootstrap.components.binaries import LOCAL_BIN
 from kbootstrap.components.control_plane.etcd import STATUS
@@ -47,7 +46,7 @@ def holds_vip(connection: Connection) -> bool:
     return connection.run(_HOLDS_VIP, timeout=QUERY_SECONDS).ok
 
 
-LEADERS: Mapping[str, Callable[[Connection], bool]] = MappingProxyType(
+LEADERS: Mapping[str, Callable[[Connection], bool]] = frozendict(
     {"etcd-leader": leads_etcd, "controllers-leader": leads_controllers, "vip-holder": holds_vip}
 )
 """The leader checks, keyed by the names that playbooks use."""

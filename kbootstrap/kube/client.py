@@ -188,5 +188,5 @@ def _is_final(response: tuple[int, bytes]) -> bool:
 def _message(body: bytes) -> str:
     try:
         return str(json.loads(body)["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return body.decode(errors="replace").strip()[:200]

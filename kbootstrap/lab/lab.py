@@ -122,7 +122,7 @@ class Lab:
         return self._state().spec
 
     @classmethod
-    def up(cls, spec: LabSpec, emit: Sink = ignore) -> "Lab":
+    def up(cls, spec: LabSpec, emit: Sink = ignore) -> Lab:
         """Create the lab or its missing parts, and wait until every host's sshd responds.
 
         Hosts can be added to an existing lab. Any other change raises `LabError`.

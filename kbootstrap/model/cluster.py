@@ -83,7 +83,7 @@ class Ssh:
     """None: use the OpenSSH configuration, falling back to strict."""
     jump: tuple[str, ...] = ()
     """Jump hosts, outermost first, each `[user@]host[:port]`."""
-    gates: Mapping[str, "Host"] = field(default_factory=dict, repr=False, compare=False)
+    gates: Mapping[str, Host] = field(default_factory=dict, repr=False, compare=False)
     """The inventory hosts that appear in `jump`. Their own SSH settings also apply when they act as jump hosts."""
     sudo: Sudo = Sudo.NONE
     sudo_password: PasswordSource | None = None
@@ -229,7 +229,7 @@ class Cluster:
         names = {other.name for other in (*workers, *needed)} - {host.name}
         return tuple(map(self.host, sorted(names, key=lambda name: (self._positions[name] - start) % total)))
 
-    def around(self, host: Host) -> "Cluster":
+    def around(self, host: Host) -> Cluster:
         """Return a smaller copy of the cluster, with only `host` and the peers that are probed from it."""
         hosts = sorted((host, *self.peers(host)), key=lambda peer: self._positions[peer.name])
         return replace(self, hosts=tuple(hosts), inventory="", groups={})

@@ -50,7 +50,7 @@ def verify(signer: str, message: bytes, signature: bytes) -> bool:
     try:
         key = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), bytes.fromhex(signer))
         key.verify(signature, message, _ALGORITHM)
-    except (InvalidSignature, ValueError):
+    except InvalidSignature, ValueError:
         return False
     return True
 

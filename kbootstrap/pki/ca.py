@@ -63,7 +63,7 @@ class Pki:
         """The three CAs, by their names in `kbootstrap rotate`."""
         return {key: getattr(self, name) for key, name in _CA_FIELDS.items()}
 
-    def with_cas(self, cas: Mapping[Key, CA]) -> "Pki":
+    def with_cas(self, cas: Mapping[Key, CA]) -> Pki:
         """Return a copy with these CAs replaced."""
         fields: dict[str, Any] = {_CA_FIELDS[key]: ca for key, ca in cas.items()}
         return replace(self, **fields)

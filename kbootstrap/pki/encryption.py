@@ -72,12 +72,12 @@ class Encryption:
         patterns = (resource, f"*.{resource.partition('.')[2]}", _ALL)
         return next((self.rules[pattern] for pattern in patterns if pattern in self.rules), (IDENTITY,))
 
-    def with_rules(self, rules: Mapping[str, Providers]) -> "Encryption":
+    def with_rules(self, rules: Mapping[str, Providers]) -> Encryption:
         """Return a copy with the providers of some resources replaced, or this object if nothing changes."""
         changed = {name: providers for name, providers in rules.items() if providers != self.providers(name)}
         return Encryption({**self.rules, **changed}) if changed else self
 
-    def with_encryption(self, *, encrypt: bool) -> "Encryption":
+    def with_encryption(self, *, encrypt: bool) -> Encryption:
         """Return the configuration with Secret encryption on or off. Keys are kept to decrypt existing data."""
         now = self.providers(SECRETS)
         if (now[0] != IDENTITY) == encrypt:
@@ -135,7 +135,7 @@ def parse_encryption(content: bytes) -> Encryption:
         rules: dict[str, Providers] = {}
         for entry in entries:
             _add_rule(rules, **entry)
-    except (yaml.YAMLError, RecursionError, LookupError, TypeError, AttributeError):
+    except yaml.YAMLError, RecursionError, LookupError, TypeError, AttributeError:
         raise ValueError(_INVALID) from None
     return Encryption(rules, content)
 

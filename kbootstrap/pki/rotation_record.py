@@ -9,7 +9,6 @@ from contextlib import suppress
 from datetime import datetime
 from enum import StrEnum
 from pathlib import PurePosixPath
-from types import MappingProxyType
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -38,7 +37,7 @@ class Stage(StrEnum):
     DONE = "done"
 
 
-PAIRS: Mapping[Key, tuple[PurePosixPath, PurePosixPath]] = MappingProxyType(
+PAIRS: Mapping[Key, tuple[PurePosixPath, PurePosixPath]] = frozendict(
     {
         Key.CA: (paths.CA_CERTIFICATE, paths.CA_KEY),
         Key.ETCD_CA: (paths.ETCD_CA_CERTIFICATE, paths.ETCD_CA_KEY),
@@ -106,7 +105,7 @@ class RotationRecord(_Stored):
         """The record as a file."""
         return self.model_dump_json(indent=2).encode() + b"\n"
 
-    def changed(self, **fields: object) -> "RotationRecord":
+    def changed(self, **fields: object) -> RotationRecord:
         """Return the next revision, with other values for some fields."""
         return self.model_copy(update={**fields, "revision": self.revision + 1})
 

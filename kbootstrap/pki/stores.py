@@ -23,7 +23,7 @@ class StoreCredential:
     seed: str = field(repr=False)
 
     @classmethod
-    def of(cls, ca_key: bytes) -> "StoreCredential":
+    def of(cls, ca_key: bytes) -> StoreCredential:
         """Return the credential that belongs to a CA's private key. Raises ValueError if that is damaged."""
         return cls(derive_from_key(ca_key, "stores").hex())
 

@@ -10,7 +10,6 @@ They send no more of its chain: GnuTLS 3.7 would then not find the anchor.
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -27,8 +26,6 @@ from kbootstrap.pki.issue import key_identifier
 from kbootstrap.pki.keys import load_private
 from kbootstrap.pki.pem import PEM, certificates
 from kbootstrap.pki.rotation_record import PAIRS, Key
-
-_Parsed = TypeVar("_Parsed")
 
 _RESTRICTIONS = (x509.BasicConstraints, x509.KeyUsage, x509.NameConstraints)
 
@@ -161,7 +158,7 @@ def _setting(name: str) -> str:
     return f"certificates.{name.replace('-', '_')}"
 
 
-def _read(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
+def _read[Parsed](path: Path, parse: Callable[[bytes], Parsed]) -> Parsed:
     try:
         return parse(read_file(path))
     except (OSError, ValueError) as error:

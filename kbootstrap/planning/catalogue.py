@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.components.agent import zipapp
@@ -99,7 +98,7 @@ def _with_signing_key(draft: Draft) -> Draft:
     return replace(draft, signing_key=signing_key(draft.scope.cluster, draft.scope.facts))
 
 
-COMPONENTS: Mapping[str, Component] = MappingProxyType(
+COMPONENTS: Mapping[str, Component] = frozendict(
     {
         "host": Component(host, prepare=(with_packages,), is_core=True),
         "sysctls": Component(sysctls),

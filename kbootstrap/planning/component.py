@@ -105,7 +105,7 @@ class Draft:
     """More binaries for the first control-plane host."""
     with_packages: bool = False
     """Whether to fetch the OS packages of hosts that cannot get them on their own."""
-    published_images: Callable[["Draft", ClusterArtifacts, Sequence[str]], tuple[PublishedImage, ...]] = lambda *_: ()
+    published_images: Callable[[Draft, ClusterArtifacts, Sequence[str]], tuple[PublishedImage, ...]] = lambda *_: ()
     """Returns the images for the cluster's registry, from the final draft, artifacts and the nodes' architectures."""
 
 

@@ -81,7 +81,7 @@ def _index_entries(index: Path, chart: Chart) -> dict[str, Any]:
     try:
         listed = yaml.load(index.read_bytes(), Loader=getattr(yaml, "CBaseLoader", yaml.BaseLoader))  # noqa: S506
         return {entry["version"].removeprefix("v"): entry for entry in reversed(listed["entries"][chart.chart])}
-    except (yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError):
+    except yaml.YAMLError, LookupError, TypeError, ValueError, AttributeError:
         return {}
 
 
@@ -127,7 +127,7 @@ def _download_from_mirror(chart: Chart, mirror: ReleaseSource, target: Path) -> 
     try:
         entry = _index_entries(target, chart)[version]
         url, expected = urljoin(index, entry["urls"][0]), entry.get("digest", "").removeprefix("sha256:")
-    except (LookupError, TypeError, ValueError, AttributeError):
+    except LookupError, TypeError, ValueError, AttributeError:
         raise Unavailable(f"{mirror.mirrored(index)} does not list {chart.chart} {chart.version}") from None
     if (actual := download(url)) != (expected or actual):
         raise Unavailable(f"{mirror.mirrored(url)} has the digest {actual} instead of {expected}")

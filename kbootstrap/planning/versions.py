@@ -65,7 +65,7 @@ class UpgradePath:
     target: Version
 
     @classmethod
-    def parse(cls, command: str) -> "UpgradePath | None":
+    def parse(cls, command: str) -> UpgradePath | None:
         """Return the path of a command in the journals; None if that is no upgrade."""
         match = _COMMAND.fullmatch(command)
         return cls(*map(Version.parse, match.groups())) if match else None

@@ -211,7 +211,7 @@ def responds(target: Target, path: str) -> bool:
         with closing(http.client.HTTPConnection(target.host, target.port, timeout=CONNECT_SECONDS)) as connection:
             connection.request("GET", path)
             return connection.getresponse().status == HTTPStatus.OK
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return False
 
 

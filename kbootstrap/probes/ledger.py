@@ -20,7 +20,7 @@ class Ledger:
     failed: frozenset[str]
     unknown: frozenset[str]
 
-    def compare(self, present: Collection[str], where: str) -> "ReadBack":
+    def compare(self, present: Collection[str], where: str) -> ReadBack:
         """Compare the probes' writes with the object names `present` in the source `where`, such as `etcd on cp1`."""
         names = frozenset(present)
         return ReadBack(
@@ -33,7 +33,7 @@ class Ledger:
             unknown_present=len(self.unknown & names),
         )
 
-    def unreadable(self, where: str, problem: str) -> "ReadBack":
+    def unreadable(self, where: str, problem: str) -> ReadBack:
         """Return the read-back result for a source (the API or an etcd member) that could not be read."""
         return ReadBack(where, len(self.acknowledged), len(self.failed), len(self.unknown), problem=problem)
 

@@ -85,7 +85,7 @@ class Recording:
     file: Path | None = None
     started: datetime = field(default_factory=lambda: datetime.now(UTC))
     began: float = field(default_factory=time.monotonic)
-    from_pods: list["Recording"] = field(default_factory=list)
+    from_pods: list[Recording] = field(default_factory=list)
     """The recordings of the probers that send from a pod, one after another."""
     budgets: Mapping[str, float] = field(default_factory=dict)
     _spans: list[Span] = field(default_factory=list)

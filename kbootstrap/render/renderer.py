@@ -7,16 +7,14 @@ import shlex
 from base64 import b64encode
 from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, TemplateError, TemplateSyntaxError, select_autoescape
+lazy from _typeshed import DataclassInstance
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.formats import template_path
 from kbootstrap.resources import directory
-
-if TYPE_CHECKING:
-    from _typeshed import DataclassInstance
 
 
 class _Environment(Environment):
@@ -51,7 +49,7 @@ def _environment(templates: Path) -> Environment:
     return environment
 
 
-def render(template: str, context: "DataclassInstance") -> bytes:
+def render(template: str, context: DataclassInstance) -> bytes:
     """Render a template (a path under templates/) with the fields of `context`."""
     fields: dict[str, Any] = {field.name: getattr(context, field.name) for field in dataclasses.fields(context)}
     return _environment(directory("templates")).get_template(template).render(fields).encode()

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlencode
 
 from kbootstrap.errors import KbootstrapError
@@ -20,7 +20,6 @@ from kbootstrap.smoke.results import Item, Result, Verdict
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-T = TypeVar("T")
 Object = Mapping[str, Any]
 
 NAME_PREFIX = "kbootstrap-smoke-"
@@ -78,7 +77,7 @@ class Tester(Hosts):
         hosts = self.connections_to(self.cluster.control_planes)
         return [hosts[name] for name in sorted(hosts, key=lambda name: (name in self._silent, name == self.avoid))]
 
-    def read(self, fact: Fact[T | None]) -> T | None:
+    def read[T](self, fact: Fact[T | None]) -> T | None:
         """Read a fact on the first control-plane host for which it is not None, as without a response from the API."""
         for host in self._api_hosts():
             with suppress(KbootstrapError):
@@ -110,7 +109,7 @@ class Tester(Hosts):
         return all(response.ok for response in self.send(*requests))
 
     @contextmanager
-    def objects(self) -> Iterator["TestObjects"]:
+    def objects(self) -> Iterator[TestObjects]:
         """Yield the objects of a new test, which are deleted afterward. The next run deletes what remains."""
         objects = TestObjects(self, secrets.token_hex(4))
         try:
@@ -154,7 +153,7 @@ class TestObjects:
     def create(self, *manifests: Object) -> list[ApiResponse]:
         """Create objects. One that exists is from a request that curl has repeated, and is read instead."""
         paths = [path_of(manifest["apiVersion"], manifest["kind"]) for manifest in manifests]
-        responses = self.tester.send(*map(post, paths, manifests))
+        responses = self.tester.send(*map(post, paths, manifests, strict=True))
         return [
             self.tester.send(get(f"{path}/{manifest['metadata']['name']}"))[0]
             if response.status == HTTPStatus.CONFLICT

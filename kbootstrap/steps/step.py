@@ -71,7 +71,7 @@ class Change:
 
     A change with losses is applied only if the user confirms it.
     """
-    fallback: "Change | None" = None
+    fallback: Change | None = None
     """The lossless part of the change, applied instead if the losses are not confirmed."""
     required: bool = False
     """Whether the rest of the plan depends on the losses. If so, the run is refused unless they are confirmed."""

@@ -124,7 +124,7 @@ class OrderedTransport(Transport):
         # paramiko has three timers. Whichever expires first, it raises one of these or returns without a session.
         try:
             super().start_client(event, self.handshake_timeout)
-        except (EOFError, SSHException):
+        except EOFError, SSHException:
             if time.monotonic() < deadline or self.initial_kex_done:
                 raise
         if not self.initial_kex_done:

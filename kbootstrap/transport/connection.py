@@ -37,7 +37,7 @@ class Result:
         """Standard error, decoded and stripped."""
         return self.stderr.decode(errors="replace").strip()
 
-    def require(self, message: str | None = None, *, hint: str | None = None) -> "Result":
+    def require(self, message: str | None = None, *, hint: str | None = None) -> Result:
         """Return this result if the command succeeded. Raises CommandFailed, with the output, otherwise."""
         if self.ok:
             return self

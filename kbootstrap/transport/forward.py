@@ -146,7 +146,7 @@ def _forward_outbound(local: socket.socket, dial: Callable[[], Stream], admit: A
             local.close()
             return
         channel = dial()
-    except (DialFailed, Unreachable, OSError):
+    except DialFailed, Unreachable, OSError:
         # The remote end refused: close the local client's connection.
         local.close()
         return

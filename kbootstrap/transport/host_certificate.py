@@ -67,6 +67,6 @@ def read_certificate(blob: bytes) -> HostCertificate | None:
     kind = blob[4 : 4 + int.from_bytes(blob[:4])]
     try:
         content = load_ssh_public_identity(kind + b" " + base64.b64encode(blob))
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return None
     return HostCertificate(content, blob) if isinstance(content, SSHCertificate) else None

@@ -18,6 +18,7 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.priority import go_first
 from kbootstrap.transport.forward import Address, tunnel
 from kbootstrap.transport.timeouts import Timeouts
+lazy from kbootstrap.transport.dial import Dialer
 
 START_SECONDS = 30.0
 """Timeout for the process to start and connect; this takes half a second on an idle machine."""
@@ -58,7 +59,7 @@ def _request_ports(pipe: Pipe, host: Host, remotes: Sequence[Address]) -> tuple[
     try:
         pipe.send((login, tuple(remotes)))
         reply = pipe.recv() if pipe.poll(START_SECONDS) else _Failed(f"no SSH tunnel after {START_SECONDS:.0f} s")
-    except (EOFError, OSError):
+    except EOFError, OSError:
         reply = _Failed("the SSH tunnel process exited before it opened the tunnels")
     if isinstance(reply, _Failed):
         raise Unreachable(reply.message, host=host.name, hint=reply.hint)
@@ -68,8 +69,6 @@ def _request_ports(pipe: Pipe, host: Host, remotes: Sequence[Address]) -> tuple[
 
 def _serve_tunnels(timeouts: Timeouts, pipe: Pipe) -> None:
     """Run the tunnel process until the other end of the pipe is closed."""
-    from kbootstrap.transport.dial import Dialer  # noqa: PLC0415 - as in ssh.py
-
     os.setsid()  # only the parent process handles Ctrl-C
     go_first()
     gc.freeze()  # a collection that scans all imported objects would delay requests

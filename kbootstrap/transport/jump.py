@@ -23,7 +23,7 @@ class Jump:
     """A chain of one or more jump hosts, with a reference count."""
 
     hops: tuple[Target, ...]
-    opened: "Future[fabric.Connection]" = field(default_factory=Future)
+    opened: Future[fabric.Connection] = field(default_factory=Future)
     users: int = 0
 
     @property

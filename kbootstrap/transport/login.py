@@ -148,7 +148,7 @@ def _blob(file: Path) -> bytes | None:
     try:
         kind, text, *_ = read_file(file).decode(errors="replace").split()
         return None if kind.startswith("-") else base64.b64decode(text, validate=True)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -157,7 +157,7 @@ def _embedded_public_key(file: Path) -> bytes | None:
     magic = b"openssh-key-v1\0"
     try:
         content = base64.b64decode(b"".join(read_file(file).split(b"-----")[2].split()), validate=True)
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return None
     if not content.startswith(magic):
         return None

@@ -2,22 +2,18 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from kbootstrap.errors import HostsFailed, KbootstrapError
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 MAX_PARALLEL = 64
 
 
-def on_all(items: Mapping[str, T], work: Callable[[str, T], R], max_parallel: int = MAX_PARALLEL) -> dict[str, R]:
+def on_all[T, R](items: Mapping[str, T], work: Callable[[str, T], R], max_parallel: int = MAX_PARALLEL) -> dict[str, R]:
     """Call `work(name, item)` for all items in parallel. Raises the failure, or HostsFailed for several."""
     return on_all_streamed(items.items(), work, max_parallel)
 
 
-def on_all_streamed(
+def on_all_streamed[T, R](
     items: Iterable[tuple[str, T]], work: Callable[[str, T], R], max_parallel: int = MAX_PARALLEL
 ) -> dict[str, R]:
     """Like `on_all`, for items that are slow to produce: work on each starts while the next is being produced."""

@@ -8,7 +8,6 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import tenacity
 from paramiko import Transport
@@ -42,8 +41,6 @@ RECONNECT_PAUSE = 0.5
 
 KILLED = -1
 """The exit code of a command killed by a signal."""
-
-_T = TypeVar("_T")
 
 
 class SshConnection:
@@ -256,11 +253,11 @@ class SshConnection:
         with self._sessions, self._with_host_name():
             return self._in_session(link, lambda free: execute(free, invocation, payload, timeout, on_line))
 
-    def _in_session(self, link: Link, start: Callable[[Transport], _T]) -> _T:
+    def _in_session[T](self, link: Link, start: Callable[[Transport], T]) -> T:
         """Call `start` with the first connection on which sshd grants a session. Raises Unreachable."""
         began = time.monotonic()
 
-        def attempt() -> _T:
+        def attempt() -> T:
             spares = [*self._spares]
             *earlier, last = (link, *spares)
             for one in earlier:

@@ -12,6 +12,8 @@ from kbootstrap.model.cluster import Host, Sudo
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.route import Routes
 from kbootstrap.transport.timeouts import Timeouts
+lazy from kbootstrap.transport.dial import Dialer
+lazy from kbootstrap.transport.session import SshConnection
 
 PARALLEL = 50
 """Maximum number of connections opened concurrently."""
@@ -53,9 +55,6 @@ def connect_all(
         for host in hosts:
             # Run `ssh -G` while paramiko is being imported; the results are cached.
             pool.submit(routes.to, host)
-        from kbootstrap.transport.dial import Dialer  # noqa: PLC0415 - see the module's docstring
-        from kbootstrap.transport.session import SshConnection  # noqa: PLC0415
-
         dialer = Dialer(timeouts or Timeouts(), routes)
 
         def attempt(host: Host) -> Connection | KbootstrapError:

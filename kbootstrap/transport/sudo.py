@@ -1,14 +1,13 @@
 """Checks once, after connecting, that the SSH user can become root, and explains sudo and login failures."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.model.cluster import Sudo
 from kbootstrap.transport.process import ProcessOutcome
 from kbootstrap.transport.shell import Become, Invocation, Shell
 
-_Diagnosis: TypeAlias = tuple[tuple[str, ...], tuple[str, str]]
+type _Diagnosis = tuple[tuple[str, ...], tuple[str, str]]
 """Phrases to look for in the output, and the corresponding message and hint."""
 
 

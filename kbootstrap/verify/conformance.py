@@ -140,7 +140,7 @@ def read_results(directory: Path) -> Iterator[CaseOutcome]:
     """Yield the selected tests, and the failures of the suite's setup; nothing if there is no complete report."""
     try:
         root = ElementTree.parse(directory / _RESULTS)  # noqa: S314 - expat limits entity expansion
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         return
     for case in root.iter("testcase"):
         name = case.get("name", "")

@@ -77,7 +77,9 @@ def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Loopback]:
     )
     old = (ingress("shop/old", "old.bank.example.com"), ingress("test/a", "test.example.com"))
     with loopback_cluster(tmp_path_factory.mktemp("tenants")) as found:
-        found.up([InventoryObjects({"kinds": (*map(crd, KINDS, KINDS.values()), custom), "tenants": objects()})])
+        found.up(
+            [InventoryObjects({"kinds": (*map(crd, KINDS, KINDS.values(), strict=True), custom), "tenants": objects()})]
+        )
         found.kubectl("create --filename=-", *routes, *old)
         wait_until(lambda: "in use" in attempt(found, route("shop/a", "a.api.test")), seconds=90, what="policies hold")
         yield found
@@ -165,7 +167,7 @@ def test_a_pending_pod_cannot_get_a_toleration_later(api: Loopback) -> None:
 
 
 def test_first_use_holds_after_all_tenants_have_left_and_returned(api: Loopback) -> None:
-    kinds = tuple(map(crd, KINDS, KINDS.values()))
+    kinds = tuple(map(crd, KINDS, KINDS.values(), strict=True))
     api.up([InventoryObjects({"kinds": kinds})])
     time.sleep(2)  # the apiserver reloads its policies once a second
     api.up([InventoryObjects({"kinds": kinds, "tenants": objects()})])

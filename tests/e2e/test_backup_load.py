@@ -115,7 +115,7 @@ def _written(line: http.client.HTTPSConnection, body: str) -> bool:
         line.request("POST", "/api/v1/namespaces/load/configmaps", body, {"Content-Type": "application/json"})
         answer = line.getresponse()
         answer.read()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         line.close()
         return False
     return answer.status in (http.HTTPStatus.CREATED, http.HTTPStatus.CONFLICT)

@@ -67,11 +67,11 @@ class World:
         monkeypatch.setattr(runner, "connect_unidentified", self._connect)
 
     @property
-    def connections(self) -> dict[str, "Host"]:
+    def connections(self) -> dict[str, Host]:
         return {name: Host(name, self) for name in self.up}
 
     @contextmanager
-    def _connect(self, *_: object) -> Iterator[tuple[dict[str, "Host"], dict[str, KbootstrapError]]]:
+    def _connect(self, *_: object) -> Iterator[tuple[dict[str, Host], dict[str, KbootstrapError]]]:
         yield self.connections, {} if self.up else {"cp1": Unreachable("no route", host="cp1")}
 
     def issue(self, user: str = "ada", groups: tuple[str, ...] = (), **more: Any) -> IssuedKubeconfig:

@@ -114,14 +114,14 @@ class World:
     def remote(self, name: str) -> Path:
         return self.root / f"remote-{name}/bucket/demo"
 
-    def write(self) -> "World":
+    def write(self) -> World:
         """Install the job."""
         path = self.root / "etcd-backup"
         path.write_text(f'#!/bin/sh\nexec {shlex.join(install(self.root, "backup", self.program))} "$@"\n')
         path.chmod(0o755)
         return self
 
-    def write_release(self, commit: str) -> "World":
+    def write_release(self, commit: str) -> World:
         """Install the program of a release instead, with the same settings."""
         if commit in RELEASES[RELEASES.index("e959c26c") :]:
             return self._write_agent_of(commit)
@@ -139,7 +139,7 @@ class World:
             (self.root / file).write_text(text.replace("/proc/$$/autogroup", "/dev/null"))  # it would starve the test
         return self
 
-    def _write_agent_of(self, commit: str) -> "World":
+    def _write_agent_of(self, commit: str) -> World:
         source = self.root / commit
         source.mkdir()
         export_release(commit, source, "kbootstrap/__init__.py", "kbootstrap/agent")
@@ -150,7 +150,7 @@ class World:
         (self.root / "etcd-backup").write_text(f'#!/bin/sh\ncd {source} && PYTHONPATH= exec {command} "$@"\n')
         return self
 
-    def configure(self, **changes) -> "World":
+    def configure(self, **changes) -> World:
         return replace(self, program=self.program._replace(**changes)).write()
 
     def start(self, *arguments: str, stdin: str = "", **more: str) -> subprocess.Popen[str]:

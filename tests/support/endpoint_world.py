@@ -38,7 +38,7 @@ def topology(control_planes=3, etcd=0, workers=0, balancers=0, stacked=None):
 class Check:
     """What the agent's loop returns for a started check."""
 
-    world: "World"
+    world: World
     outcome: CheckOutcome
     ends: float
 

@@ -50,7 +50,7 @@ class ImageRegistry:
         return f"{self.address}:{self.port}"
 
     @contextmanager
-    def serving(self) -> Iterator["ImageRegistry"]:
+    def serving(self) -> Iterator[ImageRegistry]:
         """It answers while this is open."""
         contents = {name: _content(image) for name, image in self.images.items()}
         registry = self

@@ -5,7 +5,6 @@ import re
 import shutil
 from collections.abc import Mapping
 from pathlib import Path, PurePosixPath
-from types import MappingProxyType
 
 from kbootstrap.artifacts.artifact import Architecture, ArtifactKind, ArtifactRef
 from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
@@ -15,7 +14,7 @@ from kbootstrap.artifacts.process import run_tool
 from kbootstrap.artifacts.store.cache import Cache, bundled_key
 from kbootstrap.events import Note, Sink
 
-_BINARIES: Mapping[str, str] = MappingProxyType(
+_BINARIES: Mapping[str, str] = frozendict(
     {
         "age": "age",
         "rclone": "rclone",

@@ -52,7 +52,9 @@ def packages_for(machine: str) -> list[Package]:
 def installed_python(prefix: Path) -> str:
     """Return an interpreter that is new enough and can create virtual environments; empty if there is none."""
     # The interpreter behind a virtual environment, which may be the one that is about to be replaced.
-    test = f"import ensurepip, sys; assert sys.version_info >= ({VERSION.replace('.', ', ')}); print(sys._base_executable)"
+    test = (
+        f"import ensurepip, sys; assert sys.version_info >= ({VERSION.replace('.', ', ')}); print(sys._base_executable)"
+    )
     for path in filter(None, map(shutil.which, ("python3", f"python{VERSION}"))):
         found = subprocess.run([path, "-I", "-c", test], capture_output=True, text=True, check=False, timeout=60)
         if found.returncode == 0:
@@ -65,7 +67,13 @@ def add_client(work: Path) -> None:
     """Make py-rattler importable. pip gets it as this machine's configuration says."""
     venv.create(work / "pip", with_pip=True)
     options = ["--quiet", "--disable-pip-version-check", "--require-hashes", "--only-binary=:all:", "--no-compile"]
-    install = [str(work / "pip/bin/pip"), "install", *options, f"--target={work}/client", f"--requirement={CLIENT_LOCK}"]
+    install = [
+        str(work / "pip/bin/pip"),
+        "install",
+        *options,
+        f"--target={work}/client",
+        f"--requirement={CLIENT_LOCK}",
+    ]
     if subprocess.run(install, stdout=sys.stderr, check=False, timeout=TIMEOUT).returncode != 0:
         sys.exit(f"pip could not install py-rattler, which installs Python {VERSION}. Correct the cause. {_INSTEAD}")
     sys.path.insert(0, str(work / "client"))

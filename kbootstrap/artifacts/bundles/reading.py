@@ -94,7 +94,7 @@ class Bundle:
 
     def _open_files(
         self, wanted: Callable[[BundleItem], bool], emit: Sink
-    ) -> Iterator[tuple[BundleItem, "_HashingReader"]]:
+    ) -> Iterator[tuple[BundleItem, _HashingReader]]:
         """Yield the wanted files in turn, verifying each one's digest before the next. Raises ArtifactError."""
         items = {item.path: item for item in self.contents.items if item.packed is not None and wanted(item)}
         total, done = sum(item.size for item in items.values()), 0

@@ -57,7 +57,7 @@ def _probe_version(path: Path) -> Toolchain | None:
         output = subprocess.check_output(
             [path, "version"], stderr=subprocess.DEVNULL, text=True, timeout=_VERSION_TIMEOUT, env=environment
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return None
     version = parse_version(output)
     return None if version is None else Toolchain(path, version)

@@ -14,7 +14,6 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from socketserver import ThreadingTCPServer
 from threading import Thread
-from typing import TypeVar
 
 from kbootstrap.artifacts.http.failures import RequestError, Unavailable
 from kbootstrap.artifacts.http.registry import RegistryClient
@@ -24,13 +23,11 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.model.objects.images import ImageName
 from kbootstrap.model.registry_servers import registry_servers
 
-T = TypeVar("T")
-
 _HEADERS = ("Content-Type", "Content-Length", "Docker-Content-Digest")
 _POLL_SECONDS = 0.02
 
 
-def pull_through_mirrors(name: ImageName, settings: SourceSettings, pull: Callable[[ImageName], T]) -> T:
+def pull_through_mirrors[T](name: ImageName, settings: SourceSettings, pull: Callable[[ImageName], T]) -> T:
     """Call `pull` with a relay's name for each server that the inventory configures, until it succeeds.
 
     The last attempt is with `name` itself, so that the tool uses the user's own login. Raises Unavailable.

@@ -48,7 +48,7 @@ class _Partial:
     target: Path
     done: int = 0
     version: str | None = None
-    digest: "hashlib._Hash" = field(default_factory=hashlib.sha256)
+    digest: hashlib._Hash = field(default_factory=hashlib.sha256)
 
     def range_headers(self) -> dict[str, str]:
         """The headers that request the rest of the file, or all of it if it has changed."""

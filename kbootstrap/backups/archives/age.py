@@ -37,7 +37,7 @@ def read_identities(path: Path) -> list[Any]:
         if lines[0].startswith(_SECRET_KEY):
             return [pyrage.x25519.Identity.from_str(line) for line in lines]
         return [pyrage.ssh.Identity.from_buffer("".join(f"{line}\n" for line in lines).encode())]
-    except (pyrage.IdentityError, ValueError):  # the cause may quote the key
+    except pyrage.IdentityError, ValueError:  # the cause may quote the key
         raise WrongKey(
             f"{path} contains no age identity", hint="`age-keygen` creates one; it begins with AGE-SECRET-KEY-1"
         ) from None
@@ -47,7 +47,7 @@ def decrypt_bytes(encrypted: bytes, identities: list[Any]) -> bytes | None:
     """Decrypt a small age file in memory; None if it is damaged, or for other keys."""
     try:
         return bytes(pyrage.decrypt(encrypted, identities))
-    except (pyrage.DecryptError, OSError):
+    except pyrage.DecryptError, OSError:
         return None
 
 

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 from pathlib import Path, PurePosixPath
-from types import MappingProxyType
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.backups.archives.age import decrypt
@@ -115,7 +114,7 @@ def open_archive(
     backup_id: str,
     identity: Path,
     cluster: str,
-    extra_keys: Mapping[PurePosixPath, bytes] = MappingProxyType({}),
+    extra_keys: Mapping[PurePosixPath, bytes] = frozendict({}),
 ) -> Iterator[Archive]:
     """Unpack a backup into a private temporary directory that is removed on exit.
 

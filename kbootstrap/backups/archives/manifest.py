@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import Annotated, Literal, TypeVar
+from typing import Annotated, Literal
 
 from pydantic import AwareDatetime, BaseModel, ConfigDict, Field, ValidationError
 
@@ -86,10 +86,7 @@ class Listing(Manifest):
         return Manifest.model_validate(self.model_dump(exclude={"file"}))
 
 
-_Model = TypeVar("_Model", bound=Manifest)
-
-
-def parse_manifest(model: type[_Model], content: bytes, name: str) -> _Model:
+def parse_manifest[Model: Manifest](model: type[Model], content: bytes, name: str) -> Model:
     """Parse `manifest.json` as a Manifest, or `ID.json` as a Listing. Raises BackupDamaged or WrongVersion."""
     if not content.strip():
         raise BackupDamaged(f"{name} is empty")

@@ -48,7 +48,7 @@ class CacheEntry:
                 while chunk := source.read(_CHUNK):
                     target.write(cipher.update(chunk))
                 cipher.finalize()
-        except (OSError, ValueError, InvalidTag):
+        except OSError, ValueError, InvalidTag:
             database.unlink(missing_ok=True)
             return None
         revision, seconds = _POSITION.unpack(position)

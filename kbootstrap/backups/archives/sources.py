@@ -46,7 +46,7 @@ class Source(Protocol):
         """List the forks that have backups here. Raises KbootstrapError."""
         ...
 
-    def of_line(self, fork: str) -> "Source":
+    def of_line(self, fork: str) -> Source:
         """Return the part of this location that has one line's backups: a fork's, or the original's if empty."""
         ...
 
@@ -90,7 +90,7 @@ class DirectoryPath:
         directories = (entry.name for entry in (self.path / FORKS).glob("*"))
         return parse_forks({*map(fork_of, self.names()), *directories})
 
-    def of_line(self, fork: str) -> "DirectoryPath":
+    def of_line(self, fork: str) -> DirectoryPath:
         own = Path(line_directory(str(self.path), fork))
         return DirectoryPath(own if own.is_dir() else self.path, fork)
 
@@ -149,7 +149,7 @@ class HostDirectory:
     def forks(self) -> Sequence[str]:
         return parse_forks({*map(fork_of, self.names())})
 
-    def of_line(self, fork: str) -> "HostDirectory":
+    def of_line(self, fork: str) -> HostDirectory:
         return replace(self, fork=fork)
 
     def names(self) -> Sequence[str]:

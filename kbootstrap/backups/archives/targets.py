@@ -58,7 +58,7 @@ class TargetDirectory:
     _silent: Event = field(default_factory=Event, compare=False, repr=False)
     """Shared with the target's other directories, whose commands then fail at once."""
 
-    def of_cluster(self, name: str) -> "TargetDirectory":
+    def of_cluster(self, name: str) -> TargetDirectory:
         """Return the directory of another cluster name at the same target."""
         return replace(self, path=f"{self.path.rpartition('/')[0]}/{name}")
 
@@ -69,11 +69,11 @@ class TargetDirectory:
             return ()
         return parse_forks(self._require_success(result, "cannot be read").splitlines())
 
-    def of_line(self, fork: str) -> "TargetDirectory":
+    def of_line(self, fork: str) -> TargetDirectory:
         """Return the directory with a line's backups of etcd, from that of the cluster."""
         return replace(self, path=line_directory(self.path, fork))
 
-    def volumes_of(self, fork: str) -> "TargetDirectory":
+    def volumes_of(self, fork: str) -> TargetDirectory:
         """Return the directory with a line's backups of volumes, from that of the cluster."""
         return replace(self, path=volume_directory(self.path, fork))
 

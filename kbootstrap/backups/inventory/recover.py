@@ -149,5 +149,5 @@ def _read_archive(file: Path, identity: Path) -> InventoryCopy:
             return InventoryCopy(members[INVENTORY], str(file), datetime.fromisoformat(made).astimezone(UTC))
         except BackupDamaged as error:
             raise BackupDamaged(error.message, output=error.output, hint=_ARCHIVE_HINT) from None
-        except (tarfile.TarError, EOFError, KeyError, TypeError, ValueError):
+        except tarfile.TarError, EOFError, KeyError, TypeError, ValueError:
             raise BackupDamaged(f"{file} is neither a backup nor a key export", hint=_ARCHIVE_HINT) from None

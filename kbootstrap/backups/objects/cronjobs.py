@@ -37,7 +37,7 @@ def _is_due(cronjob: Object, now: datetime) -> bool:
     try:
         zone = ZoneInfo(name) if name else _controller_zone(schedule, since) if last else UTC
         return cron_fires(schedule, zone, now - timedelta(seconds=seconds), now)
-    except (ValueError, ZoneInfoNotFoundError):
+    except ValueError, ZoneInfoNotFoundError:
         return True
 
 

@@ -80,7 +80,7 @@ def is_ready(api: Client) -> bool:
                 " no key in the backup's EncryptionConfiguration decrypts them",
                 output=error.output,
             ) from error
-    except (Unreachable, CommandFailed):
+    except Unreachable, CommandFailed:
         pass  # it is still starting
     return False
 

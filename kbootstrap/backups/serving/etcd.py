@@ -116,7 +116,7 @@ def start_member(
 def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> TemporaryMember:
     spec = CertificateSpec(NAME, addresses=(IPv4Address(LOOPBACK),), server=True, client=True)
     pem = (pki.etcd.certificate, *issue_certificate(pki.etcd, spec, datetime.now(UTC), CERTIFICATE_DAYS))
-    ca, certificate, key = map(scratch.write, ("etcd-ca.crt", "etcd.crt", "etcd.key"), pem)
+    ca, certificate, key = map(scratch.write, ("etcd-ca.crt", "etcd.crt", "etcd.key"), pem, strict=True)
     environment = {
         "ETCDCTL_ENDPOINTS": url,
         "ETCDCTL_CACERT": str(ca),

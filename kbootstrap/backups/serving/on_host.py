@@ -32,7 +32,7 @@ done | head --lines=COUNT"""
 
 
 @contextmanager
-def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT) -> Iterator["HostScratch"]:
+def host_scratch(connection: Connection, needed_bytes: int, parent: str = PARENT) -> Iterator[HostScratch]:
     """Create a root-only directory on a host. It and its processes are removed on exit, even if this machine dies.
 
     Raises CommandFailed if there is not enough free space.

@@ -48,7 +48,7 @@ def command_error(code: int, command: str, output: str, host: str | None = None)
     return kind(f"exited with code {code}", host=host, command=command, output=last_lines(output))
 
 
-def why_not_runnable(scratch: "ScratchEnvironment", etcdutl: Path) -> str:
+def why_not_runnable(scratch: ScratchEnvironment, etcdutl: Path) -> str:
     """Why the environment cannot run its binaries, as on a noexec mount; empty if it can."""
     try:
         scratch.run((etcdutl, "version"), seconds=START_SECONDS)
@@ -135,7 +135,7 @@ class LocalScratch:
     """A private directory on this machine (see kbootstrap/private.py), and the processes that run in it."""
 
     directory: Path
-    _running: dict[str, "subprocess.Popen[bytes]"] = field(default_factory=dict)
+    _running: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
 
     def add_file(self, file: Path) -> Path:
         return file

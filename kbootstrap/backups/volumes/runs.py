@@ -1,7 +1,6 @@
 """Run the volume backup script on the nodes, and read the results of their last runs."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.components.cluster.volume_backup import RUN_SECONDS, SCRIPT
@@ -14,8 +13,6 @@ from kbootstrap.hosts.connected import Hosts
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
 from kbootstrap.transport.connection import Connection, Result
 from kbootstrap.transport.parallel import on_all
-
-R = TypeVar("R")
 
 _NOT_FOUND, _UNKNOWN_COMMAND = 127, 64
 _WARNING = "warning: "
@@ -75,7 +72,7 @@ def last_volume_runs(cluster: Cluster, emit: Sink) -> Mapping[str, VolumeRun]:
     return {name: run for name, run in runs.items() if run is not None}
 
 
-def _on_reachable(cluster: Cluster, work: Callable[[Connection], R], emit: Sink) -> dict[str, R]:
+def _on_reachable[R](cluster: Cluster, work: Callable[[Connection], R], emit: Sink) -> dict[str, R]:
     hosts = [host for host in cluster.nodes if backs_up_volumes(cluster, host)]
     if not hosts:
         return {}

@@ -2,15 +2,15 @@
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.artifacts.bundles.signature import read_public_keys
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.bundles.use import use_bundle
 
 BUNDLE_VARIABLE = "KBOOTSTRAP_BUNDLE"
 Signer = Annotated[
@@ -29,13 +29,10 @@ class BundleOptions:
     ] = None
     signer: Signer = None
 
-    def apply_to(self, cluster: "Cluster") -> "Cluster":
+    def apply_to(self, cluster: Cluster) -> Cluster:
         """Return the cluster set to use the bundle, if one is given. Raises InvalidInput, ArtifactError."""
         if self.bundle is None:
             return cluster
-        from kbootstrap.artifacts.bundles.signature import read_public_keys
-        from kbootstrap.operations.bundles.use import use_bundle
-
         trusted = read_public_keys(self.signer)
         with show_progress(Output(stderr=True), "load the bundle") as emit:
             return use_bundle(cluster, self.bundle, trusted, emit)

@@ -7,6 +7,7 @@ from pathlib import Path
 import typer
 
 from kbootstrap.errors import KbootstrapError
+lazy from kbootstrap.model.yaml.document import read_document
 
 # Importing the model or the drills would take a second. A test compares these names with theirs.
 ROLES = ("control-plane", "etcd", "load-balancer", "worker")
@@ -39,8 +40,6 @@ def selectors(context: typer.Context, incomplete: str) -> list[str]:
 
 def _host_names(context: typer.Context) -> list[str]:
     """Return the names of the inventory's hosts; none if it cannot be read."""
-    from kbootstrap.model.yaml.document import read_document
-
     with suppress(KbootstrapError):
         match read_document(Path(context.params.get("inventory") or "inventory.yml")).value:
             case {"hosts": dict() as section}:

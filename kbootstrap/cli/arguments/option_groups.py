@@ -4,12 +4,10 @@ from collections.abc import Callable
 from dataclasses import fields, is_dataclass
 from functools import wraps
 from inspect import Parameter, signature
-from typing import Any, TypeVar, get_type_hints
-
-R = TypeVar("R")
+from typing import Any, get_type_hints
 
 
-def expand_options(command: Callable[..., R]) -> Callable[..., R]:
+def expand_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Wrap a command for Typer, replacing its dataclass parameter with the dataclass's fields.
 
     Each field must have the annotation and default of a Typer option.

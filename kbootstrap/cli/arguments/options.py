@@ -5,19 +5,24 @@ import sys
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+lazy from pydantic import TypeAdapter
 
 from kbootstrap.cli.arguments import completion
 from kbootstrap.cli.arguments.output_kinds import kind_of, require_replaceable
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed, Problem
 from kbootstrap.events import Event, Note, Sink
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.model.versions import Version
+lazy from kbootstrap.artifacts.catalogue import load_catalogue
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.load import emit_warnings, load_document
+lazy from kbootstrap.model.local_files import MAX_BYTES
+lazy from kbootstrap.model.sections.settings import Batches
+lazy from kbootstrap.model.validation.other_formats import reject_other_format
+lazy from kbootstrap.model.versions import Version
+lazy from kbootstrap.model.yaml.document import parse_document, read_text
 
 Inventory = Annotated[
     Path,
@@ -80,7 +85,7 @@ def load(
     files: bool = True,
     foreign: bool = False,
     strict: bool = False,
-) -> "Cluster":
+) -> Cluster:
     """Load the cluster from the inventory, printing warnings to standard error. See `read_inventory` for `local`.
 
     Unless `strict` is set, a broken local file is a warning until the command uses it.
@@ -110,17 +115,12 @@ def read_inventory(
     files: bool = True,
     strict: bool = True,
     pedantic: bool = False,
-    advise: Callable[["Cluster"], Iterable[Problem]] = lambda _: (),
-) -> "Cluster":
+    advise: Callable[[Cluster], Iterable[Problem]] = lambda _: (),
+) -> Cluster:
     """Load the cluster, sending notes to `emit`. With `local`, referenced files and variables must exist here.
 
     Without `files`, they are not checked at all. `advise` returns further warnings about a valid inventory.
     """
-    from kbootstrap.artifacts.catalogue import load_catalogue
-    from kbootstrap.model.load import emit_warnings, load_document
-    from kbootstrap.model.validation.other_formats import reject_other_format
-    from kbootstrap.model.yaml.document import parse_document, read_text
-
     text, path = read_stdin() if inventory == STDIO else read_text(inventory), Path(display_name(inventory))
     reject_other_format(text, path)
     document = parse_document(text, path)
@@ -145,8 +145,6 @@ def require_file(inventory: Path, hint: str | None = None) -> None:
 
 def read_stdin(max_bytes: int | None = None) -> str:
     """Read the inventory from standard input. Raises InvalidInput."""
-    from kbootstrap.model.local_files import MAX_BYTES
-
     max_bytes = max_bytes or MAX_BYTES
     raw = sys.stdin.buffer.read(max_bytes + 1)
     if len(raw) > max_bytes:
@@ -157,12 +155,8 @@ def read_stdin(max_bytes: int | None = None) -> str:
         raise InvalidInput("the inventory from standard input is not UTF-8") from None
 
 
-def with_batch_sizes(cluster: "Cluster", text: str | None) -> "Cluster":
+def with_batch_sizes(cluster: Cluster, text: str | None) -> Cluster:
     """Return the cluster with the worker batch sizes from `--batch`. Raises InvalidInput."""
-    from pydantic import TypeAdapter
-
-    from kbootstrap.model.sections.settings import Batches
-
     if text is None:
         return cluster
     try:
@@ -174,10 +168,8 @@ def with_batch_sizes(cluster: "Cluster", text: str | None) -> "Cluster":
     return replace(cluster, settings=cluster.settings.model_copy(update={"upgrades": upgrades}))
 
 
-def parse_version(text: str, prefix: str = "") -> "Version":
+def parse_version(text: str, prefix: str = "") -> Version:
     """Parse a version argument. Raises InvalidInput, with `prefix` before the message."""
-    from kbootstrap.model.versions import Version
-
     try:
         return Version.parse(text)
     except ValueError as error:

@@ -1,7 +1,7 @@
 """`kbootstrap access`: list and revoke the issued kubeconfigs."""
 
 import json
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -13,13 +13,13 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.runner.proposal import Operation
-    from kbootstrap.records.access.store import Records
-
-S = TypeVar("S")
+lazy from kbootstrap.hosts.gather import with_short_timeout
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.certificates.revocation import Revoke
+lazy from kbootstrap.operations.runner.proposal import Operation
+lazy from kbootstrap.operations.runner.runner import Operator, run_operation
+lazy from kbootstrap.records.access.listing import UNRECORDED, list_kubeconfigs
+lazy from kbootstrap.records.access.store import Records
 
 STYLES = {"valid": "green", "revoking": "red", "unbound": "yellow", "irrevocable": "yellow"}
 
@@ -38,8 +38,6 @@ def list_(
 
     Lists the unexpired kubeconfigs. Exits with 7 if a revoked one may still work.
     """
-    from kbootstrap.records.access.listing import UNRECORDED, list_kubeconfigs
-
     cluster = options.load(inventory)
     with show_progress(Output(stderr=True), f"access list {cluster.name}"):
         issued = list_kubeconfigs(cluster)
@@ -68,7 +66,7 @@ def list_(
     return CheckFailed.exit_code if problems else 0
 
 
-def show(issued: "Records", console: Output, *, wide: bool = False) -> None:
+def show(issued: Records, console: Output, *, wide: bool = False) -> None:
     """Print a table of the unexpired kubeconfigs."""
     table = Table("ID", "user", "access", "state", "expires (UTC)", Column("issued by", drop=1), wide=wide)
     for record in issued.unexpired():
@@ -91,8 +89,6 @@ def revoke(
     A revoked kubeconfig never works again; you can issue a new one for the same name. Exits with 7 if one of the
     user's kubeconfigs still works.
     """
-    from kbootstrap.operations.certificates.revocation import Revoke
-
     cluster = options.load(inventory, prompts=not yes)
     done = change_access("access revoke", cluster, Revoke(name))
     if json_:
@@ -115,10 +111,7 @@ def revoke(
     return CheckFailed.exit_code if done.irrevocable else 0
 
 
-def change_access(command: str, cluster: "Cluster", operation: "Operation[S]") -> S:
+def change_access[S](command: str, cluster: Cluster, operation: Operation[S]) -> S:
     """Run an operation on kubeconfigs, with progress on standard error. Dead hosts are given up on quickly."""
-    from kbootstrap.hosts.gather import with_short_timeout
-    from kbootstrap.operations.runner.runner import Operator, run_operation
-
     with show_progress(Output(stderr=True), f"{command} {cluster.name}") as emit:
         return run_operation(with_short_timeout(cluster), operation, Operator(emit)).summary

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -12,10 +12,10 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.grouping import grouped, named
 from kbootstrap.private import private_dir
-
-if TYPE_CHECKING:
-    from kbootstrap.operations.adoption.adopt import AdoptionSummary
-    from kbootstrap.operations.runner.proposal import Outcome, Proposal
+lazy from kbootstrap.layouts.comparison import ABSENT
+lazy from kbootstrap.operations.adoption.adopt import Adopt, AdoptionSummary
+lazy from kbootstrap.operations.adoption.undo import UndoAdoption
+lazy from kbootstrap.operations.runner.proposal import Outcome, Proposal
 
 LAST_STEP = (
     "Last step, which cannot be undone: the inventory is replaced, kube-proxy becomes a systemd unit, CoreDNS is rolled"
@@ -44,16 +44,13 @@ def adopt(
     One host at a time, with the same version, keys and data. With --limit, it stops before the last step, until which
     --undo hands hosts back.
     """
-    from kbootstrap.operations.adoption.adopt import Adopt
-    from kbootstrap.operations.adoption.undo import UndoAdoption
-
     options.require_file(inventory)
     cluster, screen = options.load(inventory, foreign=True), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if undo:
         return screen.report(screen.operate(f"adopt --undo {cluster.name}", cluster, UndoAdoption(tuple(limit or ()))))
     has_stages, lists_last = False, dry_run and not json_  # else the long plan would scroll the differences away
 
-    def show(proposal: "Proposal[AdoptionSummary]") -> None:
+    def show(proposal: Proposal[AdoptionSummary]) -> None:
         nonlocal has_stages
         adoption = proposal.summary
         for line in () if lists_last else _differences(adoption):
@@ -81,10 +78,8 @@ def adopt(
     return code
 
 
-def _differences(adoption: "AdoptionSummary") -> Iterator[str]:
+def _differences(adoption: AdoptionSummary) -> Iterator[str]:
     """Yield the settings that change, by daemon and hosts, and the files that the inventory lacks."""
-    from kbootstrap.layouts.comparison import ABSENT
-
     if adoption.differences:
         yield "[bold]Settings that change[/] (~ changed, - dropped, + added); the inventory takes precedence:"
     for (daemon, hosts), rows in sorted(
@@ -101,7 +96,7 @@ def _differences(adoption: "AdoptionSummary") -> Iterator[str]:
         yield escape(f"  {path} on {named(host for host, _ in same)}")
 
 
-def _without_diffs(outcome: "Outcome[AdoptionSummary]") -> "Outcome[AdoptionSummary]":
+def _without_diffs(outcome: Outcome[AdoptionSummary]) -> Outcome[AdoptionSummary]:
     """Return the outcome without its diffs, which have some 700 lines for each host."""
     plan = outcome.plan
     tasks = (replace(task, changes=tuple(replace(change, diff="") for change in task.changes)) for task in plan.tasks)

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -19,12 +19,18 @@ from kbootstrap.errors import Advice, ArtifactError, InvalidInput, Unreachable
 from kbootstrap.events import Note, Progress, Sink
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.artifacts.availability import Availability
-    from kbootstrap.artifacts.releases import ReleaseSet
-    from kbootstrap.artifacts.source import SourceSettings
-    from kbootstrap.artifacts.store.cache import CachedFile
+lazy from kbootstrap.artifacts.availability import Availability, check_availability, worst_of
+lazy from kbootstrap.artifacts.catalogue import load_catalogue
+lazy from kbootstrap.artifacts.http.failures import Unavailable
+lazy from kbootstrap.artifacts.obtain import get_artifacts, jobs_for, mirror_paths
+lazy from kbootstrap.artifacts.releases import ReleaseSet
+lazy from kbootstrap.artifacts.source import SourceSettings
+lazy from kbootstrap.artifacts.store.cache import CachedFile, default_cache
+lazy from kbootstrap.layouts.catalogue import layout_of
+lazy from kbootstrap.model.policy.minors import UNTESTED, is_next_minor
+lazy from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
+lazy from kbootstrap.operations.backup.install import foreign_artifacts
+lazy from kbootstrap.planning import artifacts
 
 _EXIT_CODES = {
     "ok": 0,
@@ -113,43 +119,30 @@ def fetch(
 
 def _defaults(
     inventory: Path | None, kubernetes: str | None
-) -> tuple["ReleaseSet", Sequence[ArtifactRef], "SourceSettings"]:
+) -> tuple[ReleaseSet, Sequence[ArtifactRef], SourceSettings]:
     """The versions, the artifacts and the source of an inventory's cluster, or else those of every cluster."""
-    from kbootstrap.artifacts.source import SourceSettings
-
     if inventory is None:
         release = _release(kubernetes)
         return release, _refs(release, None), SourceSettings()
-    from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.planning import artifacts
-
     cluster = load(inventory, local=False, files=False, foreign=True)
     cluster = replace(cluster, kubernetes=parse_version(kubernetes)) if kubernetes else cluster
     settings = artifacts.source_settings(cluster)
     if settings.origin is Origin.CACHE:  # this command fills that cache
         settings = replace(settings, origin=Origin.AUTO)
     if layout_of(cluster).tool:
-        from kbootstrap.operations.backup.install import foreign_artifacts
-
         return (*foreign_artifacts(cluster, asks_hosts=not kubernetes), settings)
     return artifacts.release_of(cluster), tuple(dict.fromkeys(artifacts.wanted_artifacts(cluster))), settings
 
 
-def _with_registry_mirror(settings: "SourceSettings", url: str) -> "SourceSettings":
-    from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
-
+def _with_registry_mirror(settings: SourceSettings, url: str) -> SourceSettings:
     try:
         return replace(settings, registries={**settings.registries, DEFAULT_ENTRY: Registry(mirrors=(url,))})
     except ValueError:  # its message may contain a password
         raise InvalidInput("the registry mirror's URL is not valid", hint="use the form https://HOST/PATH") from None
 
 
-def _fetch(wanted: Sequence[ArtifactRef], settings: "SourceSettings", emit: Sink) -> dict[ArtifactRef, Artifact]:
+def _fetch(wanted: Sequence[ArtifactRef], settings: SourceSettings, emit: Sink) -> dict[ArtifactRef, Artifact]:
     """Fetch the artifacts. With the source `release`, images that cannot be pulled are left to the hosts."""
-    from kbootstrap.artifacts.http.failures import Unavailable
-    from kbootstrap.artifacts.obtain import get_artifacts
-    from kbootstrap.artifacts.store.cache import default_cache
-
     images = [ref for ref in wanted if ref.kind is ArtifactKind.IMAGE and settings.origin is Origin.RELEASE]
     artifacts = get_artifacts([ref for ref in wanted if ref not in images], settings, default_cache(), emit)
     try:
@@ -166,8 +159,6 @@ def addresses(
 
     These are the upstream URLs of the release files and their checksums.
     """
-    from kbootstrap.artifacts.obtain import mirror_paths
-
     for address in mirror_paths(_refs(_release(kubernetes), names, system), arch, system):
         typer.echo(f"https://{address}")
 
@@ -187,9 +178,6 @@ def check(
     Exits with 8 if something is missing, else with 4 if a server gave no clear response, else with 2 if a newer patch
     is published.
     """
-    from kbootstrap.artifacts.availability import check_availability, worst_of
-    from kbootstrap.artifacts.source import SourceSettings
-
     console, release = Output(), _release(kubernetes)
     wanted = _refs(release, names or list(release.entries))
     results = check_availability(wanted, SourceSettings(mirror=mirror, arch=arch))
@@ -204,7 +192,7 @@ def check(
     raise typer.Exit(_EXIT_CODES[worst])
 
 
-def _availability_table(results: Iterable["Availability"]) -> Table:
+def _availability_table(results: Iterable[Availability]) -> Table:
     table = Table("project", "version", "status", "newer patch", Column("detail", prose=True))
     for result in results:
         worst = (entry for entry in result.lookups if entry.status is result.status and entry.detail)
@@ -215,15 +203,11 @@ def _availability_table(results: Iterable["Availability"]) -> Table:
 
 def list_(wide: Wide = False, as_json: Json = False) -> None:
     """List the cached artifacts."""
-    from kbootstrap.artifacts.store.cache import default_cache
-
     _print(default_cache().contents(), wide=wide, as_json=as_json)
 
 
 def verify(wide: Wide = False, as_json: Json = False) -> None:
     """Verify cached files and delete corrupt ones."""
-    from kbootstrap.artifacts.store.cache import default_cache
-
     with show_progress(Output(), "artifacts verify", json_lines=as_json) as emit:
         results = default_cache().verify(lambda artifact: emit(Progress(f"hashing {artifact.ref}", 0, artifact.size)))
     _print(results, wide=wide, as_json=as_json)
@@ -235,10 +219,7 @@ def verify(wide: Wide = False, as_json: Json = False) -> None:
         )
 
 
-def _release(kubernetes: str | None) -> "ReleaseSet":
-    from kbootstrap.artifacts.catalogue import load_catalogue
-    from kbootstrap.model.policy.minors import UNTESTED, is_next_minor
-
+def _release(kubernetes: str | None) -> ReleaseSet:
     catalogue = load_catalogue()
     version = parse_version(kubernetes) if kubernetes else catalogue.newest()
     if is_next_minor(version, catalogue.releases):  # there is no inventory that could allow it
@@ -246,10 +227,8 @@ def _release(kubernetes: str | None) -> "ReleaseSet":
     return catalogue.release(version, allow_next_minor=True)
 
 
-def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
+def _refs(release: ReleaseSet, names: list[str] | None, system: str = "linux") -> tuple[ArtifactRef, ...]:
     """Resolve NAME or NAME=VERSION arguments. Default: those of a default cluster, or what is published for a Mac."""
-    from kbootstrap.artifacts.obtain import jobs_for
-
     refs = []
     for name, equals, version in (argument.partition("=") for argument in names or ()):
         ref = release.ref(name)
@@ -259,7 +238,7 @@ def _refs(release: "ReleaseSet", names: list[str] | None, system: str = "linux")
     return tuple(dict.fromkeys(refs)) or (*release.refs(), release.ref("kube-router"))
 
 
-def show(stored: Iterable["CachedFile"], console: Output, *, wide: bool = False) -> None:
+def show(stored: Iterable[CachedFile], console: Output, *, wide: bool = False) -> None:
     """Print a table of the cached artifacts."""
     columns = ("artifact", "version", Column("MB", right=True), Column("origin", drop=1), Column("sha256", drop=2))
     table = Table(*columns, wide=wide)
@@ -270,7 +249,7 @@ def show(stored: Iterable["CachedFile"], console: Output, *, wide: bool = False)
     console.print(table)
 
 
-def _print(contents: Iterable["CachedFile"], *, wide: bool, as_json: bool) -> None:
+def _print(contents: Iterable[CachedFile], *, wide: bool, as_json: bool) -> None:
     ordered = sorted(contents, key=lambda stored: (stored.artifact.ref.name, stored.artifact.ref.version))
     if as_json:
         values = [{**_row(entry.artifact), "made_from": entry.made_from, "sound": entry.valid} for entry in ordered]

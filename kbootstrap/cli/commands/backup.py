@@ -1,7 +1,8 @@
 """`kbootstrap backup`: create, list, verify, prune and schedule backups."""
 
 import json
-from typing import TYPE_CHECKING, Annotated
+from collections.abc import Iterator, Sequence
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -21,12 +22,17 @@ from kbootstrap.errors import Advice, CheckFailed, InvalidInput
 from kbootstrap.formats import to_value
 from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Cell, Column, Table
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from kbootstrap.health.status.backups import Overview, StoredBackup
-    from kbootstrap.operations.backup.operations import CopyCheck
+lazy from kbootstrap.backups.listing import list_backups, next_backup_times
+lazy from kbootstrap.components.etcd.members import BUMP_REVISION
+lazy from kbootstrap.health.rules.backups import live_copies
+lazy from kbootstrap.health.status.backups import Overview, StoredBackup
+lazy from kbootstrap.layouts.catalogue import layout_of
+lazy from kbootstrap.model.forks import describe_line
+lazy from kbootstrap.model.sections.kms import backup_notice
+lazy from kbootstrap.operations.backup.install import InstallBackups
+lazy from kbootstrap.operations.backup.operations import CopyCheck, PruneBackups, TakeBackups, verify_backups
+lazy from kbootstrap.operations.backup.schedule import ScheduleBackups
+lazy from kbootstrap.records.request import Kind, Request
 
 
 def register(app: typer.Typer) -> None:
@@ -54,12 +60,6 @@ def run(
     The backup runs on the etcd leader, or on the hosts given with --limit. Every copy is read back and verified.
     With `backup.volumes` in the inventory, the nodes first back up their volumes.
     """
-    from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.model.sections.kms import backup_notice
-    from kbootstrap.operations.backup.install import InstallBackups
-    from kbootstrap.operations.backup.operations import TakeBackups
-    from kbootstrap.records.request import Kind, Request
-
     cluster = options.load(inventory, foreign=True)
     screen, title, operation = _screen(stderr=json_), f"backup run {cluster.name}", TakeBackups(tuple(limit or ()))
     if not layout_of(cluster).supports("up"):
@@ -89,8 +89,6 @@ def list_(
 
     Without recipients, lists the snapshots on the etcd hosts. Exits with 7 if there is no valid backup.
     """
-    from kbootstrap.backups.listing import list_backups
-
     cluster = options.load(inventory, foreign=True)
     if not (cluster.settings.backup.on or cluster.settings.managed_by):
         return show_snapshots(cluster, wide=wide, json_=json_)
@@ -104,7 +102,7 @@ def list_(
     return 0 if overview.recovery_point else CheckFailed.exit_code
 
 
-def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
+def show(overview: Overview, console: Output, *, wide: bool = False) -> None:
     """Print a table of the backups, any failures, and the recovery point: the valid one with the latest data."""
     table = Table(
         "backup",
@@ -139,10 +137,8 @@ def show(overview: "Overview", console: Output, *, wide: bool = False) -> None:
         console.print(f"No snapshot has later data than {escape(latest.id)}, so `latest` selects it despite its flaw.")
 
 
-def _describe_origins(overview: "Overview") -> "Iterator[str]":
+def _describe_origins(overview: Overview) -> Iterator[str]:
     """Yield rich markup about backups that need a former private key, are unsigned or lost, or of another cluster."""
-    from kbootstrap.model.forks import describe_line
-
     by_recipients = grouped(
         (backup for backup in overview.backups if backup.recipients), lambda backup: frozenset(backup.recipients)
     )
@@ -175,7 +171,7 @@ def _describe_origins(overview: "Overview") -> "Iterator[str]":
         )
 
 
-def _backup_row(kept: "StoredBackup", overview: "Overview") -> tuple[Cell, ...]:
+def _backup_row(kept: StoredBackup, overview: Overview) -> tuple[Cell, ...]:
     rehearsed = kept.rehearsed
     return (
         kept.id,
@@ -189,15 +185,13 @@ def _backup_row(kept: "StoredBackup", overview: "Overview") -> tuple[Cell, ...]:
     )
 
 
-def _proof(kept: "StoredBackup") -> Cell:
+def _proof(kept: StoredBackup) -> Cell:
     if kept.doubt:
         return "stale" if kept.is_stale else "failed", "red"
     return ("proven", "green") if kept.proven else ("unproven", "yellow")
 
 
-def _recovery_point(overview: "Overview") -> str:
-    from kbootstrap.components.etcd.members import BUMP_REVISION
-
+def _recovery_point(overview: Overview) -> str:
     point = overview.recovery_point
     if point is None:
         return f"[bold red]There is no valid backup{'' if overview.intact else ': nothing can be recovered'}.[/]"
@@ -223,8 +217,6 @@ def verify(
 
     Without an ID, the nodes also read back their volumes' backups. Exits with 7 if a copy is damaged.
     """
-    from kbootstrap.operations.backup.operations import verify_backups
-
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"backup verify {cluster.name}") as emit:
         verdicts = verify_backups(cluster, None if all_ else backup, emit)
@@ -237,7 +229,7 @@ def verify(
     return 0 if all(verdict.ok for verdict in verdicts) else CheckFailed.exit_code
 
 
-def show_copies(verdicts: "Sequence[CopyCheck]", console: Output) -> None:
+def show_copies(verdicts: Sequence[CopyCheck], console: Output) -> None:
     """Print a table with the verification result of each backup copy."""
     table = Table("", "location", "backup", Column("result", prose=True))
     for verdict in verdicts:
@@ -258,8 +250,6 @@ def prune(
     The policy is `keep` in the inventory. The last valid backup and the last rehearsed backup are never deleted.
     Append-only targets are pruned from this machine, with their `prune_account`.
     """
-    from kbootstrap.operations.backup.operations import PruneBackups
-
     cluster = options.load(inventory, foreign=True)
     dropped = _screen(dry_run=plan or dry_run).operate(f"backup prune {cluster.name}", cluster, PruneBackups()).summary
     code = CHANGES_PENDING if dry_run and dropped else 0
@@ -284,9 +274,6 @@ def schedule(
 
     A change is written to the inventory and applied to the hosts. The inventory's other edits wait for `up`.
     """
-    from kbootstrap.backups.listing import next_backup_times
-    from kbootstrap.operations.backup.schedule import ScheduleBackups
-
     when, off = one_schedule(when, off=off)
     if when is not None or off:
         options.require_file(inventory)
@@ -309,10 +296,8 @@ def schedule(
     console.print(table)
 
 
-def show_volumes(overview: "Overview", console: Output, *, wide: bool) -> None:
+def show_volumes(overview: Overview, console: Output, *, wide: bool) -> None:
     """Print a table of the volumes in each host's last volume backup, and the warnings and failures."""
-    from kbootstrap.health.rules.backups import live_copies
-
     table = Table("", "volume of claim", Column("host", drop=1), "restorable from", "last good backup", wide=wide)
     volumes = [(host, volume) for host, run in overview.volumes.items() for volume in run.volumes]
     for host, volume in volumes:

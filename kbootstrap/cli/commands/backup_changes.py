@@ -2,14 +2,11 @@
 
 from collections.abc import Iterator
 from datetime import datetime
-from typing import TYPE_CHECKING
 
 from rich.markup import escape
 
 from kbootstrap.cli.terminal.formatting import format_duration
-
-if TYPE_CHECKING:
-    from kbootstrap.health.status.backups import Overview
+lazy from kbootstrap.health.status.backups import Overview
 
 GAP_SHOWN_SECONDS = 24 * 3600
 WINDOWS_SHOWN = 12
@@ -20,7 +17,7 @@ def describe_period(since: datetime, until: datetime) -> str:
     return " to ".join(time.astimezone().isoformat(timespec="seconds") for time in (since, until))
 
 
-def describe_windows(overview: "Overview", *, wide: bool) -> Iterator[str]:
+def describe_windows(overview: Overview, *, wide: bool) -> Iterator[str]:
     """Yield rich markup for the newest restorable periods, or with `wide` for all."""
     for window in overview.windows if wide else overview.windows[:WINDOWS_SHOWN]:
         revisions = f"revisions {window.first_revision} to {window.last_revision}"
@@ -30,7 +27,7 @@ def describe_windows(overview: "Overview", *, wide: bool) -> Iterator[str]:
         yield f"--wide shows all {len(overview.windows)} periods."
 
 
-def describe_recorders(overview: "Overview") -> Iterator[str]:
+def describe_recorders(overview: Overview) -> Iterator[str]:
     """Yield rich markup for how far each location lags behind etcd, and for each host's errors and recent gap."""
     locations = dict.fromkeys(location for recorder in overview.recorders.values() for location in recorder.lag)
     for location in locations:

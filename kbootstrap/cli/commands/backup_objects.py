@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -18,13 +18,19 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, KbootstrapError
 from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.backups.objects.api import Key
-    from kbootstrap.backups.objects.readiness import Workload
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.restore.objects import ObjectRestore, RestoredObjects
-    from kbootstrap.operations.runner.proposal import Proposal
+lazy from kbootstrap.backups.archives.finding import BackupSelection
+lazy from kbootstrap.backups.archives.lines import with_hosts_lineage
+lazy from kbootstrap.backups.archives.opening import open_backup
+lazy from kbootstrap.backups.archives.targets import target_sources
+lazy from kbootstrap.backups.objects import backup as workflow
+lazy from kbootstrap.backups.objects.api import Key
+lazy from kbootstrap.backups.objects.diff import diff_backup
+lazy from kbootstrap.backups.objects.readiness import Workload
+lazy from kbootstrap.backups.objects.scope import Scope
+lazy from kbootstrap.backups.serving.serve import scratch_apiserver, scratch_etcd
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.restore.objects import ObjectRestore, RestoredObjects
+lazy from kbootstrap.operations.runner.proposal import Proposal
 
 Namespaces = Annotated[
     list[str] | None, typer.Option("--namespace", "-n", metavar="NAME", help="Only this namespace (repeatable).")
@@ -52,13 +58,6 @@ def kubectl(
 
     Example: kbootstrap backup kubectl --to 14:02 -- get deploy -n shop. Once kubectl runs, its exit code is returned.
     """
-    from kbootstrap.backups.archives.finding import BackupSelection
-    from kbootstrap.backups.archives.lines import with_hosts_lineage
-    from kbootstrap.backups.archives.opening import open_backup
-    from kbootstrap.backups.archives.targets import target_sources
-    from kbootstrap.backups.objects import backup as workflow
-    from kbootstrap.backups.serving.serve import scratch_apiserver, scratch_etcd
-
     workflow.require_kubectl_arguments(arguments or ())
     cluster, key, console = (
         options.load(inventory, foreign=True),
@@ -92,12 +91,6 @@ def diff(
     Values of Secrets are masked. Status, events, leases and objects that controllers generate are left out. Exits with
     2 if there are differences, and with 1 if a kind could not be compared.
     """
-    from kbootstrap.backups.archives.finding import BackupSelection
-    from kbootstrap.backups.archives.lines import with_hosts_lineage
-    from kbootstrap.backups.archives.targets import target_sources
-    from kbootstrap.backups.objects.diff import diff_backup
-    from kbootstrap.backups.objects.scope import Scope
-
     scope = Scope(tuple(namespaces or ()), tuple(objects or ()))
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     with (
@@ -124,12 +117,12 @@ def diff(
 
 
 def restore_objects(
-    cluster: "Cluster", operation: "ObjectRestore", screen: Screen, *, yes: bool, allow_data_loss: bool = False
+    cluster: Cluster, operation: ObjectRestore, screen: Screen, *, yes: bool, allow_data_loss: bool = False
 ) -> int:
     """Run a restore of objects or its dry run, print the result, and return the exit code."""
     shown: list[RestoredObjects] = []
 
-    def show(proposal: "Proposal[RestoredObjects]") -> None:
+    def show(proposal: Proposal[RestoredObjects]) -> None:
         shown.append(proposal.summary)
         show_object_plan(proposal.summary, screen)
 
@@ -159,7 +152,7 @@ def restore_objects(
     return code or (CHANGES_PENDING if plan.skipped_losses else 0)
 
 
-def judge_workloads(workloads: Sequence["Workload"] | None, screen: Screen) -> int:
+def judge_workloads(workloads: Sequence[Workload] | None, screen: Screen) -> int:
     """Return the exit code for the workloads after a restore (None: they could not be read), and explain a failure."""
     missed = [workload for workload in workloads or () if workload.is_missed]
     if workloads is None:
@@ -177,7 +170,7 @@ def judge_workloads(workloads: Sequence["Workload"] | None, screen: Screen) -> i
     return CheckFailed.exit_code
 
 
-def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
+def show_workloads(workloads: Sequence[Workload], screen: Screen) -> None:
     """Print which workloads are ready, and why the others are not. With --json, see `workloads_value`."""
     if screen.json_ or not workloads:
         return
@@ -196,7 +189,7 @@ def show_workloads(workloads: Sequence["Workload"], screen: Screen) -> None:
     )
 
 
-def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
+def workloads_value(workloads: Sequence[Workload]) -> list[dict[str, object]]:
     """Return the state of workloads as a JSON value."""
     return [
         {**_key_value(workload.key), "ready": workload.ready, "wanted": workload.wanted, "reason": workload.reason}
@@ -205,7 +198,7 @@ def workloads_value(workloads: Sequence["Workload"]) -> list[dict[str, object]]:
     ]
 
 
-def show_object_plan(restore: "RestoredObjects", screen: Screen) -> None:
+def show_object_plan(restore: RestoredObjects, screen: Screen) -> None:
     """Print what a restore of objects will do, in order. With --json, the prompt's stream is standard error."""
     console = Output(stderr=screen.json_)
     console.print(f"From [bold]{escape(restore.moment)}[/]:")
@@ -230,7 +223,7 @@ def show_object_plan(restore: "RestoredObjects", screen: Screen) -> None:
     show_losses(LOSES_DATA, restore.losses, console)
 
 
-def object_plan_value(restore: "RestoredObjects") -> dict[str, object]:
+def object_plan_value(restore: RestoredObjects) -> dict[str, object]:
     """Return the plan of a restore of objects as a JSON value."""
     return {
         "backup": restore.moment,
@@ -243,5 +236,5 @@ def object_plan_value(restore: "RestoredObjects") -> dict[str, object]:
     }
 
 
-def _key_value(key: "Key") -> dict[str, str]:
+def _key_value(key: Key) -> dict[str, str]:
     return {"group": key.group, "kind": key.kind, "namespace": key.namespace, "name": key.name}

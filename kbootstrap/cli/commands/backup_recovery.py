@@ -2,7 +2,7 @@
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -13,9 +13,16 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from kbootstrap.backups.rehearse import Rehearsal
+lazy from kbootstrap.backups.archives.export import export_keys as write_keys
+lazy from kbootstrap.backups.archives.export import read_exported_keys
+lazy from kbootstrap.backups.archives.finding import BackupSelection
+lazy from kbootstrap.backups.archives.lines import with_hosts_lineage
+lazy from kbootstrap.backups.archives.targets import target_sources
+lazy from kbootstrap.backups.rehearse import Rehearsal
+lazy from kbootstrap.backups.rehearse import rehearse as workflow
+lazy from kbootstrap.model.sections.kms import backup_notice
+lazy from kbootstrap.operations.backup import rehearsal_schedule as timers
+lazy from kbootstrap.operations.restore.runbook import runbook as render_runbook
 
 BackupId = Annotated[str, typer.Argument(metavar="ID|latest", help="Backup ID.")]
 Identity = Annotated[
@@ -80,11 +87,6 @@ def rehearse(
     is proven. Exits with 9 if the backup is damaged, or a volume's is damaged or missing, and with 1 if a volume's
     could not be checked.
     """
-    from kbootstrap.backups.archives.finding import BackupSelection
-    from kbootstrap.backups.archives.lines import with_hosts_lineage
-    from kbootstrap.backups.archives.targets import target_sources
-    from kbootstrap.backups.rehearse import rehearse as workflow
-
     if schedule is not None and to is not None:
         raise InvalidInput("a scheduled rehearsal tests the newest moment", hint="leave out --to or --schedule")
     if schedule is not None:
@@ -92,8 +94,6 @@ def rehearse(
     cluster, key = options.load(inventory, foreign=True), require_identity(identity)
     console = Output(stderr=json_)
     if schedule is not None:
-        from kbootstrap.operations.backup import rehearsal_schedule as timers
-
         paths = inventory.absolute(), key, origin, keys.absolute() if keys else None
         console.print(
             timers.schedule_rehearsals(timers.RehearsalSchedule(cluster.name, schedule, *paths, on)), markup=False
@@ -110,7 +110,7 @@ def rehearse(
     return proof.exit_code
 
 
-def _show_rehearsal(proof: "Rehearsal", console: Output) -> None:
+def _show_rehearsal(proof: Rehearsal, console: Output) -> None:
     compared = ", equal to the cluster" if proof.replay_compared else ""
     replayed = f" and {pluralize(proof.replayed, 'later change')}{compared}" if proof.replayed else ""
     read = "[green]proven" if proof.volumes_proven and not proof.uncompared else "[yellow]readable"
@@ -138,10 +138,8 @@ def runbook(
 
     The runbook lists the cluster's hosts, backup targets and keys, and the recovery commands.
     """
-    from kbootstrap.operations.restore.runbook import runbook as workflow
-
     options.require_file(inventory)
-    text = workflow(options.load(inventory, foreign=True), inventory.absolute())
+    text = render_runbook(options.load(inventory, foreign=True), inventory.absolute())
     if output is None:
         typer.echo(text.rstrip())
     else:
@@ -159,15 +157,11 @@ def export_keys(
     Writes the cluster's keys, the inventory and the targets' secrets to one file, encrypted like a backup. No secrets
     are printed. With --identity, checks that this key decrypts the file.
     """
-    from kbootstrap.backups.archives.export import export_keys, read_exported_keys
-    from kbootstrap.model.sections.kms import backup_notice
-    from kbootstrap.operations.restore.runbook import runbook as render_runbook
-
     options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)
     console = Output(stderr=json_)
     with show_progress(console, f"backup export-keys {cluster.name}") as emit:
-        export = export_keys(cluster, output, emit)
+        export = write_keys(cluster, output, emit)
     runbook_file = output / f"{cluster.name}-runbook.md"
     options.write(runbook_file, render_runbook(cluster, inventory.absolute()))
     decrypts = identity is not None and bool(read_exported_keys(export.file, require_identity(identity), cluster.name))

@@ -2,7 +2,6 @@
 
 import json
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
 import typer
 from rich.markup import escape
@@ -13,9 +12,11 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.backups.hosts import reachable_members
+lazy from kbootstrap.backups.snapshots import list_snapshots
+lazy from kbootstrap.health.status.backups import summarize
+lazy from kbootstrap.hosts.connect import connect_reachable
+lazy from kbootstrap.model.cluster import Cluster
 
 _ONLY_SNAPSHOTS = (
     "Snapshots are not encrypted, have no volumes, and would be lost with the etcd hosts."
@@ -23,20 +24,15 @@ _ONLY_SNAPSHOTS = (
 )
 
 
-def describe_schedule(cluster: "Cluster") -> str:
+def describe_schedule(cluster: Cluster) -> str:
     """Say when the etcd hosts of a cluster without recipients take snapshots."""
     if cluster.settings.backup.has_snapshots:
         return "Each etcd host takes a snapshot at 00:00 and 12:00 UTC."
     return "No snapshots are scheduled. To schedule them, remove `backup.schedule`, and run `kbootstrap up`."
 
 
-def show_snapshots(cluster: "Cluster", *, wide: bool, json_: bool) -> int:
+def show_snapshots(cluster: Cluster, *, wide: bool, json_: bool) -> int:
     """Print the snapshots, and the one that `restore` takes. Return the exit code."""
-    from kbootstrap.backups.hosts import reachable_members
-    from kbootstrap.backups.snapshots import list_snapshots
-    from kbootstrap.health.status.backups import summarize
-    from kbootstrap.hosts.connect import connect_reachable
-
     with (
         show_progress(Output(stderr=True), f"backup list {cluster.name}") as emit,
         connect_reachable(cluster, cluster.etcd_members) as (connections, failures),

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -17,9 +17,11 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 from kbootstrap.grouping import grouped
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
+lazy from kbootstrap.artifacts.bundles.contents import BundleItem, BundleManifest
+lazy from kbootstrap.artifacts.bundles.reading import open_bundle
+lazy from kbootstrap.artifacts.bundles.signature import read_public_keys
+lazy from kbootstrap.operations.bundles import create as workflow
+lazy from kbootstrap.operations.bundles.use import load_bundle, open_verified
 
 File = Annotated[Path, typer.Argument(metavar="BUNDLE", help="Bundle file.")]
 
@@ -67,9 +69,6 @@ def create(
 
     The bundle contains kbootstrap and its Python dependencies, binaries, images, charts and OS packages.
     """
-    from kbootstrap.artifacts.bundles.reading import open_bundle
-    from kbootstrap.operations.bundles import create as workflow
-
     cluster = options.load(inventory, local=False, strict=True)  # the SSH keys are on the air-gapped side
     versions = tuple(options.parse_version(text, "--kubernetes: ") for text in kubernetes or ())
     earlier, architectures = open_bundle(since) if since else None, tuple(sorted(set(arch or [Architecture.AMD64])))
@@ -107,8 +106,6 @@ def _check_target(target: Path, since: Path | None) -> None:
 
 def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) -> None:
     """List the contents of a bundle."""
-    from kbootstrap.artifacts.bundles.reading import open_bundle
-
     contents = open_bundle(bundle).contents
     if json_:
         typer.echo(contents.to_json().decode())
@@ -118,9 +115,6 @@ def show(bundle: File, wide: options.Wide = False, json_: options.Json = False) 
 
 def verify(bundle: File, signer: Signer = None) -> None:
     """Verify a bundle's signature and checksums."""
-    from kbootstrap.artifacts.bundles.signature import read_public_keys
-    from kbootstrap.operations.bundles.use import open_verified
-
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle verify {bundle}") as emit:
         opened = open_verified(bundle, trusted, emit)
@@ -135,8 +129,6 @@ def diff(old: File, new: File, json_: options.Json = False) -> int:
 
     Exits with 2 if they differ, like `plan`.
     """
-    from kbootstrap.artifacts.bundles.reading import open_bundle
-
     before, after = (_files(open_bundle(path).contents) for path in (old, new))
     places = sorted(place for place in {*before, *after} if before.get(place) != after.get(place))
     rows = [(*place, *_difference(before.get(place, ()), after.get(place, ()))) for place in places]
@@ -152,16 +144,13 @@ def load(bundle: File, signer: Signer = None) -> None:
 
     Later runs then do not need `--bundle`.
     """
-    from kbootstrap.artifacts.bundles.signature import read_public_keys
-    from kbootstrap.operations.bundles.use import load_bundle, open_verified
-
     trusted = read_public_keys(signer)
     with show_progress(Output(stderr=True), f"bundle load {bundle}") as emit:
         load_bundle(open_verified(bundle, trusted, emit), emit)
     Output().print(f"{bundle} is in the cache: `kbootstrap artifacts list` shows it.", markup=False)
 
 
-def show_contents(contents: "BundleManifest", console: Output, *, wide: bool = False) -> None:
+def show_contents(contents: BundleManifest, console: Output, *, wide: bool = False) -> None:
     """Print what an air-gap bundle was made for, and a table of its files."""
     versions, releases = ", ".join(contents.kubernetes), ", ".join(contents.releases)
     console.print(f"Kubernetes {versions} for {contents.cluster}, on {releases} ({contents.arch}).", markup=False)
@@ -183,12 +172,12 @@ def show_difference(rows: Sequence[tuple[str, str, str, str]], console: Output) 
     console.print(table)
 
 
-def _files(contents: "BundleManifest") -> dict[tuple[str, str], list["BundleItem"]]:
+def _files(contents: BundleManifest) -> dict[tuple[str, str], list[BundleItem]]:
     """Group a bundle's files by kind and name, since each may have several versions. Skip generated documents."""
     return grouped((item for item in contents.items if item.kind != "document"), lambda item: (item.kind, item.label))
 
 
-def _difference(old: Sequence["BundleItem"], new: Sequence["BundleItem"]) -> tuple[str, str]:
+def _difference(old: Sequence[BundleItem], new: Sequence[BundleItem]) -> tuple[str, str]:
     """Return a file's versions in the old and the new bundle, with digest prefixes if the versions are equal."""
     before, after = (", ".join(item.version for item in items) for items in (old, new))
     if before == after:

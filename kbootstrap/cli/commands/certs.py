@@ -2,7 +2,7 @@
 
 import json
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -28,9 +28,11 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput, Unreachable
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.health.status.certificates import Certificates
+lazy from kbootstrap.health.status.certificates import Certificates, check_certificates
+lazy from kbootstrap.operations.certificates import scheduled
+lazy from kbootstrap.operations.certificates.renew import Renew
+lazy from kbootstrap.operations.certificates.scheduled import ScheduledRenewal, recorded_renewal
+lazy from kbootstrap.operations.schedules import host_of
 
 
 def register(app: typer.Typer) -> None:
@@ -59,8 +61,6 @@ def check(
 
     Exits with 7 if a certificate is expiring or was not issued by the cluster's CA.
     """
-    from kbootstrap.health.status.certificates import check_certificates
-
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"certs check {cluster.name}"):
         report = check_certificates(cluster, days)
@@ -88,9 +88,6 @@ def renew(
 
     Components that use them are restarted one host at a time, as with `up`. After a failure, run it again to resume.
     """
-    from kbootstrap.operations.certificates.renew import Renew
-    from kbootstrap.operations.certificates.scheduled import ScheduledRenewal, recorded_renewal
-
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     if scheduled and (everything or limit):
         raise InvalidInput("--scheduled cannot be combined with --all or --limit")
@@ -119,9 +116,6 @@ def schedule(
 
     Installs a systemd timer that runs `certs renew --scheduled`. Without WHEN, shows the current schedule.
     """
-    from kbootstrap.operations.certificates import scheduled
-    from kbootstrap.operations.schedules import host_of
-
     when, off = one_schedule(when, calendar, at_hour(every, 3), off=off)
     if when is not None:
         options.require_file(inventory)
@@ -145,7 +139,7 @@ def schedule(
         scheduled.record_renewal(cluster, who=host)
 
 
-def show_certificates(report: "Certificates", console: Output, *, wide: bool = False) -> None:
+def show_certificates(report: Certificates, console: Output, *, wide: bool = False) -> None:
     """Print the certificates, with next steps for those that need attention."""
     table = Table(
         "",

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -21,12 +21,15 @@ from kbootstrap.errors import Advice, CheckFailed, PreflightFailed, Problem
 from kbootstrap.events import Sink
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.drills.model.drill import Drill
-    from kbootstrap.drills.results.result import DrillResult
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.verify.reports.report import Report
+lazy from kbootstrap.drills.catalogue import DRILLS, find_drills
+lazy from kbootstrap.drills.model.drill import Drill
+lazy from kbootstrap.drills.reports.text import format_limit
+lazy from kbootstrap.drills.results.result import DrillResult, Verdict
+lazy from kbootstrap.drills.results.store import save_result
+lazy from kbootstrap.drills.run.runner import DrillOptions, check_drills, run_drill
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.verify import verification
+lazy from kbootstrap.verify.reports.report import Report
 
 Rate = Annotated[
     float | None,
@@ -69,8 +72,6 @@ def list_(
     Each drill has an outage budget: what may fail, and for how long (see --wide). The drills that can lose data are
     listed below the table.
     """
-    from kbootstrap.drills.catalogue import DRILLS
-
     cluster = options.load(inventory, foreign=True)
     if json_:
         typer.echo(json.dumps([_value(drill, cluster) for drill in DRILLS]))
@@ -78,11 +79,8 @@ def list_(
     show_drills(cluster, Output(), wide=wide)
 
 
-def show_drills(cluster: "Cluster", console: Output, *, wide: bool = False) -> None:
+def show_drills(cluster: Cluster, console: Output, *, wide: bool = False) -> None:
     """Print a table of the drills, followed by what they can lose, and why this cluster does not support some."""
-    from kbootstrap.drills.catalogue import DRILLS
-    from kbootstrap.drills.reports.text import format_limit
-
     table = Table("drill", "here", Column("budget", drop=1), Column("what happens", prose=True), wide=wide)
     losses: dict[str, list[str]] = {}
     unsupported: dict[str, list[str]] = {}
@@ -125,8 +123,6 @@ def run(opts: DrillFlags, names: Names) -> int:
 
     Exits with 7 if a drill fails, or with 5 if one is refused. A refused drill changes nothing.
     """
-    from kbootstrap.drills.catalogue import find_drills
-
     cluster = options.load(opts.inventory, foreign=True)
     return _run(cluster, find_drills(names), opts)
 
@@ -144,11 +140,7 @@ def suite(opts: DrillFlags, without: Without = None) -> int:
     return _run(cluster, suite_drills(cluster, without or []), opts, suite=True)
 
 
-def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, suite: bool = False) -> int:
-    from kbootstrap.drills.results.result import Verdict
-    from kbootstrap.drills.results.store import save_result
-    from kbootstrap.drills.run.runner import DrillOptions, check_drills, run_drill
-
+def _run(cluster: Cluster, drills: Sequence[Drill], opts: DrillFlags, *, suite: bool = False) -> int:
     drill_options = DrillOptions(opts.allowed, opts.rate, opts.identity and opts.identity.expanduser().absolute())
     losses = [f"{drill.name} can lose {loss}." for drill in drills if (loss := drill.loses(cluster))]
     if opts.dry_run:
@@ -191,7 +183,7 @@ def _run(cluster: "Cluster", drills: "Sequence[Drill]", opts: DrillFlags, *, sui
     return PreflightFailed.exit_code if Verdict.REFUSED in verdicts else 0
 
 
-def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
+def _value(drill: Drill, cluster: Cluster) -> dict[str, object]:
     return {
         "name": drill.name,
         "title": drill.title,
@@ -202,7 +194,7 @@ def _value(drill: "Drill", cluster: "Cluster") -> dict[str, object]:
     }
 
 
-def verify_before(cluster: "Cluster", emit: Sink) -> "Report":
+def verify_before(cluster: Cluster, emit: Sink) -> Report:
     """Verify the hosts and the cluster. Raises PreflightFailed if they do not match the inventory."""
     report = _run_verify(cluster, emit)
     if not report.ok:
@@ -214,10 +206,8 @@ def verify_before(cluster: "Cluster", emit: Sink) -> "Report":
     return report
 
 
-def verify_after(cluster: "Cluster", before: "Report", last: "DrillResult", emit: Sink) -> "DrillResult":
+def verify_after(cluster: Cluster, before: Report, last: DrillResult, emit: Sink) -> DrillResult:
     """Rerun `verify` after the drills, and return the last drill's result, failed if any test now fails."""
-    from kbootstrap.drills.results.result import Verdict
-
     after = _run_verify(cluster, emit)
     counts = f"{before.passed} tests of `verify` passed before the drills, {after.passed} after them"
     problems = tuple(f"after the drills: {failure}" for failure in _failures(after))
@@ -230,13 +220,11 @@ def verify_after(cluster: "Cluster", before: "Report", last: "DrillResult", emit
     )
 
 
-def _run_verify(cluster: "Cluster", emit: Sink) -> "Report":
+def _run_verify(cluster: Cluster, emit: Sink) -> Report:
     """Run the `verify` tests, except those that start pods: the drill probes already start their own."""
-    from kbootstrap.verify import verification
-
     verification.prepare()
     return verification.verify_cluster(cluster, verification.scope(cluster, (), live=False), emit)
 
 
-def _failures(report: "Report") -> list[str]:
+def _failures(report: Report) -> list[str]:
     return [f"{failure.subject}: {failure.suite}: {failure.title}" for failure in report.failures]

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -12,10 +12,16 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import completion, options, output_kinds
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from kbootstrap.drills.results.history import Rates
-    from kbootstrap.drills.results.result import DrillResult
+lazy from kbootstrap.drills.catalogue import find_drills
+lazy from kbootstrap.drills.reports import trends
+lazy from kbootstrap.drills.reports.junit import junit
+lazy from kbootstrap.drills.reports.metrics import metrics
+lazy from kbootstrap.drills.reports.page import html
+lazy from kbootstrap.drills.reports.terminal import terminal
+lazy from kbootstrap.drills.results import store
+lazy from kbootstrap.drills.results.history import Rates, histories
+lazy from kbootstrap.drills.results.result import DrillResult
+lazy from kbootstrap.drills.results.serialization import as_value
 
 Html = Annotated[Path | None, typer.Option("--report", help="Write the HTML report to this file.")]
 Junit = Annotated[Path | None, typer.Option("--junit", help="Write JUnit XML to this file.")]
@@ -42,16 +48,9 @@ def require_writable(files: ReportFiles) -> None:
 
 
 def show(
-    results: "Sequence[DrillResult]", files: ReportFiles, console: Output, *, wide: bool = False, json_: bool
+    results: Sequence[DrillResult], files: ReportFiles, console: Output, *, wide: bool = False, json_: bool
 ) -> None:
     """Print the results of one drill run and write its report files. This does not store the results."""
-    from kbootstrap.drills.reports.junit import junit
-    from kbootstrap.drills.reports.metrics import metrics
-    from kbootstrap.drills.reports.page import html
-    from kbootstrap.drills.reports.terminal import terminal
-    from kbootstrap.drills.results import store
-    from kbootstrap.drills.results.serialization import as_value
-
     if not results:
         return
     directory = store.drills_dir(results[0].cluster)
@@ -82,8 +81,6 @@ def report(
 
     Results are stored on the machine that ran the drills.
     """
-    from kbootstrap.drills.results import store
-
     results = store.load_run(store.drills_dir(options.load(inventory, foreign=True).name), run)
     show(results, ReportFiles(html, junit, metrics), Output(), wide=wide, json_=json_)
 
@@ -111,26 +108,20 @@ def history(
 
     Results are stored on the machine that ran the drills.
     """
-    from kbootstrap.drills.reports.trends import as_value, terminal
-    from kbootstrap.drills.results import store
-    from kbootstrap.drills.results.history import histories
 
     rates = fault_rates(faults or [])
     results = store.load_all(store.drills_dir(options.load(inventory, foreign=True).name))
     selected = [history for history in histories(results) if not drill or history.drill in drill]
     if json_:
-        typer.echo(json.dumps(as_value(selected, rates)))
+        typer.echo(json.dumps(trends.as_value(selected, rates)))
     elif selected:
-        Output().print(terminal(selected, rates, wide=wide))
+        Output().print(trends.terminal(selected, rates, wide=wide))
     else:
         typer.echo("No drill results on this machine. Run kbootstrap drill run, or drill suite.")
 
 
-def fault_rates(words: Sequence[str]) -> "Rates":
+def fault_rates(words: Sequence[str]) -> Rates:
     """Parse `--faults-per-year`: N for every drill, DRILL=N for one. Raises InvalidInput."""
-    from kbootstrap.drills.catalogue import find_drills
-    from kbootstrap.drills.results.history import Rates
-
     each, by_drill = Rates().each, {}
     for word in words:
         drill, _, number = word.rpartition("=")

@@ -1,8 +1,9 @@
 """`drill schedule`: run the drill suite periodically."""
 
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from pathlib import PurePosixPath
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -22,12 +23,12 @@ from kbootstrap.cli.commands.schedule import (
 )
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
-
-if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from kbootstrap.drills.model.drill import Drill
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.drills import schedule as drills
+lazy from kbootstrap.drills.catalogue import find_drills
+lazy from kbootstrap.drills.model.drill import Drill
+lazy from kbootstrap.drills.run.guards import require_permission
+lazy from kbootstrap.drills.suite import select_suite
+lazy from kbootstrap.model.cluster import Cluster
 
 Without = Annotated[
     list[str] | None,
@@ -78,8 +79,6 @@ def schedule(
     Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. Without WHEN, shows
     the current schedule. In production, the suite skips every drill that can lose data.
     """
-    from kbootstrap.drills import schedule as drills
-
     of_every = every and CRON[every] if print_ is PrintFormat.CRONJOB else at_hour(every, 4)
     when, off = one_schedule(when, calendar, cron, of_every, off=off)
     if when or print_:
@@ -105,16 +104,13 @@ def schedule(
 
 
 def suite_options(
-    cluster: "Cluster", without: list[str], allowed: str | None, files: "Mapping[str, str | None]"
+    cluster: Cluster, without: list[str], allowed: str | None, files: Mapping[str, str | None]
 ) -> tuple[str, ...]:
     """Return the arguments of the scheduled `drill suite`.
 
     Prints which drills it will skip. Raises InvalidInput; PreflightFailed if it skips all, or unless `allowed` confirms
     a production cluster by name.
     """
-    from kbootstrap.drills.catalogue import find_drills
-    from kbootstrap.drills.run.guards import require_permission
-
     require_permission(cluster, allowed)
     arguments = [word for drill in find_drills(without) for word in ("--without", drill.name)]
     arguments += ["--yes-break-production", allowed] if allowed else []
@@ -126,10 +122,8 @@ def suite_options(
     return tuple(arguments)
 
 
-def suite_drills(cluster: "Cluster", without: list[str]) -> "Sequence[Drill]":
+def suite_drills(cluster: Cluster, without: list[str]) -> Sequence[Drill]:
     """Return the suite's drills, and print which it skips. Raises InvalidInput, or PreflightFailed if it skips all."""
-    from kbootstrap.drills.suite import select_suite
-
     suite = select_suite(cluster, without)
     for name, reason in suite.skipped.items():
         report_skipped(name, reason)

@@ -1,7 +1,7 @@
 """`kbootstrap etcd`: show the members' databases, and reclaim their space."""
 
 import json
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -14,10 +14,11 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
 from kbootstrap.formats import problems_value, to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.health.status.status import Status
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.components.control_plane.etcd import quota_bytes
+lazy from kbootstrap.health.rules.diagnosis import etcd_problems
+lazy from kbootstrap.health.status.status import Status, read_status
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations import etcd_maintenance as workflow
 
 Force = Annotated[
     bool, typer.Option("--allow-gap", "--force", help="Compact even what continuous backups have not recorded.")
@@ -34,10 +35,6 @@ def register(app: typer.Typer) -> None:
 
 def status(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: options.Json = False) -> int:
     """Show the members, the size of their databases, and alarms."""
-    from kbootstrap.components.control_plane.etcd import quota_bytes
-    from kbootstrap.health.rules.diagnosis import etcd_problems
-    from kbootstrap.health.status.status import read_status
-
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"etcd status {cluster.name}"):
         status = read_status(cluster)
@@ -92,14 +89,12 @@ def compact(
     return _maintain(options.load(inventory, foreign=True), screen, compact=True, defrag=False, force=force)
 
 
-def _maintain(cluster: "Cluster", screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
-    from kbootstrap.operations import etcd_maintenance as workflow
-
+def _maintain(cluster: Cluster, screen: Screen, *, compact: bool, defrag: bool, force: bool) -> int:
     wanted = workflow.Maintenance(compact, defrag, force)
     return screen.report(screen.operate(f"{wanted.command} {cluster.name}", cluster, wanted))
 
 
-def show_members(status: "Status", quota: int | None, console: Output) -> None:
+def show_members(status: Status, quota: int | None, console: Output) -> None:
     """Print a line for each etcd member. `quota` is in bytes, or None if it is unknown."""
     sizes = (Column(title, right=True) for title in ("size", "unused", "of quota", "free disk"))
     table = Table("host", "role", Column("version", drop=1), Column("revision", right=True, drop=2), *sizes)

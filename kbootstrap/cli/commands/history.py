@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -15,9 +15,8 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.records.history import PastRun
+lazy from kbootstrap.hosts.connect import connect_reachable
+lazy from kbootstrap.records.history import PastRun, format_lock_age, lock_owners, read_history, release_locks
 
 STYLES = {"ok": "green", "failed": "red", "interrupted": "yellow", "cut short": "yellow"}
 
@@ -37,8 +36,6 @@ def history(
 
     Every host records them in its journal.
     """
-    from kbootstrap.records.history import read_history
-
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"history {cluster.name}"):
         past = read_history(cluster)
@@ -54,7 +51,7 @@ def history(
     _show_host_errors(past.unread, console)
 
 
-def show(runs: "Sequence[PastRun]", console: Output, *, wide: bool = False) -> None:
+def show(runs: Sequence[PastRun], console: Output, *, wide: bool = False) -> None:
     """Print a table of past kbootstrap runs, followed by the errors of those that failed."""
     table = Table(
         Column("started (UTC)", drop=4),
@@ -89,9 +86,6 @@ def unlock(
 
     This does not stop the run. If it is still alive, stop it first.
     """
-    from kbootstrap.hosts.connect import connect_reachable
-    from kbootstrap.records.history import format_lock_age, lock_owners, release_locks
-
     cluster = options.load(inventory, prompts=not yes, foreign=True)
     console = Output(stderr=json_)
     with connect_reachable(cluster) as (connections, failures):

@@ -6,7 +6,7 @@ import shlex
 from dataclasses import replace
 from pathlib import Path
 from textwrap import shorten
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -21,9 +21,20 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import Event, Note
 from kbootstrap.model.reference.topologies import TOPOLOGIES, InitOptions, Topology, inventory_text
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.artifacts.catalogue import load_catalogue
+lazy from kbootstrap.events import ignore
+lazy from kbootstrap.health.versions.support import version_warnings
+lazy from kbootstrap.layouts.catalogue import layout_of
+lazy from kbootstrap.model.ansible.read import import_ansible
+lazy from kbootstrap.model.ansible.settings import Versions
+lazy from kbootstrap.model.ansible.source import MAX_BYTES, Source
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.load import load_document
+lazy from kbootstrap.model.reference.markdown import render_reference
+lazy from kbootstrap.model.reference.schema import inventory_schema
+lazy from kbootstrap.model.validation.schema_errors import did_you_mean
+lazy from kbootstrap.model.yaml.document import parse_document
+lazy from kbootstrap.operations.adoption import discover as workflow
 
 MAX_NOTE_LENGTH = 600
 """Maximum length of a note on the terminal, in characters."""
@@ -81,8 +92,6 @@ def init(
     force: Force = False,
 ) -> None:
     """Create a commented starter inventory."""
-    from kbootstrap.artifacts.catalogue import load_catalogue
-
     text = inventory_text(
         _topology(topology),
         InitOptions(
@@ -134,8 +143,6 @@ def validate(
     json_: options.Json = False,
 ) -> None:
     """Validate an inventory without contacting any host."""
-    from kbootstrap.health.versions.support import version_warnings
-
     warnings: list[str] = []
     console = Output(stderr=True, aside=True)
 
@@ -158,9 +165,6 @@ def schema(
     markdown: Annotated[bool, typer.Option("--markdown", help="Print Markdown tables instead.")] = False,
 ) -> None:
     """Print the inventory's JSON Schema, for editors."""
-    from kbootstrap.model.reference.markdown import render_reference
-    from kbootstrap.model.reference.schema import inventory_schema
-
     typer.echo(render_reference() if markdown else json.dumps(inventory_schema(), indent=2), nl=not markdown)
 
 
@@ -188,11 +192,6 @@ def import_(
     """Create an inventory from an Ansible inventory.
 
     Recognizes the groups of kubespray, kubeasz, k3s-ansible, rke2-ansible and kubeadm playbooks."""
-    from kbootstrap.artifacts.catalogue import load_catalogue
-    from kbootstrap.model.ansible.read import import_ansible
-    from kbootstrap.model.ansible.settings import Versions
-    from kbootstrap.model.ansible.source import MAX_BYTES, Source
-
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
         raise InvalidInput("cannot write both the inventory and JSON to standard output")
@@ -221,8 +220,6 @@ def import_(
 
 
 def _topology(name: str) -> Topology:
-    from kbootstrap.model.validation.schema_errors import did_you_mean
-
     if name in TOPOLOGIES:
         return TOPOLOGIES[name]
     suggestion = did_you_mean(name, TOPOLOGIES)
@@ -230,18 +227,13 @@ def _topology(name: str) -> Topology:
     raise InvalidInput(f"unknown topology {name!r}", hint=hint)
 
 
-def _parse(text: str, path: Path) -> "Cluster":
+def _parse(text: str, path: Path) -> Cluster:
     """Parse inventory text that has not been written yet. Raises InvalidInput."""
-    from kbootstrap.artifacts.catalogue import load_catalogue
-    from kbootstrap.events import ignore
-    from kbootstrap.model.load import load_document
-    from kbootstrap.model.yaml.document import parse_document
-
     known = tuple(load_catalogue().releases)
     return load_document(parse_document(text, path), environ=os.environ, known=known, local=False, emit=ignore)
 
 
-def _summary(cluster: "Cluster") -> str:
+def _summary(cluster: Cluster) -> str:
     endpoint = cluster.settings.endpoint
     workers = sum(host.is_worker for host in cluster.hosts)
     return (
@@ -251,7 +243,7 @@ def _summary(cluster: "Cluster") -> str:
     )
 
 
-def _as_value(cluster: "Cluster") -> dict[str, object]:
+def _as_value(cluster: Cluster) -> dict[str, object]:
     return {
         "cluster": cluster.name,
         "kubernetes": str(cluster.kubernetes),
@@ -274,11 +266,6 @@ def discover(
 
     Logs in to one control-plane host, and only reads.
     """
-    from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.model.load import load_document
-    from kbootstrap.model.yaml.document import parse_document
-    from kbootstrap.operations.adoption import discover as workflow
-
     to_stdout = inventory == options.STDIO
     if not to_stdout:
         read_existing(inventory)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -22,11 +22,11 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.backups.inventory.references import Reference
-    from kbootstrap.facts.installed.inventory import InventoryCopy
-    from kbootstrap.model.cluster import Ssh
+lazy from kbootstrap.backups.inventory.recover import from_backup, from_host
+lazy from kbootstrap.backups.inventory.references import Reference, list_references
+lazy from kbootstrap.facts.installed.inventory import InventoryCopy
+lazy from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Ssh, Sudo
+lazy from kbootstrap.model.yaml.document import parse_document
 
 _PRIVATE_KEY = re.compile(rb"^(-----BEGIN [A-Z ]*PRIVATE KEY-----|AGE-SECRET-KEY-)", re.MULTILINE)
 
@@ -57,10 +57,8 @@ class SshOptions:
     host_keys: Annotated[str | None, typer.Option(help="Policy for an unknown host key: strict, accept-new.")] = None
     config_file: Annotated[Path | None, typer.Option(help="OpenSSH client configuration.")] = None
 
-    def resolve(self) -> "Ssh":
+    def resolve(self) -> Ssh:
         """Return the SSH settings. Raises InvalidInput for an unknown choice or an unobtainable password."""
-        from kbootstrap.model.cluster import HostKeys, PasswordKind, PasswordSource, Ssh, Sudo
-
         for option, value, choices in (("--sudo", self.sudo, Sudo), ("--host-keys", self.host_keys, HostKeys)):
             if value not in (None, *choices):
                 raise InvalidInput(f"{option}: unknown value {value!r}", hint=f"choose from: {', '.join(choices)}")
@@ -100,10 +98,6 @@ def recover(
 
     Also lists the files and environment variables that it refers to, and where copies of the missing ones may be.
     """
-    from kbootstrap.backups.inventory.recover import from_backup, from_host
-    from kbootstrap.backups.inventory.references import list_references
-    from kbootstrap.model.yaml.document import parse_document
-
     to_stdout = inventory == options.STDIO
     if to_stdout and json_:
         raise InvalidInput("cannot write both the inventory and JSON to standard output")
@@ -150,7 +144,7 @@ def read_existing(path: Path) -> bytes | None:
     return content
 
 
-def _print_references(console: Output, references: Sequence["Reference"], inventory: Path) -> None:
+def _print_references(console: Output, references: Sequence[Reference], inventory: Path) -> None:
     table = Table("needs", "state", Column("for", prose=True))
     for reference in references:
         name = f"${reference.name}" if reference.kind == "variable" else reference.name
@@ -164,7 +158,7 @@ def _print_references(console: Output, references: Sequence["Reference"], invent
 
 
 def _as_value(
-    inventory: Path, copy: "InventoryCopy", references: Sequence["Reference"], *, written: bool
+    inventory: Path, copy: InventoryCopy, references: Sequence[Reference], *, written: bool
 ) -> dict[str, object]:
     return {
         "inventory": str(inventory),

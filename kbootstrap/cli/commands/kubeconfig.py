@@ -7,7 +7,7 @@ import sys
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -18,9 +18,15 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 from kbootstrap.events import Note
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER
+lazy from kbootstrap.components.control_plane.authorization import GROUP_PREFIX
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.values.units import MAX_DAYS
+lazy from kbootstrap.operations.certificates import kubeconfig_file as file
+lazy from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions, server_url
+lazy from kbootstrap.operations.certificates.membership import Membership, find_tenant, membership
+lazy from kbootstrap.operations.certificates.oidc import choose_issuer, oidc_kubeconfig
+lazy from kbootstrap.operations.certificates.work_tree import exclude_from_git
 
 ADMIN_TTL, TENANT_TTL, BREAK_GLASS_TTL, BREAK_GLASS_MAX_TTL = "365d", "30d", "8h", "24h"
 SERVICE_ACCOUNT_PREFIX = "system:serviceaccount:"
@@ -35,8 +41,6 @@ def register(app: typer.Typer) -> None:
 
 
 def _lifetime(text: str) -> timedelta:
-    from kbootstrap.model.values.units import MAX_DAYS
-
     match = _DURATION.fullmatch(text)
     if match is None or not int(match[1]):
         raise typer.BadParameter(f"{text!r} is not a duration: use a number followed by s, m, h or d, such as 8h")
@@ -45,8 +49,6 @@ def _lifetime(text: str) -> timedelta:
 
 def _require_names(*names: str) -> None:
     """Raise BadParameter if a user or group name is reserved, or would not survive in an HTTP header."""
-    from kbootstrap.components.control_plane.authorization import GROUP_PREFIX
-
     for name in names:
         if name.startswith(GROUP_PREFIX):
             raise typer.BadParameter(f"names that begin with {GROUP_PREFIX} are reserved for revocation")
@@ -55,15 +57,12 @@ def _require_names(*names: str) -> None:
 
 
 def _writer(
-    cluster: "Cluster", name: str | None, path: Path, *, merge: bool, is_default: bool, force: bool
+    cluster: Cluster, name: str | None, path: Path, *, merge: bool, is_default: bool, force: bool
 ) -> Callable[[str], list[Note]]:
     """Return a function that writes a kubeconfig to a file, and returns a note about what it replaced, if anything.
 
     If the file has the cluster at another server, this asks first. Raises Abort, or OtherServer without a terminal.
     """
-    from kbootstrap.operations.certificates import kubeconfig_file as file
-    from kbootstrap.operations.certificates.kubeconfig import server_url
-
     repoint = force
     if not (force or path == options.STDIO):
         try:
@@ -85,8 +84,6 @@ def _writer(
 
 
 def _keep_out_of_git(path: Path) -> list[Note]:
-    from kbootstrap.operations.certificates.work_tree import exclude_from_git
-
     exclude = exclude_from_git(path)
     return [Note(f"{path} has a private key, so {exclude} now keeps it out of git")] if exclude else []
 
@@ -102,9 +99,6 @@ def _write_oidc(
     force: bool,
 ) -> None:
     """Write a kubeconfig for kubelogin. The arguments are the options of `kubeconfig`."""
-    from kbootstrap.operations.certificates.membership import find_tenant
-    from kbootstrap.operations.certificates.oidc import choose_issuer, oidc_kubeconfig
-
     cluster = options.load(inventory)
     issuer, name = choose_issuer(cluster, issuer), name or cluster.name
     namespaces, team = (tuple(find_tenant(cluster, tenant).namespaces), f"{tenant}-") if tenant else ((), "")
@@ -196,10 +190,6 @@ def kubeconfig(
     The default user is an administrator. For others, pass --user with --admin, --tenant or --group, or bind roles to
     the user yourself.
     """
-    from kbootstrap.components.cluster.admin import ADMIN_GROUP, ADMIN_USER
-    from kbootstrap.operations.certificates.kubeconfig import IssueKubeconfig, KubeconfigOptions
-    from kbootstrap.operations.certificates.membership import Membership, membership
-
     if output is not None and os.pathsep in str(output) and str(output) == os.environ.get("KUBECONFIG"):
         raise InvalidInput(
             "cannot write the kubeconfig: KUBECONFIG lists several files", hint="choose the one to add to with --output"

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -16,9 +16,9 @@ from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.formats import to_value
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.lab.lab import HostStatus, Lab
+lazy from kbootstrap.lab import inventory as inventories
+lazy from kbootstrap.lab import spec as specs
+lazy from kbootstrap.lab.lab import HostStatus, Lab
 
 Name = Annotated[str, typer.Option("--name", help="Lab name; several labs can run side by side.")]
 Host = Annotated[str, typer.Argument(help="Host name.")]
@@ -71,10 +71,6 @@ def up(
 
     Waits until all hosts accept SSH logins.
     """
-    from kbootstrap.lab import inventory as inventories
-    from kbootstrap.lab import spec as specs
-    from kbootstrap.lab.lab import Lab
-
     console = Output()
     spec = (
         specs.read(file)
@@ -156,13 +152,11 @@ def reinstall(host: Host, name: Name = DEFAULT_NAME) -> None:
     lab.wait_ssh([host])
 
 
-def _lab(name: str) -> "Lab":
-    from kbootstrap.lab.lab import Lab
-
+def _lab(name: str) -> Lab:
     return Lab(name)
 
 
-def show(hosts: Sequence["HostStatus"], console: Output, *, wide: bool = False) -> None:
+def show(hosts: Sequence[HostStatus], console: Output, *, wide: bool = False) -> None:
     """Print a table of the lab's hosts with their power and SSH status."""
     table = Table("host", "address", Column("roles", drop=1), Column("kind", drop=2), "power", "ssh", wide=wide)
     for host in hosts:

@@ -2,7 +2,7 @@
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -15,12 +15,20 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.errors import Advice, InvalidInput
 from kbootstrap.events import Note, Sink, ignore
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.nodes.assessment import NodeAssessment
-    from kbootstrap.operations.nodes.departure import Departure
-    from kbootstrap.operations.runner.proposal import Outcome, Proposal
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.hosts.gather import with_short_timeout
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.load import load_document
+lazy from kbootstrap.model.yaml.document import parse_document
+lazy from kbootstrap.model.yaml.edit import replace_text
+lazy from kbootstrap.model.yaml.edit_hosts import without_hosts
+lazy from kbootstrap.operations.nodes.assessment import NodeAssessment, NodeRequest
+lazy from kbootstrap.operations.nodes.departure import Departure
+lazy from kbootstrap.operations.nodes.drain import Drain
+lazy from kbootstrap.operations.nodes.fence import Fence
+lazy from kbootstrap.operations.nodes.resume import Resume
+lazy from kbootstrap.operations.runner.proposal import Outcome, Proposal
+lazy from kbootstrap.steps.effects import Wipes
 
 Names = Annotated[
     list[str], typer.Argument(metavar="NAME", help="Host names, as in the inventory.", autocompletion=completion.hosts)
@@ -54,9 +62,6 @@ def drain(
 
     Its pods, VIPs and API clients move to other hosts. It stays out, also after a reboot, until `node resume`.
     """
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.nodes.drain import Drain
-
     cluster, allowed = options.load(inventory), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     code = screen.report(screen.operate(f"node drain {name}", cluster, Drain(name), allowed=allowed))
@@ -81,13 +86,10 @@ def fence(
 
     Once the host is confirmed to be off, its node has the out-of-service taint until `node resume`.
     """
-    from kbootstrap.hosts.gather import with_short_timeout
-    from kbootstrap.operations.nodes.fence import Fence
-
     cluster = with_short_timeout(options.load(inventory, prompts=not (yes or dry_run), files=False, foreign=True))
     screen, operation = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Fence(name, powered_off)
 
-    def show(proposal: "Proposal[list[str]]") -> None:
+    def show(proposal: Proposal[list[str]]) -> None:
         steps = "; ".join(change.title for task in proposal.plan.tasks for change in task.changes)
         screen.print(f"[bold]{name}[/] ({cluster.host(name).address}): {steps}.")
         screen.print(f"Pods: {', '.join(proposal.summary) or 'none'}.")
@@ -112,8 +114,6 @@ def resume(
 
     The host first catches up with the inventory, including the Kubernetes version, and must pass its health checks.
     """
-    from kbootstrap.operations.nodes.resume import Resume
-
     cluster = source.apply_to(options.load(inventory, foreign=True))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     code = screen.report(screen.operate(f"node resume {name}", cluster, Resume(name), yes=True))
@@ -144,10 +144,6 @@ def replace(
 
     The host's etcd member is also replaced. Volumes stay in place. After a failure, run it again to resume.
     """
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.nodes.assessment import NodeRequest
-    from kbootstrap.operations.nodes.departure import Departure
-
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run)))
     request = NodeRequest(tuple(dict.fromkeys(names)), force=force, allowed=AllowedLosses(force, delete_emptydir_data))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
@@ -177,10 +173,6 @@ def remove(
     The hosts are also removed from etcd and the inventory. Their volumes and backups are set aside, and the prompt
     lists the data that is deleted. After a failure, run it again to resume.
     """
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.nodes.assessment import NodeRequest
-    from kbootstrap.operations.nodes.departure import Departure
-
     if not keep_inventory:
         options.require_file(inventory, options.KEEP_HINT)
     cluster = options.load(inventory, prompts=not (yes or dry_run))
@@ -204,7 +196,7 @@ def remove(
     return verify_repair(rest, outcome.run, json_=json_) if verify else 0
 
 
-def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes: bool) -> "Outcome[NodeAssessment]":
+def _operate(cluster: Cluster, operation: Departure, screen: Screen, *, yes: bool) -> Outcome[NodeAssessment]:
     request = operation.node_request
     return screen.operate(
         f"{request.kind} {', '.join(request.names)}",
@@ -216,9 +208,7 @@ def _operate(cluster: "Cluster", operation: "Departure", screen: Screen, *, yes:
     )
 
 
-def _show_steps(cluster: "Cluster", proposal: "Proposal[NodeAssessment]", screen: Screen) -> None:
-    from kbootstrap.steps.effects import Wipes
-
+def _show_steps(cluster: Cluster, proposal: Proposal[NodeAssessment], screen: Screen) -> None:
     case, wiped = proposal.summary, proposal.plan.hosts_with(Wipes())
     addresses = {host.name: str(host.address) for host in cluster.hosts}
     if (stacked := case.request.after_etcd_move(cluster)) is not cluster:
@@ -240,7 +230,7 @@ def _show_steps(cluster: "Cluster", proposal: "Proposal[NodeAssessment]", screen
         screen.print(f"[yellow]Warning: {escape(warning)}.[/]")
 
 
-def _steps(cluster: "Cluster", case: "NodeAssessment", name: str, *, is_reset: bool) -> list[str]:
+def _steps(cluster: Cluster, case: NodeAssessment, name: str, *, is_reset: bool) -> list[str]:
     """Return a phrase for each step of removing or replacing the host `name`."""
     request = case.request
     steps = []
@@ -259,10 +249,6 @@ def _steps(cluster: "Cluster", case: "NodeAssessment", name: str, *, is_reset: b
 
 def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
     """Raise InvalidInput if the inventory would be invalid without these hosts."""
-    from kbootstrap.model.load import load_document
-    from kbootstrap.model.yaml.document import parse_document
-    from kbootstrap.model.yaml.edit_hosts import without_hosts
-
     try:
         text = without_hosts(inventory, names)
     except InvalidInput:
@@ -285,9 +271,6 @@ def _require_valid_without(inventory: Path, names: tuple[str, ...]) -> None:
 
 def _edit_inventory(inventory: Path, names: tuple[str, ...], emit: Sink) -> bool:
     """Delete hosts from the inventory. A failure only warns and returns False: they have left the cluster."""
-    from kbootstrap.model.yaml.edit import replace_text
-    from kbootstrap.model.yaml.edit_hosts import without_hosts
-
     try:
         replace_text(inventory, without_hosts(inventory, names))
     except InvalidInput as error:

@@ -3,7 +3,6 @@
 import json
 import os
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 import typer
 from rich.markup import escape
@@ -15,9 +14,8 @@ from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.grouping import grouped, named
 from kbootstrap.table import Cell, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.health.versions.report import ComponentVersions, VersionReport
+lazy from kbootstrap.health.versions.report import ComponentVersions, VersionReport, read_report
+lazy from kbootstrap.health.versions.support import is_ending, today
 
 
 def register(app: typer.Typer) -> None:
@@ -29,8 +27,6 @@ def outdated(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: op
 
     Changes nothing, and exits with 0 also if something is outdated, or a host or a source is unreachable.
     """
-    from kbootstrap.health.versions.report import read_report
-
     cluster = options.load(inventory, foreign=True)
     with show_progress(Output(stderr=True), f"outdated {cluster.name}"):
         report = read_report(cluster, uses_bundle=bool(os.environ.get(BUNDLE_VARIABLE)))
@@ -45,7 +41,7 @@ def outdated(inventory: options.Inventory = options.DEFAULT_INVENTORY, json_: op
         _show(report, Output())
 
 
-def _component_value(row: "ComponentVersions") -> dict[str, object]:
+def _component_value(row: ComponentVersions) -> dict[str, object]:
     return {
         "name": row.name,
         "addon": row.addon or None,
@@ -59,7 +55,7 @@ def _component_value(row: "ComponentVersions") -> dict[str, object]:
     }
 
 
-def _show(report: "VersionReport", console: Output) -> None:
+def _show(report: VersionReport, console: Output) -> None:
     table = Table("component", "installed", "this release", "newest patch", "end of life")
     for row in report.components:
         name = f"{row.addon}: {row.name}" if row.addon not in ("", row.name) else row.name
@@ -79,16 +75,14 @@ def _show(report: "VersionReport", console: Output) -> None:
         console.print(f"  {number}. " + (f"[bold]{named(names)}[/]: " if names else "") + escape(step))
 
 
-def _end_of_life(row: "ComponentVersions") -> Cell:
-    from kbootstrap.health.versions.support import is_ending, today
-
+def _end_of_life(row: ComponentVersions) -> Cell:
     if row.end_of_life is None or not is_ending(row.end_of_life):
         return str(row.end_of_life or "-")
     days = (row.end_of_life - today()).days
     return (f"{row.end_of_life} (passed)", "red") if days < 0 else (f"{row.end_of_life} (in {days} d)", "yellow")
 
 
-def _unknowns(report: "VersionReport") -> Iterator[str]:
+def _unknowns(report: VersionReport) -> Iterator[str]:
     """Yield a line for each reason for a question mark."""
     for reason, hosts in grouped(report.unreachable, lambda host: report.unreachable[host].reason).items():
         yield f"{named(hosts)}: {reason}"

@@ -2,7 +2,7 @@
 
 import json
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -10,10 +10,10 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.pages.forwarding import OpenPage
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.pages.catalogue import find_page, known_pages
+lazy from kbootstrap.operations.pages.forwarding import OpenPage, open_page
+lazy from kbootstrap.operations.pages.login import TOKEN_MINUTES
 
 
 def register(app: typer.Typer) -> None:
@@ -37,9 +37,6 @@ def open_(
     Forwards a port on 127.0.0.1 through a node, prints the address, and runs until Ctrl-C. It serves only your own
     user. Only the console needs the Kubernetes API.
     """
-    from kbootstrap.operations.pages.catalogue import find_page
-    from kbootstrap.operations.pages.forwarding import open_page
-
     cluster = options.load(inventory)
     if page is None:
         _list_pages(cluster, as_json=as_json)
@@ -56,9 +53,7 @@ def open_(
         opened.watch(options.print_note)
 
 
-def _show(opened: "OpenPage", *, admin: bool) -> None:
-    from kbootstrap.operations.pages.login import TOKEN_MINUTES
-
+def _show(opened: OpenPage, *, admin: bool) -> None:
     typer.echo(opened.url)
     aside = Output(stderr=True, aside=True)
     if opened.token:
@@ -67,9 +62,7 @@ def _show(opened: "OpenPage", *, admin: bool) -> None:
     aside.print(f"Forwarding through {opened.service.node.name}. Press Ctrl-C to stop.")
 
 
-def _list_pages(cluster: "Cluster", *, as_json: bool) -> None:
-    from kbootstrap.operations.pages.catalogue import known_pages
-
+def _list_pages(cluster: Cluster, *, as_json: bool) -> None:
     pages = known_pages()
     if as_json:
         rows = [

@@ -10,6 +10,10 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.commands.upgrade import show_report
 from kbootstrap.errors import CheckFailed
 from kbootstrap.formats import to_value
+lazy from kbootstrap.engine.journal import state_dir
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.operations.upgrade.patch import Patch
+lazy from kbootstrap.probes.reports.report import Report
 
 
 def register(app: typer.Typer) -> None:
@@ -41,11 +45,6 @@ def patch(
 
     Exits with 7 if a URL in the inventory's `drills.urls` failed for longer than its budget.
     """
-    from kbootstrap.engine.journal import state_dir
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.upgrade.patch import Patch
-    from kbootstrap.probes.reports.report import Report
-
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation = Patch(tuple(limit or ()), security_only, reboot, probes)
     allowed = AllowedLosses(force, delete_emptydir_data)

@@ -11,6 +11,11 @@ from kbootstrap.cli.arguments.option_groups import expand_options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen, plan_operation, show_plan
 from kbootstrap.cli.terminal.output import Output
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.operations.runner import converge as workflow
+lazy from kbootstrap.operations.up import Converge
+lazy from kbootstrap.planning.playbooks import load_playbook
+lazy from kbootstrap.records.request import Kind, Request
 
 File = Annotated[Path, typer.Argument(help="Playbook file.")]
 
@@ -29,11 +34,6 @@ def plan(
     limit: options.Limit = None,
 ) -> int:
     """Show what a playbook would change."""
-    from kbootstrap.operations.runner import converge as workflow
-    from kbootstrap.operations.up import Converge
-    from kbootstrap.planning.playbooks import load_playbook
-    from kbootstrap.records.request import Kind, Request
-
     cluster = source.apply_to(options.load(inventory, strict=True))
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     planned = plan_operation(cluster, Converge(Request(Kind.PLAYBOOK), request)).plan
@@ -55,12 +55,6 @@ def run(
     json_: options.Json = False,
 ) -> int:
     """Run a playbook."""
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.runner import converge as workflow
-    from kbootstrap.operations.up import Converge
-    from kbootstrap.planning.playbooks import load_playbook
-    from kbootstrap.records.request import Kind, Request
-
     cluster = source.apply_to(options.load(inventory, strict=True))
     request = workflow.PlaybookRequest(load_playbook(file, cluster), file.absolute().parent, tuple(limit or ()))
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)

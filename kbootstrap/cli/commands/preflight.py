@@ -2,7 +2,6 @@
 
 import json
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import typer
 from rich.markup import escape
@@ -17,9 +16,7 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.formats import problems_value
 from kbootstrap.grouping import MOST_LINES, grouped, named
 from kbootstrap.table import Cell, Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.health.preflight.report import HostReport, PreflightReport
+lazy from kbootstrap.health.preflight.report import HostReport, PreflightReport, run_preflight
 
 
 def register(app: typer.Typer) -> None:
@@ -36,8 +33,6 @@ def preflight(
 
     Checks the OS, clock, disks, ports and network, and changes nothing. Exits with 5 if a check fails.
     """
-    from kbootstrap.health.preflight.report import run_preflight
-
     cluster = replace(options.load(inventory, strict=True), all_pairs=all_pairs)
     with show_progress(Output(stderr=True), f"preflight {cluster.name}") as emit:
         report = run_preflight(cluster, emit)
@@ -48,7 +43,7 @@ def preflight(
     return PreflightFailed.exit_code if report.errors else 0
 
 
-def show(report: "PreflightReport", console: Output, *, wide: bool = False) -> None:
+def show(report: PreflightReport, console: Output, *, wide: bool = False) -> None:
     """Print a row for each host, then the findings. In large clusters, identical hosts share a row unless `wide`."""
     brief = len(report.hosts) > MOST_LINES and not wide
     table = Table(
@@ -73,7 +68,7 @@ def show(report: "PreflightReport", console: Output, *, wide: bool = False) -> N
     _print_findings(report, console, brief=brief)
 
 
-def _result_cell(host: "HostReport") -> Cell:
+def _result_cell(host: HostReport) -> Cell:
     """Summarize a host's findings by topic, errors first."""
     errors = dict.fromkeys(finding.topic for finding in host.findings if finding.fatal)
     warnings = dict.fromkeys(finding.topic for finding in host.findings if finding.topic not in errors)
@@ -81,7 +76,7 @@ def _result_cell(host: "HostReport") -> Cell:
     return " ".join(marked) or "✓ passed", "red" if errors else "yellow" if warnings else "green"
 
 
-def _machine_cells(host: "HostReport") -> tuple[str, str, str, str]:
+def _machine_cells(host: HostReport) -> tuple[str, str, str, str]:
     identity = host.identity
     if identity is None:
         return "unknown", "-", "-", "-"
@@ -89,7 +84,7 @@ def _machine_cells(host: "HostReport") -> tuple[str, str, str, str]:
     return f"{identity.os} {identity.os_version}", identity.kernel, str(identity.cpus), memory
 
 
-def _print_findings(report: "PreflightReport", console: Output, *, brief: bool) -> None:
+def _print_findings(report: PreflightReport, console: Output, *, brief: bool) -> None:
     """Print the findings, grouping identical ones across hosts."""
     findings = (finding for host in report.hosts for finding in host.findings)
     groups = grouped(findings, lambda finding: (finding.warning, finding.message, finding.hint))
@@ -106,7 +101,7 @@ def _print_findings(report: "PreflightReport", console: Output, *, brief: bool) 
     )
 
 
-def _value(report: "PreflightReport") -> dict[str, object]:
+def _value(report: PreflightReport) -> dict[str, object]:
     return {
         "fit": not report.errors,
         "errors": report.errors,
@@ -119,7 +114,7 @@ def _value(report: "PreflightReport") -> dict[str, object]:
     }
 
 
-def _identity(host: "HostReport") -> dict[str, object] | None:
+def _identity(host: HostReport) -> dict[str, object] | None:
     if (identity := host.identity) is None:
         return None
     return {

@@ -7,6 +7,8 @@ import typer
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.operations.upgrade.reboot import RollingReboot
 
 
 def register(app: typer.Typer) -> None:
@@ -32,9 +34,6 @@ def reboot(
 
     Each host is drained first. After a failure, `resume` reboots the hosts that are left.
     """
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.upgrade.reboot import RollingReboot
-
     cluster = options.with_batch_sizes(options.load(inventory), batch)
     operation, allowed = RollingReboot(tuple(limit or ()), only_needed), AllowedLosses(force, delete_emptydir_data)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)

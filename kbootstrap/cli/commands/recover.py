@@ -1,6 +1,6 @@
 """The `recover` command: rebuild etcd from a surviving member after its quorum is lost."""
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -12,9 +12,8 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.restore import RestoreScreen
 from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.formatting import pluralize
-
-if TYPE_CHECKING:
-    from kbootstrap.operations.restore.recover import RecoverySummary
+lazy from kbootstrap.layouts.catalogue import layout_of
+lazy from kbootstrap.operations.restore.recover import Recover, RecoverySummary
 
 
 def register(app: typer.Typer) -> None:
@@ -53,13 +52,10 @@ def recover(
     Starts a new etcd cluster from the newest data on any member. Refuses while there is a quorum, or a lost host
     responds. Runs all checks and asks for confirmation first.
     """
-    from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.operations.restore.recover import Recover
-
     cluster = source.apply_to(options.load(inventory, prompts=not (yes or dry_run), foreign=True))
     screen = RestoreScreen(dry_run=dry_run, verbose=verbose, json_=json_)
 
-    def show(recovery: "RecoverySummary") -> None:
+    def show(recovery: RecoverySummary) -> None:
         for line in _summary(recovery, dry_run=dry_run):
             screen.print(line)
 
@@ -77,7 +73,7 @@ def recover(
     return code
 
 
-def _summary(recovery: "RecoverySummary", *, dry_run: bool) -> list[str]:
+def _summary(recovery: RecoverySummary, *, dry_run: bool) -> list[str]:
     """Return the lines of Rich markup that say what the recovery does."""
     record = recovery.record
     lines = [escape(survivor.describe()) for survivor in recovery.survivors]
@@ -100,7 +96,7 @@ def _summary(recovery: "RecoverySummary", *, dry_run: bool) -> list[str]:
     return lines
 
 
-def _advice(recovery: "RecoverySummary", wanted: int, tool: str) -> list[str]:
+def _advice(recovery: RecoverySummary, wanted: int, tool: str) -> list[str]:
     """Return the steps that lead back to the hosts in the inventory; empty if none was abandoned."""
     if not recovery.without:
         return []

@@ -2,7 +2,7 @@
 
 import json
 from datetime import UTC, datetime, timedelta
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -12,9 +12,10 @@ from kbootstrap.cli.arguments.registration import CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.values.units import MAX_DAYS
+lazy from kbootstrap.operations.registry.clean import Clean
+lazy from kbootstrap.operations.registry.restore import RestoreImages
 
 
 def register(app: typer.Typer) -> None:
@@ -37,9 +38,6 @@ def clean(
 
     While this runs, images can be pulled but not pushed.
     """
-    from kbootstrap.model.values.units import MAX_DAYS
-    from kbootstrap.operations.registry.clean import Clean
-
     cluster = _with_registry(options.load(inventory))
     operation = Clean(None if untagged is None else datetime.now(UTC) - timedelta(days=min(untagged, MAX_DAYS)))
     screen = Screen(dry_run=dry_run, verbose=False, json_=json_ and dry_run)
@@ -65,15 +63,13 @@ def restore(
 
     Newer images in the registry are kept.
     """
-    from kbootstrap.operations.registry.restore import RestoreImages
-
     cluster = _with_registry(options.load(inventory))
     screen = Screen(dry_run=False, verbose=False, json_=False)
     screen.operate(f"registry restore {cluster.name}", cluster, RestoreImages(target))
     screen.print("Images restored; they are now replicating to the other control-plane hosts.")
 
 
-def _with_registry(cluster: "Cluster") -> "Cluster":
+def _with_registry(cluster: Cluster) -> Cluster:
     if not cluster.settings.registry.on:
         raise InvalidInput(
             "the inventory does not enable the built-in image registry",

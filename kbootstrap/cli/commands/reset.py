@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -13,10 +13,8 @@ from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.formatting import pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.grouping import grouped
-
-if TYPE_CHECKING:
-    from kbootstrap.operations.reset.reset import Reset, ResetSummary
-    from kbootstrap.operations.runner.proposal import Proposal
+lazy from kbootstrap.operations.reset.reset import Reset, ResetSummary
+lazy from kbootstrap.operations.runner.proposal import Proposal
 
 
 def register(app: typer.Typer) -> None:
@@ -46,13 +44,11 @@ def reset(
     Lists the data that it deletes, asks for confirmation, and reports what is left. Your own files beside
     that data, and volumes on a shared file system, stay.
     """
-    from kbootstrap.operations.reset.reset import Reset
-
     cluster = options.load(inventory, prompts=not (yes or dry_run))
     operation = Reset(cluster, tuple(limit or ()), keep_data, packages)
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)
 
-    def show(proposal: "Proposal[ResetSummary]") -> None:
+    def show(proposal: Proposal[ResetSummary]) -> None:
         for warning in _warnings(operation, proposal) if proposal.plan.changes else ():
             screen.print(warning)
 
@@ -68,7 +64,7 @@ def reset(
     return 0
 
 
-def _warnings(operation: "Reset", proposal: "Proposal[ResetSummary]") -> Iterator[str]:
+def _warnings(operation: Reset, proposal: Proposal[ResetSummary]) -> Iterator[str]:
     touched = [name for name in operation.names if name not in proposal.summary.untouched]
     yield f"This removes the cluster [bold]{escape(proposal.run.identity.name)}[/] from {escape(', '.join(touched))}."
     if not operation.keep_data:
@@ -77,7 +73,7 @@ def _warnings(operation: "Reset", proposal: "Proposal[ResetSummary]") -> Iterato
         yield "The rest of the cluster will still list these hosts as nodes and etcd members."
 
 
-def _print_outcome(done: "ResetSummary", changes: int, console: Output) -> None:
+def _print_outcome(done: ResetSummary, changes: int, console: Output) -> None:
     if done.untouched:
         console.print(f"Nothing to remove on {', '.join(done.untouched)}.", markup=False)
     console.print(f"{pluralize(changes, 'change')}.")

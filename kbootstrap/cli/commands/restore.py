@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, redirect_stdout
 from datetime import timedelta
 from io import StringIO
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -30,14 +30,19 @@ from kbootstrap.cli.commands.verify import verify_repair
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput, KbootstrapError
 from kbootstrap.events import Note
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.restore.earlier import Earlier
-    from kbootstrap.operations.restore.restore import RestoreSummary
-    from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
-
-S = TypeVar("S")
+lazy from kbootstrap.backups.archives.finding import BackupSelection
+lazy from kbootstrap.backups.archives.sources import LATEST
+lazy from kbootstrap.backups.objects.scope import Scope
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.restore.earlier import Earlier
+lazy from kbootstrap.operations.restore.objects import ObjectRestore
+lazy from kbootstrap.operations.restore.original import ISOLATED
+lazy from kbootstrap.operations.restore.restore import Restore, RestoreSummary
+lazy from kbootstrap.operations.restore.snapshots import snapshot_name
+lazy from kbootstrap.operations.restore.stages import drained_hosts
+lazy from kbootstrap.operations.restore.undo import Undo
+lazy from kbootstrap.operations.restore.workloads import has_opened_backup, restored_workloads
+lazy from kbootstrap.operations.runner.proposal import Operation, Outcome, Prompt, Proposal
 
 
 def register(app: typer.Typer) -> None:
@@ -106,15 +111,6 @@ def restore(
     --object, recreates only those objects, in the running cluster. Exits with 7 if the data is restored, but a
     workload that was ready in the backup does not become ready.
     """
-    from kbootstrap.backups.archives.finding import BackupSelection
-    from kbootstrap.backups.archives.sources import LATEST
-    from kbootstrap.backups.objects.scope import Scope
-    from kbootstrap.operations.restore.objects import ObjectRestore
-    from kbootstrap.operations.restore.original import ISOLATED
-    from kbootstrap.operations.restore.restore import Restore
-    from kbootstrap.operations.restore.snapshots import snapshot_name
-    from kbootstrap.operations.restore.undo import Undo
-
     if (snapshot := snapshot_name(backup)) and any((namespaces, objects, origin, to, keys)):
         raise InvalidInput(
             f"{snapshot} is restored as a whole, from the etcd hosts",
@@ -163,10 +159,8 @@ def restore(
     return code
 
 
-def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, *, verify: bool) -> int:
+def _conclude(screen: RestoreScreen, outcome: Outcome[object], result: str, *, verify: bool) -> int:
     """Report the result, verify the cluster, and say which workloads are ready. Return the exit code."""
-    from kbootstrap.operations.restore.workloads import has_opened_backup, restored_workloads
-
     if screen.dry_run:
         return screen.report(outcome)
     cluster = outcome.run.cluster
@@ -200,21 +194,19 @@ def _conclude(screen: "RestoreScreen", outcome: "Outcome[object]", result: str, 
 class RestoreScreen(Screen):
     """The output that `restore` and `recover` share."""
 
-    def replace_data(
-        self, cluster: "Cluster", operation: "Operation[S]", show: Callable[[S], None], *, yes: bool
-    ) -> "Outcome[S]":
+    def replace_data[S](
+        self, cluster: Cluster, operation: Operation[S], show: Callable[[S], None], *, yes: bool
+    ) -> Outcome[S]:
         """Run an operation that replaces etcd's data. `show` says what it does."""
-        from kbootstrap.operations.restore.stages import drained_hosts
-        from kbootstrap.operations.runner.proposal import Prompt
 
-        def review(proposal: "Proposal[S]") -> None:
+        def review(proposal: Proposal[S]) -> None:
             show(proposal.summary)
             if proposal.prompt == Prompt.CLUSTER_NAME and (drained := drained_hosts(proposal.run)):
                 self.warn(f"The maintenance of {', '.join(drained)} ends: all services start there, and pods return.")
 
         return self.operate(operation.request.kind.command, cluster, operation, yes=yes, show=review)
 
-    def report(self, outcome: "Outcome[object]", **details: object) -> int:
+    def report(self, outcome: Outcome[object], **details: object) -> int:
         """Like `Screen.report`. A dry run lists its changes only with --verbose: they would hide what is lost."""
         if not self.dry_run or self.verbose or self.json_ or not outcome.plan.changes:
             return super().report(outcome, **details)
@@ -228,7 +220,7 @@ class RestoreScreen(Screen):
             with self.progress("restore") as emit:
                 emit(Note(text, level="warning"))
 
-    def show_result(self, event: str, cluster: "Cluster", text: str, **details: object) -> None:
+    def show_result(self, event: str, cluster: Cluster, text: str, **details: object) -> None:
         """Print the timings and a line of Rich markup, or with --json the final event."""
         if self.json_:
             typer.echo(
@@ -239,7 +231,7 @@ class RestoreScreen(Screen):
             self.print(text)
 
 
-def _show(restore: "RestoreSummary", without: tuple[str, ...], screen: RestoreScreen) -> None:
+def _show(restore: RestoreSummary, without: tuple[str, ...], screen: RestoreScreen) -> None:
     if (data := restore.data) is None:
         screen.print(
             f"Resuming the restore of {escape(restore.record.arguments)} that started at {restore.record.began}."
@@ -285,7 +277,7 @@ def _show(restore: "RestoreSummary", without: tuple[str, ...], screen: RestoreSc
         )
 
 
-def _show_undo(earlier: "Earlier | None", screen: Screen) -> None:
+def _show_undo(earlier: Earlier | None, screen: Screen) -> None:
     if earlier is None:
         screen.print("etcd has the data from before the unfinished restore, so there is nothing to put back.")
         return

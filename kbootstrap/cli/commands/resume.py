@@ -3,7 +3,7 @@
 import json
 import shlex
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 from rich.markup import escape
@@ -14,10 +14,12 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, Command, InvalidInput, PreflightFailed, advised_commands
-
-if TYPE_CHECKING:
-    from kbootstrap.operations.runner.proposal import Proposal
-    from kbootstrap.records.record import Unfinished
+lazy from kbootstrap.operations.resumption import Resumption
+lazy from kbootstrap.operations.runner.proposal import Proposal
+lazy from kbootstrap.operations.runner.run import Mode
+lazy from kbootstrap.operations.runner.runner import Operator, run_operation
+lazy from kbootstrap.records.admission import way_on
+lazy from kbootstrap.records.record import Unfinished
 
 _UNDO = ("restore", "--undo")
 _ABANDON = Advice("{} gives the operation up", "resume --abandon")
@@ -54,11 +56,6 @@ def resume(
 
     Runs the command that the hosts have recorded, with all its options. Of several operations, it takes the newest.
     """
-    from kbootstrap.operations.resumption import Resumption
-    from kbootstrap.operations.runner.run import Mode
-    from kbootstrap.operations.runner.runner import Operator, run_operation
-    from kbootstrap.records.admission import way_on
-
     more = [*(more or ()), *(word for name in without or () for word in ("--without", name))]
     if abandon and (rollback or more):
         raise typer.BadParameter("--abandon runs no command, so it takes neither --rollback nor options for one")
@@ -67,7 +64,7 @@ def resume(
     screen, lookup = Screen(dry_run=dry_run, verbose=verbose, json_=json_), Resumption(abandon, rollback)
     aside = Output(stderr=True, aside=True)
 
-    def show(proposal: "Proposal[None]") -> None:
+    def show(proposal: Proposal[None]) -> None:
         for newest in proposal.run.unfinished[-1:]:
             aside.print(f"{newest.description}.", markup=False)
 
@@ -86,7 +83,7 @@ def resume(
     return code
 
 
-def _show_result(unfinished: "Sequence[Unfinished]", screen: Screen) -> int:
+def _show_result(unfinished: Sequence[Unfinished], screen: Screen) -> int:
     if screen.json_:
         typer.echo(json.dumps({"event": "Finished", "abandoned": unfinished[-1].arguments if unfinished else None}))
     elif not unfinished:
@@ -99,7 +96,7 @@ def _show_result(unfinished: "Sequence[Unfinished]", screen: Screen) -> int:
 
 
 def _run(
-    context: typer.Context, operation: "Unfinished", arguments: Command, more: Sequence[str], flags: Mapping[str, bool]
+    context: typer.Context, operation: Unfinished, arguments: Command, more: Sequence[str], flags: Mapping[str, bool]
 ) -> int:
     """Run a recorded command, with those of the `flags` that it has."""
     root: Any = context.find_root().command

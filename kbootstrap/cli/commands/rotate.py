@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable
 from enum import StrEnum
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -12,9 +12,7 @@ from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.output import Output
-
-if TYPE_CHECKING:
-    from kbootstrap.operations.rotation.rotate import Rotation
+lazy from kbootstrap.operations.rotation.rotate import Rotate, Rotation
 
 
 class Keys(StrEnum):
@@ -59,8 +57,6 @@ def rotate(
     All hosts first trust the old and the new keys, then switch, and then drop the old ones. After a pause or a
     failure, `resume` continues.
     """
-    from kbootstrap.operations.rotation.rotate import Rotate
-
     cluster = options.load(inventory)
     operation, screen = Rotate(keys.value, pause, force, backup), Screen(dry_run=dry_run, verbose=verbose, json_=json_)
     title = f"rotate {keys} of {cluster.name}"
@@ -73,7 +69,7 @@ def rotate(
     return 0
 
 
-def _show_plan(rotation: "Rotation", screen: Screen) -> None:
+def _show_plan(rotation: Rotation, screen: Screen) -> None:
     planned, record = rotation.planned, rotation.record
     if planned is None:
         screen.print("The keys are replaced already.")
@@ -90,7 +86,7 @@ def _show_plan(rotation: "Rotation", screen: Screen) -> None:
     _show_list("Loses access when the old keys are dropped:", planned.clients, screen)
 
 
-def _show_result(rotation: "Rotation", screen: Screen) -> None:
+def _show_result(rotation: Rotation, screen: Screen) -> None:
     keys, stage, seconds = rotation.options.name, rotation.record.stage, screen.seconds
     if screen.json_:
         outcome = {"stage": stage, "clients": rotation.clients, "backup": rotation.final_backup}

@@ -3,14 +3,13 @@
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path, PurePosixPath
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
 from kbootstrap.errors import InvalidInput
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster, Host
+lazy from kbootstrap.model.cluster import Cluster, Host
+lazy from kbootstrap.operations import schedules, timers
 
 
 class Every(StrEnum):
@@ -63,11 +62,11 @@ def at_hour(every: Every | None, hour: int) -> str | None:
 class Schedule:
     """A command that the timer `unit` runs on a cluster, from `host` or this machine."""
 
-    cluster: "Cluster"
+    cluster: Cluster
     unit: str
     title: str
     command: str
-    host: "Host | None"
+    host: Host | None
     catch_up: bool = False
 
     def install(
@@ -81,8 +80,6 @@ class Schedule:
         only_print: bool = False,
     ) -> str:
         """Install the timer and return its next run time, or with `only_print` return its units."""
-        from kbootstrap.operations import schedules, timers
-
         with schedules.operations_host(self.cluster, None if only_print else self.host) as systemd:
             there = schedules.find_installation(PurePosixPath(remote_inventory or inventory.absolute()), systemd)
             job = timers.TimerJob(
@@ -101,8 +98,6 @@ class Schedule:
 
     def next_time(self, *, remove: bool = False) -> str:
         """Return the timer's next run time, after removing the timer if `remove`; empty if there is none."""
-        from kbootstrap.operations import schedules, timers
-
         with schedules.operations_host(self.cluster, self.host) as systemd:
             if remove:
                 timers.remove_timer(self.unit, systemd)

@@ -5,7 +5,6 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TYPE_CHECKING, TypeVar
 
 import typer
 from rich.markup import escape, render
@@ -17,6 +16,14 @@ from kbootstrap.cli.terminal.formatting import phase_label, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.timing import Timings, timed_progress
 from kbootstrap.events import Sink, ignore
+lazy from kbootstrap.engine.plan import Plan
+lazy from kbootstrap.guards.blockers import NO_LOSSES, AllowedLosses
+lazy from kbootstrap.guards.drain_checks import Evictions
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.runner.losses import Confirm
+lazy from kbootstrap.operations.runner.proposal import Operation, Outcome, Prompt, Proposal
+lazy from kbootstrap.operations.runner.run import Mode
+lazy from kbootstrap.operations.runner.runner import Operator, run_operation
 
 
 def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
@@ -27,7 +34,7 @@ def show_losses(heading: str, losses: Sequence[str], console: Output) -> None:
         console.print(f"  ! {loss}", markup=False)
 
 
-def show_host_data(plan: "Plan", console: Output) -> None:
+def show_host_data(plan: Plan, console: Output) -> None:
     """Print the data on hosts that a plan keeps, and then the data that it deletes."""
     if plan.kept:
         console.print("Data that is kept:", style="bold")
@@ -59,16 +66,6 @@ def loss_prompt(console: Output, *, allowed: bool, interactive: bool) -> Callabl
 
     return confirm
 
-
-if TYPE_CHECKING:
-    from kbootstrap.engine.plan import Plan
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.guards.drain_checks import Evictions
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.runner.losses import Confirm
-    from kbootstrap.operations.runner.proposal import Operation, Outcome, Proposal
-
-S = TypeVar("S")
 
 DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 LOSES_DATA = "Loses data; applied only if confirmed at the prompt or with --allow-data-loss:"
@@ -106,28 +103,23 @@ class Screen:
         with display as (emit, _):
             yield emit
 
-    def operate(
+    def operate[S](
         self,
         title: str,
-        cluster: "Cluster",
-        operation: "Operation[S]",
+        cluster: Cluster,
+        operation: Operation[S],
         *,
         yes: bool = False,
-        show: "Callable[[Proposal[S]], None] | None" = None,
+        show: Callable[[Proposal[S]], None] | None = None,
         allow_data_loss: bool = False,
-        allowed: "AllowedLosses | None" = None,
+        allowed: AllowedLosses | None = None,
         smoke_test: bool = True,
-    ) -> "Outcome[S]":
+    ) -> Outcome[S]:
         """Run an operation, or its dry run, with its progress and prompts. `show` prints its proposal before those."""
-        from kbootstrap.guards.blockers import NO_LOSSES
-        from kbootstrap.operations.runner.proposal import Prompt
-        from kbootstrap.operations.runner.run import Mode
-        from kbootstrap.operations.runner.runner import Operator, run_operation
-
         began, resumed = time.monotonic(), RESUMED.get()
         RESUMED.set("")
 
-        def review(proposal: "Proposal[S]") -> None:
+        def review(proposal: Proposal[S]) -> None:
             nonlocal began
             prompt = Prompt.NONE if yes or self.dry_run else proposal.prompt
             if show is None and prompt == Prompt.NONE:
@@ -165,7 +157,7 @@ class Screen:
             finally:
                 self.seconds = time.monotonic() - began
 
-    def report(self, outcome: "Outcome[object]", **details: object) -> int:
+    def report(self, outcome: Outcome[object], **details: object) -> int:
         """Print the result of `operate`, and return the exit code. `details` are more keys for a dry run's JSON."""
         if self.dry_run:
             return self.show_preview(outcome.plan, outcome.evictions, **details)
@@ -179,7 +171,7 @@ class Screen:
         for line in self._summary:  # with --json, nobody has seen the plan yet
             typer.echo(line, err=True)
 
-    def show_preview(self, plan: "Plan | None", evictions: "Evictions", **details: object) -> int:
+    def show_preview(self, plan: Plan | None, evictions: Evictions, **details: object) -> int:
         """Print a dry run's result and return its exit code. `plan` is None if the caller has printed the steps."""
         if self.json_:
             planned = plan_value(plan) if plan else {}
@@ -192,7 +184,7 @@ class Screen:
             self.console.print("Dry run: nothing was changed.")
         return CHANGES_PENDING if plan is None or plan.changes or plan.withheld else 0
 
-    def loss_confirmation(self, *, allowed: bool, yes: bool) -> "Confirm":
+    def loss_confirmation(self, *, allowed: bool, yes: bool) -> Confirm:
         """Return the callback that confirms data loss. Where the real run would prompt, a dry run assumes a yes."""
         interactive = not (yes or self.json_)
         if self.dry_run:
@@ -209,26 +201,20 @@ class Screen:
             raise typer.Abort
 
 
-def plan_operation(
-    cluster: "Cluster", operation: "Operation[S]", allowed: "AllowedLosses | None" = None
-) -> "Outcome[S]":
+def plan_operation[S](cluster: Cluster, operation: Operation[S], allowed: AllowedLosses | None = None) -> Outcome[S]:
     """Plan an operation, with progress on standard error. Obstacles that may pass are only warnings."""
-    from kbootstrap.guards.blockers import NO_LOSSES
-    from kbootstrap.operations.runner.run import Mode
-    from kbootstrap.operations.runner.runner import Operator, run_operation
-
     with show_progress(Output(stderr=True), f"plan {cluster.name}") as emit:
         return run_operation(cluster, operation, Operator(emit, Mode.PLAN, allowed=allowed or NO_LOSSES))
 
 
-def show_evictions(evictions: "Evictions", console: Output) -> None:
+def show_evictions(evictions: Evictions, console: Output) -> None:
     """Print the nodes to be drained, in order, with the pods that would be evicted from each."""
     for node, pods in evictions.items():
         listed = "unknown pods: the API does not respond" if pods is None else ", ".join(pods) or "no pods"
         console.print(f"Drain {node}, evicting {listed}", markup=False)
 
 
-def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
+def show_outcome(done: Plan, timings: Timings, seconds: float, console: Output, *, json_: bool) -> None:
     """Print the result and timings of a run."""
     if json_:
         finished = {"event": "Finished", "changes": done.changes, "seconds": round(seconds, 2)}
@@ -244,13 +230,13 @@ def show_outcome(done: "Plan", timings: Timings, seconds: float, console: Output
     show_losses(UNDECIDED, done.undecided, console)
 
 
-def describe_size(plan: "Plan") -> str:
+def describe_size(plan: Plan) -> str:
     """Summarize a plan's size, e.g. "3 changes on 2 hosts"."""
     hosts = len({task.host for task in plan.tasks if task.changes})
     return f"{pluralize(plan.changes, 'change')} on {pluralize(hosts, 'host')}" if plan.changes else "Nothing to change"
 
 
-def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
+def show_plan(plan: Plan, console: Output, *, diffs: bool) -> None:
     """Print a plan in human-readable form."""
     for task in plan.tasks:
         if task.changes:
@@ -268,12 +254,12 @@ def show_plan(plan: "Plan", console: Output, *, diffs: bool) -> None:
     show_losses(UNDECIDED, plan.undecided, console)
 
 
-def _object_losses(plan: "Plan") -> list[str]:
+def _object_losses(plan: Plan) -> list[str]:
     deletions = {*plan.deletions}
     return [loss for loss in plan.losses if loss not in deletions]
 
 
-def plan_value(plan: "Plan") -> dict[str, object]:
+def plan_value(plan: Plan) -> dict[str, object]:
     """Return a plan as a JSON value. Diffs are masked as in the text output."""
     return {
         "changes": plan.changes,

@@ -8,7 +8,7 @@ from datetime import datetime
 from importlib import import_module
 from itertools import chain, repeat
 from operator import itemgetter
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -25,14 +25,24 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, Problem
 from kbootstrap.formats import problems_value, to_value
 from kbootstrap.grouping import grouped, named
-
-if TYPE_CHECKING:
-    from kbootstrap.drills.results.result import DrillResult
-    from kbootstrap.facts.system.updates import Updates
-    from kbootstrap.health.status.status import Status
-    from kbootstrap.health.status.units import DaemonStatus
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.records.history import PastRun
+lazy from kbootstrap.drills.results.result import DrillResult
+lazy from kbootstrap.drills.results.store import load_latest
+lazy from kbootstrap.facts.system.boot import OLD_PODS
+lazy from kbootstrap.facts.system.updates import Updates
+lazy from kbootstrap.health.rules.backups import claims_without_backup, live_copies, tampered_targets, unlisted_signer
+lazy from kbootstrap.health.rules.diagnosis import diagnose
+lazy from kbootstrap.health.rules.objects import ignored_annotations
+lazy from kbootstrap.health.rules.versions import running_versions
+lazy from kbootstrap.health.rules.weak_points import weak_points
+lazy from kbootstrap.health.status.status import Status, read_status_over
+lazy from kbootstrap.health.status.units import DaemonStatus
+lazy from kbootstrap.health.versions.support import version_warnings
+lazy from kbootstrap.hosts.connect import connect_unidentified
+lazy from kbootstrap.hosts.gather import with_short_timeout
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.sections.addons import is_service
+lazy from kbootstrap.records.history import CUT_SHORT, PastRun
+lazy from kbootstrap.records.local_state import own_drills_dir
 
 INDENT = 15
 _WORD = re.compile(r"([✓✗?!] )?\S+")
@@ -50,13 +60,6 @@ def status(
     """Show cluster health and suggested next steps."""
     cluster = options.load(inventory, foreign=True)
     report = _read_status(cluster)
-
-    from kbootstrap.health.rules.backups import claims_without_backup, live_copies, tampered_targets, unlisted_signer
-    from kbootstrap.health.rules.diagnosis import diagnose
-    from kbootstrap.health.rules.objects import ignored_annotations
-    from kbootstrap.health.rules.versions import running_versions
-    from kbootstrap.health.rules.weak_points import weak_points
-    from kbootstrap.health.versions.support import version_warnings
 
     problems, weak = diagnose(report, cluster.settings), weak_points(report, cluster.settings)
     weak += claims_without_backup(report, cluster.settings)
@@ -95,34 +98,23 @@ def status(
     return CheckFailed.exit_code if problems else 0
 
 
-def _read_status(cluster: "Cluster") -> "Status":
+def _read_status(cluster: Cluster) -> Status:
     """Connect first. The rules import most of the package, which happens while the handshakes wait for the network."""
-    from kbootstrap.hosts.connect import connect_unidentified
-    from kbootstrap.hosts.gather import with_short_timeout
-
     with show_progress(Output(stderr=True), f"status {cluster.name}"), ThreadPoolExecutor(1) as pool:
         rules = pool.submit(import_module, "kbootstrap.health.rules.diagnosis")
         with connect_unidentified(with_short_timeout(cluster)) as (connections, failures):
             rules.result()
-            from kbootstrap.health.status.status import read_status_over
-
             return read_status_over(cluster, connections, failures)
 
 
-def _newest_drills(status: "Status") -> "Sequence[DrillResult]":
-    from kbootstrap.records.local_state import own_drills_dir
-
+def _newest_drills(status: Status) -> Sequence[DrillResult]:
     directory = own_drills_dir(status.runs.identity)
     if not directory.is_dir():
         return ()
-    from kbootstrap.drills.results.store import load_latest
-
     return load_latest(directory)
 
 
-def show_status(
-    status: "Status", console: Output, drilled: "Sequence[DrillResult]" = (), *, wide: bool = False
-) -> None:
+def show_status(status: Status, console: Output, drilled: Sequence[DrillResult] = (), *, wide: bool = False) -> None:
     """Print the cluster's status. `drilled` holds the latest drill results stored on this machine.
 
     Large clusters get a line per host only if `wide` is set.
@@ -186,13 +178,13 @@ def _show_list(heading: str, mark: str, problems: list[Problem], console: Output
         console.print(f"    [dim]next: {escape(problem.hint or '')}[/]")
 
 
-def _unfinished(status: "Status") -> Iterator[str]:
+def _unfinished(status: Status) -> Iterator[str]:
     for operation in reversed(status.runs.unfinished):
         mark = "[yellow]in progress[/]:" if status.runs.lock and status.runs.lock.run == operation.run else BAD
         yield f"{mark} {escape(operation.description)}"
 
 
-def _endpoint(status: "Status", *, brief: bool) -> Iterator[str]:
+def _endpoint(status: Status, *, brief: bool) -> Iterator[str]:
     endpoint = status.endpoint
     total = len(endpoint.responded) + len(endpoint.failed)
     if not status.hosts.read:
@@ -218,7 +210,7 @@ def _endpoint(status: "Status", *, brief: bool) -> Iterator[str]:
         yield f"{UNKNOWN} {escape(line)}"
 
 
-def _etcd(status: "Status") -> Iterator[str]:
+def _etcd(status: Status) -> Iterator[str]:
     width = _width(status.etcd.members)
     newest = max((member.raft_index for member in status.etcd.members.values() if member), default=0)
     for host, member in status.etcd.members.items():
@@ -235,7 +227,7 @@ def _etcd(status: "Status") -> Iterator[str]:
         yield f"{GOOD} {escape(host):<{width}} {role:<7} {size}, {lag} entries behind, {escape(member.version)}{alarms}"
 
 
-def _control_plane(status: "Status", *, brief: bool) -> Iterator[str]:
+def _control_plane(status: Status, *, brief: bool) -> Iterator[str]:
     """Yield a status line per control-plane component. With `brief`, healthy non-leaders are counted, not named."""
     for unit in dict.fromkeys(part.unit for part in status.units.daemons):
         parts = [part for part in status.units.daemons if part.unit == unit]
@@ -245,17 +237,17 @@ def _control_plane(status: "Status", *, brief: bool) -> Iterator[str]:
         yield f"{escape(unit.removesuffix('.service')):<24} {'  '.join((*others, *listed))}"
 
 
-def _symbol(part: "DaemonStatus") -> str:
+def _symbol(part: DaemonStatus) -> str:
     if part.health is None or (part.active == "active" and part.health.is_late):
         return UNKNOWN
     return GOOD if part.active == "active" and part.health.ok else BAD
 
 
-def _unreachable(status: "Status") -> Iterator[str]:
+def _unreachable(status: Status) -> Iterator[str]:
     return (f"{BAD} {escape(host)}: {escape(unread.reason)}" for host, unread in status.hosts.unreachable.items())
 
 
-def _nodes(status: "Status", *, brief: bool) -> Iterator[str]:
+def _nodes(status: Status, *, brief: bool) -> Iterator[str]:
     if status.api is None:
         yield f"{UNKNOWN} unknown: the API returned no node list"
         return
@@ -275,9 +267,7 @@ def _nodes(status: "Status", *, brief: bool) -> Iterator[str]:
         yield f"{BAD} {escape(name):<{width}} missing"
 
 
-def _addons(status: "Status") -> Iterator[str]:
-    from kbootstrap.model.sections.addons import is_service
-
+def _addons(status: Status) -> Iterator[str]:
     for name, pods in status.objects.addons.items():
         if status.api is None:
             yield f"{UNKNOWN} {escape(name)}: unknown"
@@ -289,13 +279,13 @@ def _addons(status: "Status") -> Iterator[str]:
             yield f"{mark} {escape(name)}: {pods.ready} of {pods.wanted} {what}"
 
 
-def _charts(status: "Status") -> Iterator[str]:
+def _charts(status: Status) -> Iterator[str]:
     for name, state in status.objects.charts.items():
         mark = UNKNOWN if status.api is None else GOOD if state == "deployed" else BAD
         yield f"{mark} {escape(name)}: {'unknown' if status.api is None else state or 'missing'}"
 
 
-def _certificates(status: "Status") -> Iterator[str]:
+def _certificates(status: Status) -> Iterator[str]:
     known = [(expiry, host) for host, expiry in status.certificates.first.items() if expiry is not None]
     if not known:
         yield f"{UNKNOWN} unknown: none could be read"
@@ -310,10 +300,8 @@ def _certificates(status: "Status") -> Iterator[str]:
         yield "renewed by a timer on each host"
 
 
-def _updates(status: "Status") -> Iterator[str]:
+def _updates(status: Status) -> Iterator[str]:
     """Yield a line for each finding about OS updates, with its hosts. None of them makes the cluster unhealthy."""
-    from kbootstrap.facts.system.boot import OLD_PODS
-
     findings = [
         finding for host, updates in status.hosts.updates.items() for finding in _update_findings(host, updates)
     ]
@@ -327,7 +315,7 @@ def _updates(status: "Status") -> Iterator[str]:
         yield escape(f"{what}: {named(host for _, host in same)}")
 
 
-def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]:
+def _update_findings(host: str, updates: Updates) -> Iterator[tuple[str, str]]:
     """Yield the findings about a host's updates, each with the host's name and its figure."""
     fixes = sum(update.security for update in updates.packages)
     if updates.interrupted:
@@ -345,7 +333,7 @@ def _update_findings(host: str, updates: "Updates") -> Iterator[tuple[str, str]]
         yield "! held back (`kbootstrap patch --dry-run`)", f"{host} ({len(updates.held)})"
 
 
-def _backups(status: "Status") -> Iterator[str]:
+def _backups(status: Status) -> Iterator[str]:
     if status.backups is None:
         yield "disabled: the inventory has no backup recipients"
         return
@@ -378,7 +366,7 @@ def _backups(status: "Status") -> Iterator[str]:
     yield from describe_recorders(status.backups)
 
 
-def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]:
+def _drills(status: Status, drilled: Sequence[DrillResult]) -> Iterator[str]:
     for host, mark in status.runs.drills.items():
         if status.runs.lock is not None and status.runs.lock.run == mark.run:
             yield f"[yellow]in progress[/]: {escape(mark.drill)} on {escape(host)} since {escape(mark.since)}"
@@ -406,34 +394,32 @@ def _drills(status: "Status", drilled: "Sequence[DrillResult]") -> Iterator[str]
         yield f"{BAD} {escape(result.drill)} {result.verdict}{escape(f': {reason}' if reason else '')}"
 
 
-def _remote_drills(status: "Status", drilled: "Sequence[DrillResult]") -> "list[PastRun]":
+def _remote_drills(status: Status, drilled: Sequence[DrillResult]) -> list[PastRun]:
     """Return the runs in the hosts' journals that are newer than the result of that drill on this machine.
 
     Unfinished drills are skipped; `status` reports them from the marker files that they leave on the hosts.
     """
-    from kbootstrap.records.history import CUT_SHORT
-
     known = {result.drill: result.began.isoformat(timespec="seconds") for result in drilled}
     ours = {result.run for result in drilled}
     finished = (run for run in status.runs.last_drills if run.outcome != CUT_SHORT)
     return [run for run in finished if run.at > known.get(run.drill, "") and run.run not in ours]
 
 
-def _describe_drill(status: "Status", run: "PastRun") -> str:
+def _describe_drill(status: Status, run: PastRun) -> str:
     old = format_duration((status.seen_at - datetime.fromisoformat(run.at)).total_seconds())
     passed = run.outcome == "ok"
     what = f"{run.drill} {'passed' if passed else run.outcome}, {old} ago by {run.who}"
     return f"{GOOD if passed else BAD} {escape(': '.join(filter(None, (what, run.error))))}"
 
 
-def _recovery_point(status: "Status") -> dict[str, object] | None:
+def _recovery_point(status: Status) -> dict[str, object] | None:
     """Return the last good backup shown in the status, as a JSON value."""
     if status.backups is None or (point := status.backups.recovery_point) is None:
         return None
     return {"id": point.id, "made": point.created, "proven": point.proven, "overdue": status.backups.overdue}
 
 
-def _drill_value(result: "DrillResult") -> dict[str, object]:
+def _drill_value(result: DrillResult) -> dict[str, object]:
     return {
         "drill": result.drill,
         "run": result.run,
@@ -443,7 +429,7 @@ def _drill_value(result: "DrillResult") -> dict[str, object]:
     }
 
 
-def _last_run(status: "Status") -> Iterator[str]:
+def _last_run(status: Status) -> Iterator[str]:
     if (lock := status.runs.lock) is not None:
         yield f"[yellow]in progress[/]: {escape(f'{lock.command} by {lock.who} since {lock.since}')}"
     elif (run := status.runs.last) is not None:

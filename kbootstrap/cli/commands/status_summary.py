@@ -4,36 +4,33 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 from rich.markup import escape
 
 from kbootstrap.cli.terminal.formatting import BAD, GOOD, UNKNOWN, pluralize
 from kbootstrap.errors import Problem
 from kbootstrap.grouping import MOST_LINES, grouped, named
-
-if TYPE_CHECKING:
-    from kbootstrap.facts.kubernetes.nodes import NodeState
-    from kbootstrap.health.status.status import Status
+lazy from kbootstrap.facts.kubernetes.nodes import NodeState
+lazy from kbootstrap.health.status.status import Status
 
 
-def is_large(status: "Status") -> bool:
+def is_large(status: Status) -> bool:
     """Whether the cluster has too many hosts for `status` to show a line for each."""
     return len(all_hosts(status)) > MOST_LINES
 
 
-def all_hosts(status: "Status") -> set[str]:
+def all_hosts(status: Status) -> set[str]:
     """Return the hosts of the inventory, and the nodes that are not in it."""
     return {*status.hosts.names, *status.nodes.foreign}
 
 
-def node_state(status: "Status", node: "NodeState") -> tuple[str, str]:
+def node_state(status: Status, node: NodeState) -> tuple[str, str]:
     """Return a node's status symbol and its state as one word."""
     state = "Ready" if node.ready == "True" else "NotReady" if node.ready == "False" else "Unknown"
     return UNKNOWN if node.name in status.hosts.unreachable else GOOD if node.ready == "True" else BAD, state
 
 
-def nodes(status: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
+def nodes(status: Status, known: Sequence[NodeState]) -> Iterator[str]:
     """Yield one line per role and version for healthy nodes, and one line per state for the rest."""
     control_planes = {part.host for part in status.units.daemons}
     healthy: Counter[tuple[str, str]] = Counter()
@@ -52,7 +49,7 @@ def nodes(status: "Status", known: Sequence["NodeState"]) -> Iterator[str]:
         yield f"{symbol} {state}: {escape(named(names))}"
 
 
-def unreachable(status: "Status") -> Iterator[str]:
+def unreachable(status: Status) -> Iterator[str]:
     """Yield the unreachable hosts, one line per reason."""
     for reason, names in grouped(status.hosts.unreachable, lambda host: status.hosts.unreachable[host].reason).items():
         yield f"{BAD} {escape(named(names))}: {escape(reason)}"

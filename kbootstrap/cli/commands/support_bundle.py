@@ -5,7 +5,7 @@ import json
 import re
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -20,10 +20,10 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import InvalidInput
 from kbootstrap.formats import problems_value, to_value
 from kbootstrap.masking.text import mask
-
-if TYPE_CHECKING:
-    from kbootstrap.health.status.status import Status
-    from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.health.rules.diagnosis import diagnose
+lazy from kbootstrap.health.status.status import Status
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.support.bundle import collect_diagnostics, new_archive
 
 _SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 _JSON_STRING = r'"(?:\\.|[^"\\])*"'
@@ -48,8 +48,6 @@ def support_bundle(
     Writes status, versions, journals and configuration into one archive, with secrets masked. Changes nothing, and
     works when the cluster is down. Unreachable hosts are listed and skipped.
     """
-    from kbootstrap.operations.support.bundle import collect_diagnostics, new_archive
-
     duration = re.fullmatch(r"([1-9][0-9]{0,3})([smhd])", since)
     if duration is None:
         raise InvalidInput(f"--since: {since!r} is not a duration", hint="a number and a unit: 30m, 24h or 7d")
@@ -73,10 +71,8 @@ def support_bundle(
     console.print(f"Wrote {path} ({size / 2**20:.1f} MiB). Review it before you share it.", markup=False)
 
 
-def _status_files(cluster: "Cluster", status: "Status") -> dict[str, str]:
+def _status_files(cluster: Cluster, status: Status) -> dict[str, str]:
     """Return the output of `status` with secrets masked, as text and as JSON, by file name."""
-    from kbootstrap.health.rules.diagnosis import diagnose
-
     problems, text = diagnose(status, cluster.settings), io.StringIO()
     show_status(status, Output(text), wide=True)
     show_problems(problems, Output(text))

@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -16,9 +16,16 @@ from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING,
 from kbootstrap.cli.commands.screen import Screen, plan_operation, plan_value, show_plan
 from kbootstrap.cli.commands.status import show_weak_points
 from kbootstrap.cli.terminal.output import Output
-
-if TYPE_CHECKING:
-    from kbootstrap.health.status.status import Status
+lazy from kbootstrap.components.node.isolation import as_lifted
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.health.ready import require_healthy_after
+lazy from kbootstrap.health.rules.weak_points import unprotected
+lazy from kbootstrap.health.status.status import Status
+lazy from kbootstrap.operations.runner import converge as workflow
+lazy from kbootstrap.operations.up import Converge
+lazy from kbootstrap.planning.playbooks import builtin_playbook
+lazy from kbootstrap.planning.saved_plan import load_saved_plan, to_saved_plan
+lazy from kbootstrap.records.request import Kind, Request
 
 RenameFrom = Annotated[
     str,
@@ -47,12 +54,6 @@ def plan(
     json_: options.Json = False,
 ) -> int:
     """Show what `up` would change on each host (dry run)."""
-    from kbootstrap.operations.runner import converge as workflow
-    from kbootstrap.operations.up import Converge
-    from kbootstrap.planning.playbooks import builtin_playbook
-    from kbootstrap.planning.saved_plan import to_saved_plan
-    from kbootstrap.records.request import Kind, Request
-
     cluster = source.apply_to(options.load(inventory))
     playbook = workflow.PlaybookRequest(builtin_playbook("up"), limit=tuple(limit or ()))
     planned = plan_operation(
@@ -97,16 +98,6 @@ def up(
 
     Installs a new cluster, resumes a partial installation, or corrects drift.
     """
-    from kbootstrap.components.node.isolation import as_lifted
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.health.ready import require_healthy_after
-    from kbootstrap.health.rules.weak_points import unprotected
-    from kbootstrap.operations.runner import converge as workflow
-    from kbootstrap.operations.up import Converge
-    from kbootstrap.planning.playbooks import builtin_playbook
-    from kbootstrap.planning.saved_plan import load_saved_plan
-    from kbootstrap.records.request import Kind, Request
-
     cluster = source.apply_to(options.load(inventory))
     approved = load_saved_plan(saved_plan) if saved_plan else None
     screen = Screen(dry_run=dry_run, verbose=verbose, json_=json_)

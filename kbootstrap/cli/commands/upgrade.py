@@ -4,7 +4,7 @@ import json
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.markup import escape
@@ -25,15 +25,19 @@ from kbootstrap.cli.terminal.formatting import phase_label, pluralize
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput, KbootstrapError
 from kbootstrap.table import Column, Table
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.model.versions import Version
-    from kbootstrap.operations.runner.proposal import Proposal
-    from kbootstrap.operations.runner.run import Run
-    from kbootstrap.operations.upgrade.upgrade import Rollout, UpgradeSummary
-    from kbootstrap.probes.recording import Observation
-    from kbootstrap.probes.reports.report import Report
+lazy from kbootstrap.engine.journal import state_dir
+lazy from kbootstrap.guards.blockers import AllowedLosses
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.model.policy.skew import APISERVER, VERSIONED_COMPONENTS
+lazy from kbootstrap.model.versions import Version
+lazy from kbootstrap.model.yaml.edit import set_version
+lazy from kbootstrap.operations.runner.proposal import Proposal
+lazy from kbootstrap.operations.runner.run import Run
+lazy from kbootstrap.operations.upgrade import upgrade as workflow
+lazy from kbootstrap.operations.upgrade.upgrade import Rollout, UpgradeSummary
+lazy from kbootstrap.probes.recording import Observation
+lazy from kbootstrap.probes.reports.page import html
+lazy from kbootstrap.probes.reports.report import Report, as_json, terminal
 
 
 def register(app: typer.Typer) -> None:
@@ -85,9 +89,6 @@ def upgrade(
 
     Exits with 7 if the upgrade completed but clients were affected or verification failed.
     """
-    from kbootstrap.guards.blockers import AllowedLosses
-    from kbootstrap.operations.upgrade import upgrade as workflow
-
     if not (only_plan or keep_inventory):
         options.require_file(inventory, options.KEEP_HINT)
     cluster = options.with_batch_sizes(source.apply_to(options.load(inventory)), batch)
@@ -121,7 +122,7 @@ def upgrade(
             output_kinds.require_writable(file, kind)
     proposals: list[Proposal[UpgradeSummary]] = []
 
-    def show(proposal: "Proposal[UpgradeSummary]") -> None:
+    def show(proposal: Proposal[UpgradeSummary]) -> None:
         proposals.append(proposal)
         _announce_rollback(screen, proposal)
 
@@ -148,13 +149,11 @@ def _conclude(
     screen: Screen,
     inventory: Path | None,
     report: Path | None,
-    run: "Run",
-    summary: "UpgradeSummary",
+    run: Run,
+    summary: UpgradeSummary,
     failure: KbootstrapError | None,
 ) -> bool:
     """Update the inventory and write the report, also after a failure. Return whether clients noticed nothing."""
-    from kbootstrap.engine.journal import state_dir
-
     unnoticed = True
     if summary.is_applied and inventory:  # even if the cluster is not healthy afterward
         write_version(inventory, summary.rollout.route.target, screen.console, json_=screen.json_)
@@ -173,7 +172,7 @@ def _conclude(
     return unnoticed
 
 
-def _announce_rollback(screen: Screen, proposal: "Proposal[UpgradeSummary]") -> None:
+def _announce_rollback(screen: Screen, proposal: Proposal[UpgradeSummary]) -> None:
     if (route := proposal.summary.rollout.route).is_downgrade:
         screen.print(
             f"Cluster [bold]{escape(proposal.run.identity.name)}[/] goes back from Kubernetes {route.origin} to"
@@ -181,7 +180,7 @@ def _announce_rollback(screen: Screen, proposal: "Proposal[UpgradeSummary]") -> 
         )
 
 
-def _verify(cluster: "Cluster", rollout: "Rollout", *, json_: bool) -> bool:
+def _verify(cluster: Cluster, rollout: Rollout, *, json_: bool) -> bool:
     """Verify the cluster, unless the upgrade skipped hosts: the tests would fail because of them."""
     if rollout.skipped:
         Output(stderr=True).print("Not verified: run `kbootstrap verify` once all hosts are upgraded and in service.")
@@ -189,17 +188,15 @@ def _verify(cluster: "Cluster", rollout: "Rollout", *, json_: bool) -> bool:
     return run_verification(cluster, json_=json_)
 
 
-def _show_left_behind(rollout: "Rollout", console: Output) -> None:
+def _show_left_behind(rollout: Rollout, console: Output) -> None:
     if rollout.left_behind:
         command = f"`kbootstrap upgrade --to {rollout.route.target}`, or `node resume` for a host in maintenance"
         console.print(f"Left behind: {rollout.left_behind}. To catch up: {command}.", markup=False)
 
 
 def _report(
-    cluster: "Cluster", rollout: "Rollout", run_id: str, observation: "Observation", failure: KbootstrapError | None
-) -> "Report":
-    from kbootstrap.probes.reports.report import Report
-
+    cluster: Cluster, rollout: Rollout, run_id: str, observation: Observation, failure: KbootstrapError | None
+) -> Report:
     route = rollout.route
     facts = (
         ("cluster", cluster.name),
@@ -219,11 +216,8 @@ def _report_files(file: Path) -> dict[Path, output_kinds.OutputKind]:
     return {file: output_kinds.HTML, file.parent / f"{file.stem}.json": output_kinds.PROBES}
 
 
-def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -> None:
+def show_report(report: Report, file: Path, console: Output, *, json_: bool) -> None:
     """Write the report on a rollout's client impact to `file` as HTML and beside it as JSON; print its summary."""
-    from kbootstrap.probes.reports.page import html
-    from kbootstrap.probes.reports.report import as_json, terminal
-
     for path, kind in _report_files(file).items():
         options.write(path, html(report).decode() if kind is output_kinds.HTML else as_json(report) + "\n")
     if json_:
@@ -233,10 +227,8 @@ def show_report(report: "Report", file: Path, console: Output, *, json_: bool) -
         console.print(f"Report: {escape(str(file))}")
 
 
-def write_version(inventory: Path, target: "Version", console: Output, *, json_: bool) -> None:
+def write_version(inventory: Path, target: Version, console: Output, *, json_: bool) -> None:
     """Write the new Kubernetes version to the inventory. A failure only warns: the cluster already runs it."""
-    from kbootstrap.model.yaml.edit import set_version
-
     try:
         changed = set_version(inventory, target)
     except InvalidInput as error:
@@ -246,7 +238,7 @@ def write_version(inventory: Path, target: "Version", console: Output, *, json_:
         console.print(f"Set kubernetes: {target} in {escape(str(inventory))}.")
 
 
-def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> None:
+def show_rollout(rollout: Rollout, console: Output, *, wide: bool = False) -> None:
     """Print the planned changes and the version skew during the rollout."""
     route = rollout.route
     console.print(f"Kubernetes [bold]{route.origin} -> {route.target}[/]")
@@ -258,7 +250,7 @@ def show_rollout(rollout: "Rollout", console: Output, *, wide: bool = False) -> 
     console.print(f"[bold]{describe_size(rollout.plan)}.[/]")
 
 
-def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
+def _changes_table(rollout: Rollout, *, wide: bool = False) -> Table:
     """Build a table with a row for each phase that has changes."""
     table = Table(
         "phase",
@@ -281,10 +273,8 @@ def _changes_table(rollout: "Rollout", *, wide: bool = False) -> Table:
     return table
 
 
-def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
+def _skew_table(rollout: Rollout, *, wide: bool = False) -> Table:
     """Build a table of the Kubernetes components' versions after each stage of the upgrade."""
-    from kbootstrap.model.policy.skew import APISERVER, VERSIONED_COMPONENTS
-
     # On a narrow terminal, the components that lag the API servers most are dropped last.
     parts = (
         Column(part, drop=0 if part == APISERVER else len(VERSIONED_COMPONENTS) - number)
@@ -300,7 +290,7 @@ def _skew_table(rollout: "Rollout", *, wide: bool = False) -> Table:
     return table
 
 
-def _rollout_value(rollout: "Rollout") -> dict[str, object]:
+def _rollout_value(rollout: Rollout) -> dict[str, object]:
     return {
         "from": str(rollout.route.origin),
         "to": str(rollout.route.target),

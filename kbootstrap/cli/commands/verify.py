@@ -4,7 +4,7 @@ import json
 import os
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -13,11 +13,16 @@ from kbootstrap.cli.arguments.registration import add_command
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import CheckFailed, InvalidInput
-
-if TYPE_CHECKING:
-    from kbootstrap.model.cluster import Cluster
-    from kbootstrap.operations.runner.run import Run
-    from kbootstrap.verify.reports.report import Report
+lazy from kbootstrap.layouts.catalogue import layout_of
+lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.runner.run import Run
+lazy from kbootstrap.records.request import Kind
+lazy from kbootstrap.verify import verification
+lazy from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance
+lazy from kbootstrap.verify.quick import verify_quickly
+lazy from kbootstrap.verify.reports.junit import junit as as_junit
+lazy from kbootstrap.verify.reports.report import Report
+lazy from kbootstrap.verify.reports.summary import summary
 
 
 def register(app: typer.Typer) -> None:
@@ -49,11 +54,6 @@ def verify(
     json_: options.Json = False,
 ) -> int:
     """Verify that hosts and cluster match the inventory."""
-    from kbootstrap.verify import verification
-    from kbootstrap.verify.conformance import CONFORMANCE, Selection, run_conformance
-    from kbootstrap.verify.quick import verify_quickly
-    from kbootstrap.verify.reports.junit import junit as as_junit
-
     if quick and (conformance or hosts_only or live_only or all_pairs):
         raise InvalidInput("--quick cannot be combined with --conformance, --hosts-only, --live-only or --all-pairs")
     if conformance and (limit or hosts_only or live_only):
@@ -81,11 +81,8 @@ def verify(
     return 0 if report.ok else CheckFailed.exit_code
 
 
-def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
+def verify_repair(cluster: Cluster, run: Run, *, json_: bool) -> int:
     """Verify the cluster after a repair, unless what that had to leave alone would fail it. Return the exit code."""
-    from kbootstrap.layouts.catalogue import layout_of
-    from kbootstrap.records.request import Kind
-
     if skipped := [host.name for host in cluster.hosts if host.name in run.cluster.away]:
         reason = f"without {', '.join(skipped)}"
     elif (run.cluster.kept_versions and not layout_of(cluster).tool) or any(
@@ -98,7 +95,7 @@ def verify_repair(cluster: "Cluster", run: "Run", *, json_: bool) -> int:
     return 0
 
 
-def _without_missing_tests(cluster: "Cluster") -> "Cluster":
+def _without_missing_tests(cluster: Cluster) -> Cluster:
     """Drop the entries of `verify.tests` that do not exist: they may be lost with the machine, and fail no recovery."""
     settings = cluster.settings
     present = tuple(path for path in settings.verify.tests if os.path.lexists(path))
@@ -108,10 +105,8 @@ def _without_missing_tests(cluster: "Cluster") -> "Cluster":
     return replace(cluster, settings=settings.model_copy(update={"verify": verify}))
 
 
-def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
+def run_verification(cluster: Cluster, *, json_: bool) -> bool:
     """Verify the hosts and the cluster after another command, print the report and return whether it passed."""
-    from kbootstrap.verify import verification
-
     verification.prepare()
     with show_progress(Output(stderr=True), f"verify {cluster.name}") as emit:
         scope = replace(verification.scope(cluster, ()), ends_run=True)
@@ -120,9 +115,7 @@ def run_verification(cluster: "Cluster", *, json_: bool) -> bool:
     return report.ok
 
 
-def _show(report: "Report", *, json_: bool, verbose: bool) -> None:
-    from kbootstrap.verify.reports.summary import summary
-
+def _show(report: Report, *, json_: bool, verbose: bool) -> None:
     if json_:
         typer.echo(json.dumps(report.as_json()))
         return

@@ -21,6 +21,7 @@ from kbootstrap.cli.terminal.output import QUIET, Output
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted, Progress, Sink
 from kbootstrap.formats import to_value, type_name
 from kbootstrap.table import Column, Table
+lazy from kbootstrap.engine.journal import state_dir
 
 REFRESH_PER_SECOND = 8
 INTERVALS = (2, 15, 30, 60)
@@ -63,7 +64,7 @@ def show_progress(
         record_duration(title, time.monotonic() - began)
 
 
-def _live(console: Output, display: "_Display") -> Live:
+def _live(console: Output, display: _Display) -> Live:
     console.live = Live(
         get_renderable=display.render, console=console, refresh_per_second=REFRESH_PER_SECOND, transient=True
     )
@@ -71,7 +72,7 @@ def _live(console: Output, display: "_Display") -> Live:
 
 
 @contextmanager
-def _periodic_progress(console: Output, display: "_Display") -> Iterator[None]:
+def _periodic_progress(console: Output, display: _Display) -> Iterator[None]:
     """Print progress lines periodically during a long operation."""
     finished = threading.Event()
 
@@ -240,6 +241,4 @@ def _recorded(file: Path) -> Mapping[str, list[float]]:
 
 
 def _file() -> Path:
-    from kbootstrap.engine.journal import state_dir
-
     return state_dir("") / "durations.json"

@@ -10,12 +10,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
+lazy from importlib import metadata
 
 from kbootstrap.cli.terminal.failures import show_failure
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.cli.terminal.version import version_line
 from kbootstrap.errors import KbootstrapError, Unexpected
 from kbootstrap.masking.text import MASK
+lazy from kbootstrap.engine.journal import state_dir
 
 PLAIN = (AttributeError, ImportError, IndexError, NameError, OSError, TypeError)
 """Exceptions whose built-in messages contain only identifiers and paths. Other messages may contain any value."""
@@ -54,8 +56,6 @@ def install_hooks(arguments: Sequence[str]) -> None:
 
 def _write(text: str) -> Path:
     """Append the report to this process's crash file in the state directory and return its path."""
-    from kbootstrap.engine.journal import state_dir
-
     directory = state_dir("")
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"crash-{datetime.now(UTC):%Y%m%d}-{os.getpid()}.txt"
@@ -90,8 +90,6 @@ def masked(arguments: Sequence[str]) -> Iterator[str]:
 
 def _dependencies() -> Iterator[str]:
     """Yield the name and version of each installed dependency."""
-    from importlib import metadata
-
     try:
         wanted = metadata.requires("kbootstrap") or []
     except metadata.PackageNotFoundError:

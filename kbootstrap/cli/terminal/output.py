@@ -4,13 +4,11 @@ import os
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import IO, TYPE_CHECKING
+from typing import IO
 
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
-
-if TYPE_CHECKING:
-    from rich.live import Live
+lazy from rich.live import Live
 
 QUIET = ContextVar("QUIET", default=False)
 """Whether to print only errors and the result."""

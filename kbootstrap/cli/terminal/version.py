@@ -4,6 +4,7 @@ import json
 import subprocess
 from contextlib import suppress
 from pathlib import Path
+lazy from importlib.metadata import PackageNotFoundError, distribution
 
 import kbootstrap
 
@@ -15,8 +16,6 @@ def version_line() -> str:
 
 
 def _commit() -> str:
-    from importlib.metadata import PackageNotFoundError, distribution
-
     root = Path(kbootstrap.__file__).parents[1]
     with suppress(OSError, subprocess.SubprocessError, PackageNotFoundError, ValueError, KeyError):
         if (root / ".git").exists():

@@ -4,7 +4,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import quote, urlencode
 
 from kbootstrap.facts.fact import Fact, Facts
@@ -12,8 +12,6 @@ from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.facts.kubernetes.discovery import Resources
 from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
-
-T = TypeVar("T")
 
 DRY_RUN_SECONDS = 40
 """A webhook may take up to 30 s."""
@@ -72,7 +70,7 @@ class Lookup:
         """The response to a request."""
         return self.read(ResponseTo(request), ApiResponse())
 
-    def read(self, fact: Fact[T], default: T) -> T:
+    def read[T](self, fact: Fact[T], default: T) -> T:
         """The gathered value of `fact`. If it has not been gathered, add it to `unread` and return `default`."""
         if fact not in self.seen:
             self.unread.append(fact)

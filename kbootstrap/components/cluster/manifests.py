@@ -179,7 +179,7 @@ def _saved_keys(content: bytes) -> list[ObjectKey]:
     try:
         items = [item for item in yaml.load_all(content, Loader=yaml.CSafeLoader) if item]
         return [ObjectKey.of(item) for item in items]
-    except (yaml.YAMLError, KeyError, TypeError, AttributeError):
+    except yaml.YAMLError, KeyError, TypeError, AttributeError:
         return []
 
 

@@ -91,7 +91,7 @@ def _contains(live: object, wanted: object) -> bool:
         there = live if isinstance(live, dict) else {}
         return all(_contains(there.get(key), value) for key, value in wanted.items())
     if isinstance(wanted, list) and isinstance(live, list):
-        return len(live) == len(wanted) and all(map(_contains, live, wanted))
+        return len(live) == len(wanted) and all(map(_contains, live, wanted, strict=True))
     return wanted == live or not (wanted or live)
 
 

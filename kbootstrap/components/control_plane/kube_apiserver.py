@@ -4,7 +4,6 @@ from collections.abc import Collection, Mapping
 from ipaddress import ip_address
 from pathlib import PurePosixPath
 from socket import IPPORT_RESERVED
-from types import MappingProxyType
 
 from kbootstrap.components.binaries import APISERVER
 from kbootstrap.components.certificates import certificate, key_pair
@@ -72,7 +71,7 @@ result (kube-apiserver, etcd3.go), so it reports the loss of its member within 2
 It must not be lower: an etcd election takes 1 to 2 s, and keepalived releases the VIP when it finds no ready apiserver
 twice in 2 s. On an emulated host, the check itself takes longer."""
 
-LOG_LIMIT: Mapping[str, str] = MappingProxyType({"LogRateLimitIntervalSec": "10s", "LogRateLimitBurst": "1000"})
+LOG_LIMIT: Mapping[str, str] = frozendict({"LogRateLimitIntervalSec": "10s", "LogRateLimitBurst": "1000"})
 """While its etcd member has no leader, an apiserver retries 1,300 times per second and logs each attempt: on an
 isolated host, journald used a tenth of a CPU. A normal start logs about 400 lines."""
 

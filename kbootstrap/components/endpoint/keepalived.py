@@ -117,7 +117,7 @@ class KeepalivedConfig:
     advert_interval: float
     instances: tuple[VrrpInstance, ...]
     track_files: Mapping[str, PurePosixPath]
-    lvs: "LvsConfig | None"
+    lvs: LvsConfig | None
     links: tuple[Link, ...] = ()
     current_links: PurePosixPath = CURRENT_LINKS
     scale: float = 1.0

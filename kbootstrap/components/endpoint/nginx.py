@@ -43,7 +43,7 @@ class NginxConfig:
     connections: int
     module: str
     user: str
-    registry: "RegistryProxy | None" = None
+    registry: RegistryProxy | None = None
     workers: int = 2
     runtime: PurePosixPath = RUNTIME
     list: PurePosixPath = endpoint.UPSTREAM_LIST

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path, PurePath, PurePosixPath
-from types import MappingProxyType
 
 from kbootstrap.agent.backup import config as job
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
@@ -73,12 +72,12 @@ STAGGER_SECONDS = 30
 RUN_SECONDS = 3 * 3600
 """Timeout of one backup: upload 8 GiB (etcd's maximum) to a target at 2 MB/s, and read it back."""
 
-LIMITS: Mapping[str, str] = MappingProxyType({"CPUQuota": "20%", "CPUQuotaPeriodSec": "20ms"})
+LIMITS: Mapping[str, str] = frozendict({"CPUQuota": "20%", "CPUQuotaPeriodSec": "20ms"})
 """systemd settings that limit a backup to a fifth of one CPU. etcd streams a snapshot as fast as it is read, which
 delays writes on hosts with few CPUs. At this rate, about 40 MB/s, it does not (docs/benchmarks.md).
 """
 
-_DEFAULTS: Mapping[str, Mapping[str, str]] = MappingProxyType(
+_DEFAULTS: Mapping[str, Mapping[str, str]] = frozendict(
     {
         "s3": {"no_check_bucket": "true"},  # a missing bucket must be an error, not be recreated
         "sftp": {"disable_hashcheck": "true"},  # uploads are read back anyway, and many servers run no commands

@@ -7,7 +7,6 @@ too long to keep a node Ready, and the agent watches the kubelet as well.
 from collections.abc import Mapping
 from math import ceil
 from pathlib import PurePosixPath
-from types import MappingProxyType
 
 from kbootstrap.agent.watchdog import rules
 from kbootstrap.agent.watchdog.config import Config
@@ -33,7 +32,7 @@ DIRECTORY = PurePosixPath("/run/kube-watchdog")
 """Has a file for each unit that does not respond."""
 _FORMER_SCRIPT = LIBEXEC / "kube-watchdog"
 
-WATCHED: Mapping[str, str] = MappingProxyType(
+WATCHED: Mapping[str, str] = frozendict(
     {
         "etcd": etcd.UNIT,
         "apiserver": kube_apiserver.UNIT,

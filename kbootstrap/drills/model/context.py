@@ -4,7 +4,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 
 from kbootstrap.drills.model.errors import DrillRefused, NotPossible
 from kbootstrap.drills.model.timeline import Timeline
@@ -20,8 +19,6 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.recording import Recording
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
-
-R = TypeVar("R")
 
 BOOT_SECONDS = 120.0
 """Timeout from power-on until SSH responds; multiplied by the inventory's timeout scale."""
@@ -102,7 +99,7 @@ class DrillContext:
         """Return the connections to the given hosts that are powered on."""
         return {host.name: self.connections[host.name] for host in hosts if host.name not in self.powered_off}
 
-    def run_on(self, hosts: Sequence[str], work: Callable[[str, Connection], R]) -> dict[str, R]:
+    def run_on[R](self, hosts: Sequence[str], work: Callable[[str, Connection], R]) -> dict[str, R]:
         """Run `work` on several hosts in parallel, and return its results by host name."""
         return on_all({name: self.connections[name] for name in hosts}, work)
 

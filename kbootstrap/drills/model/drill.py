@@ -31,7 +31,7 @@ class Fault:
     before: Callable[[DrillContext], None] | None = None
     before_seconds: float = 90.0
     recover: Callable[[DrillContext], None] | None = None
-    expected: tuple["Condition", ...] = ()
+    expected: tuple[Condition, ...] = ()
     """Conditions that depend on what the target hosts have installed. Each one's timeout is also its budget."""
 
 

@@ -105,7 +105,7 @@ def _samples(file: Path) -> Samples:
     try:
         with gzip.open(file.with_suffix(_SAMPLES), "rt", encoding="utf-8") as lines:
             return read_samples(json.loads(next(lines)), lines)
-    except (OSError, EOFError, ValueError, StopIteration):
+    except OSError, EOFError, ValueError, StopIteration:
         return Samples([])
 
 

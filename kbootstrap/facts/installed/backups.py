@@ -264,7 +264,7 @@ class Location:
                 forks=tuple(map(Fork.model_validate, data.get("forks", ()))),
                 author=author,
             )
-        except (LookupError, ValueError, TypeError):
+        except LookupError, ValueError, TypeError:
             return None  # not written by the backup script, so it cannot be trusted
 
 

@@ -35,5 +35,5 @@ class DrillMarkerFile(CommandFact[DrillMarker | None]):
         lines = output.decode(errors="replace").splitlines()
         try:
             return from_value(DrillMarker, {**json.loads(lines[0]), "undone": "".join(lines[1:2])})
-        except (ValueError, TypeError, IndexError):
+        except ValueError, TypeError, IndexError:
             return None

@@ -6,13 +6,11 @@ from collections import Counter
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, ClassVar, Self, TypeVar, cast
+from typing import Any, ClassVar, Self, cast
 
 from kbootstrap.facts.fact import CommandFact, Unknown
 from kbootstrap.kube.etcd import parse_reply, query_script
 from kbootstrap.model.policy.membership import quorum
-
-T = TypeVar("T")
 
 REQUEST_TIMEOUT = 2
 CHECK_TIMEOUT, _CHECK_ROUNDS = 5, 4
@@ -80,7 +78,7 @@ class ListedMember:
     learner: bool
 
 
-class EtcdFact(CommandFact[T]):
+class EtcdFact[T](CommandFact[T]):
     """A fact from one response of etcd."""
 
     concurrent = True
@@ -100,7 +98,7 @@ class EtcdFact(CommandFact[T]):
     def value(self, output: bytes) -> T:
         try:
             return self.from_response(parse_reply(output)[0])
-        except (LookupError, TypeError):
+        except LookupError, TypeError:
             return cast(T, self.unknown)
 
     @classmethod

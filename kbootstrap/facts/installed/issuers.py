@@ -53,6 +53,6 @@ curl --disable --silent --globoff --location --max-time {scaled(REQUEST_SECONDS)
             return error or f"HTTP {code} for {DISCOVERY_PATH}"
         try:
             named = str(json.loads(body)["issuer"])
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             return f"{DISCOVERY_PATH} is not a discovery document"
         return "" if named == self.url else f"its discovery document names the issuer {named[:_SHOWN_CHARACTERS]!r}"

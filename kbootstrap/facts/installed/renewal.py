@@ -91,7 +91,7 @@ class RecordedCredentials(CommandFact[Mapping[str, PhaseCredentials] | None]):
                 )
                 for phase, entry in json.loads(output).items()
             }
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             return None
 
 
@@ -136,5 +136,5 @@ class LastRenewal(CommandFact[Renewal | None]):
         try:
             seconds, _, who, *error = output.decode(errors="replace").split()
             return Renewal(datetime.fromtimestamp(int(seconds), UTC), who, " ".join(error))
-        except (ValueError, OverflowError, OSError):
+        except ValueError, OverflowError, OSError:
             return None

@@ -57,5 +57,5 @@ def signing_key(token: str) -> str:
 def _field(part: str, name: str) -> str:
     try:
         return str(json.loads(base64.urlsafe_b64decode(f"{part}=="))[name])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return ""

@@ -66,5 +66,5 @@ class LastVolumeRun(CommandFact[VolumeRun | None]):
                 for volume in record["volumes"]
             )
             return VolumeRun(datetime.fromisoformat(record["at"]), record["error"], volumes)
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             return None

@@ -3,12 +3,10 @@
 from abc import abstractmethod
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, ClassVar, Self, TypeVar
+from typing import Any, ClassVar, Self
 
 from kbootstrap.facts.fact import Fact, Unknown
 from kbootstrap.kube.requests import ApiRequest, ApiResponse, Items, parse_responses, reason, request_script, setup
-
-T = TypeVar("T")
 
 NODES = "/api/v1/nodes"
 
@@ -20,7 +18,7 @@ _BUILTIN_GROUPS = {"", "apps", "autoscaling", "batch", "policy", *(f"{name}.k8s.
 """The built-in API groups, whose objects every apiserver stores."""
 
 
-class ApiFact(Fact[T]):
+class ApiFact[T](Fact[T]):
     """A fact from the responses to API requests. Unless they name another kubeconfig, read it on a control-plane host.
 
     Facts with the same `batch` share a curl process. Their requests are sent in the order of the timeouts, and the
@@ -47,7 +45,7 @@ class ApiFact(Fact[T]):
         return ApiFact, *next(((request.server, request.kubeconfig) for request in self.requests), ())
 
     @staticmethod
-    def _in_order(facts: Sequence["ApiFact[Any]"]) -> list[ApiRequest]:
+    def _in_order(facts: Sequence[ApiFact[Any]]) -> list[ApiRequest]:
         return sorted({request: None for fact in facts for request in fact.requests}, key=lambda one: one.seconds)
 
     @classmethod
@@ -70,7 +68,7 @@ class ApiFact(Fact[T]):
         return values
 
 
-class ApiList(ApiFact[T | None]):
+class ApiList[T](ApiFact[T | None]):
     """A fact from one list. It is None if that failed, never empty: steps then remove nothing, and the run warns."""
 
     subject: ClassVar[str]

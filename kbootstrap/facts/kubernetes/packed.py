@@ -16,5 +16,5 @@ def unpack(text: str | bytes) -> Any:  # noqa: ANN401 - any value of a JSON docu
     """Decode base64 text of gzip-compressed JSON (see `pack`). Return None if it is damaged."""
     try:
         return json.loads(gzip.decompress(base64.b64decode(text)))
-    except (ValueError, OSError, EOFError, zlib.error):
+    except ValueError, OSError, EOFError, zlib.error:
         return None

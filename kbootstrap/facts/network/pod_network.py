@@ -80,7 +80,7 @@ tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }
         )
         try:
             subnet = IPv4Network(subnets[-1], strict=False)
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             subnet = None
         routes, wireguard, unresolved, tunnels = (frozenset(map(sys.intern, lines)) for lines in sets)
         return FlannelState(subnet, routes, wireguard, unresolved, tunnels, "".join(macs))

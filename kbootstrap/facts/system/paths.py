@@ -29,11 +29,11 @@ class PathStat:
     group: str = ""
     content: bytes = b""
     target: str = ""
-    destination: "PathStat | None" = None
+    destination: PathStat | None = None
     """The directory or small file that a symlink resolves to, if any."""
 
     @property
-    def followed(self) -> "PathStat":
+    def followed(self) -> PathStat:
         """The state of the symlink's destination, or this state if there is none."""
         return self.destination or self
 

@@ -3,7 +3,6 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from types import MappingProxyType
 from typing import Any
 
 from kbootstrap.agent.backup.config import ROUND_SECONDS
@@ -213,7 +212,7 @@ def summarize(
     refreshed: str | None,
     members: Iterable[MemberStatus | None],
     now: datetime,
-    changes: Mapping[str, RecordedChanges] = MappingProxyType({}),
+    changes: Mapping[str, RecordedChanges] = frozendict({}),
 ) -> Overview:
     """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
     copies: dict[str, dict[str, BackupCopy]] = {}

@@ -3,7 +3,7 @@
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from kbootstrap.components.node.name_servers import resolv_conf_of
 from kbootstrap.facts.fact import Fact, Facts
@@ -24,8 +24,6 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.dns import PORT, server_address
 from kbootstrap.model.values.families import IpAddress
-
-T = TypeVar("T")
 
 SERVERS = (DnsEndpoints(), LabeledDns())
 """The facts that name the DNS pods: in kbootstrap's clusters, and in those of another tool."""
@@ -80,7 +78,7 @@ def _lookup(service: str) -> ResponseTo:
     return ResponseTo(*quick(f"/api/v1/namespaces/{namespace}/services/{name}"))
 
 
-def _answer(facts: Mapping[str, Facts], fact: Fact[T | None]) -> T | None:
+def _answer[T](facts: Mapping[str, Facts], fact: Fact[T | None]) -> T | None:
     return next(filter(None, (of_host.get(fact, None) for of_host in facts.values())), None)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from math import ceil
-from typing import Any, TypeVar
+from typing import Any
 
 from kbootstrap.components.control_plane import kube_apiserver
 from kbootstrap.facts.fact import Fact, Facts, first_reason
@@ -15,8 +15,6 @@ from kbootstrap.facts.kubernetes.pending import NewestSandboxes, PodWarnings, St
 from kbootstrap.facts.kubernetes.reach import KubeletAccess, SecretsError
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.model.cluster import Cluster, Host
-
-T = TypeVar("T")
 
 DRY_RUNS = (NEW_LEASE, NEW_POD)
 MAX_EXAMINED = 20
@@ -72,7 +70,7 @@ def evidence_facts(facts: Facts) -> Iterator[Fact[Any]]:
     yield from _pod_evidence(facts)
 
 
-def _of_kind(facts: Facts, kind: type[Fact[T]]) -> list[T]:
+def _of_kind[T](facts: Facts, kind: type[Fact[T]]) -> list[T]:
     return [facts[fact] for fact in facts if isinstance(fact, kind)]
 
 

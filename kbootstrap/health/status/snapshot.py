@@ -64,7 +64,7 @@ class Snapshot:
     """The hosts that could be read."""
 
     @classmethod
-    def of(cls, facts: Mapping[str, Facts], *, is_second: bool = False) -> "Snapshot":
+    def of(cls, facts: Mapping[str, Facts], *, is_second: bool = False) -> Snapshot:
         """Collect the first or the second read from the facts of all hosts."""
         lists, rules = {}, {}
         for host, of_host in facts.items():

@@ -134,7 +134,7 @@ class Status:
         stopped = {service.host for service in self.units.stopped if service.unit == kubelet.UNIT}
         return ready.intersection(self.hosts.read) - stopped - {*self.hosts.maintenance}
 
-    def without_lock(self) -> "Status":
+    def without_lock(self) -> Status:
         """Return the status without the lock and the last run, for the run that they belong to."""
         return replace(self, runs=replace(self.runs, lock=None, last=None))
 

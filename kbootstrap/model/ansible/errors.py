@@ -54,7 +54,7 @@ def reject_unicode_spaces(text: str, path: Path) -> None:
         return
     lines = text.splitlines()
     plain = [_QUOTED.sub(lambda match: "x" * len(match[0]), line) for line in lines]
-    hints = enumerate(map(unicode_space_hint, range(1, len(plain) + 1), plain), 1)
+    hints = enumerate(map(unicode_space_hint, range(1, len(plain) + 1), plain, strict=True), 1)
     problems = [
         Problem("Ansible reads two words here as one", str(path), number, hint=hint) for number, hint in hints if hint
     ]

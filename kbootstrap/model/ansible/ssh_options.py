@@ -32,7 +32,7 @@ def read_ssh_options(text: str) -> SshOptions:
     result = SshOptions()
     try:
         settings, words = _parse(text)
-    except (ValueError, GetoptError):
+    except ValueError, GetoptError:
         result.lost.append("the arguments cannot be parsed")
         return result
     for key, value in settings:
@@ -73,7 +73,7 @@ def _import_proxy_command(command: str, result: SshOptions) -> None:
     program, _, arguments = command.strip().partition(" ")
     try:
         settings, words = _parse(arguments)
-    except (ValueError, GetoptError):
+    except ValueError, GetoptError:
         settings, words = [], []
     options = dict(settings)
     if PurePath(program).name != "ssh" or not words or not ("forward" in options or words[1:2] in (["nc"], ["netcat"])):

@@ -1,7 +1,6 @@
 """The effect of changing each inventory key in a running cluster."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 
 from kbootstrap.model.sections.addons import known_addons
 from kbootstrap.model.sections.address_pools import AddressPool, BgpPeer
@@ -19,7 +18,7 @@ _ADDON_KEYS = " ".join(
     if not addon.service
 )
 
-TRANSITIONS: Mapping[str, str] = MappingProxyType(
+TRANSITIONS: Mapping[str, str] = frozendict(
     {
         key: transition
         for transition, keys in {

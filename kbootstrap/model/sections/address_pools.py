@@ -19,7 +19,7 @@ class AddressRange(NamedTuple):
     last: IpAddress
 
     @classmethod
-    def parse(cls, text: str) -> "AddressRange":
+    def parse(cls, text: str) -> AddressRange:
         """Parse an address, a CIDR or FIRST-LAST. Raises InvalidValue."""
         first, dash, last = text.replace("%", "?").partition("-")  # without an IPv6 zone, which could be any text
         try:
@@ -34,7 +34,7 @@ class AddressRange(NamedTuple):
             raise InvalidValue(f"{text!r} does not go from a lower to a higher address of one IP family", _FORMS)
         return span
 
-    def overlaps(self, other: "AddressRange") -> bool:
+    def overlaps(self, other: AddressRange) -> bool:
         """Whether the ranges have an address in common."""
         same_family = self.first.version == other.first.version
         return same_family and int(self.first) <= int(other.last) and int(other.first) <= int(self.last)

@@ -255,7 +255,7 @@ class Backup(Section):
         """Whether the etcd hosts take unencrypted snapshots instead of backups."""
         return not self.on and "schedule" not in self.model_fields_set
 
-    def with_defaults(self, *, has_volumes: bool) -> "Backup":
+    def with_defaults(self, *, has_volumes: bool) -> Backup:
         """Return the section with the defaults that depend on other keys.
 
         An explicit `schedule: null` means off. Continuous backups take their own snapshot every day.

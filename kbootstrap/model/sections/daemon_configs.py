@@ -22,9 +22,9 @@ class ConfigKey:
 
     type: str
     releases: tuple[str, ...]
-    children: dict[str, "ConfigKey"]
+    children: dict[str, ConfigKey]
 
-    def child(self, name: str | int) -> "ConfigKey | None":
+    def child(self, name: str | int) -> ConfigKey | None:
         """Return the key or list item below this one, or None if the daemon does not know it."""
         return self if self.type == "any" else self.children.get(_ITEMS) or self.children.get(str(name))
 

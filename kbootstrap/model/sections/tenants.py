@@ -1,7 +1,6 @@
 """The inventory's `tenants` section: teams that share the cluster, each in its own namespaces."""
 
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Annotated, Literal
 
 from pydantic import AfterValidator, BeforeValidator, Field, GetPydanticSchema
@@ -16,7 +15,7 @@ ENTRY = "tenants"
 LABEL = "kbootstrap.io/tenant"
 """The label of a namespace that names its tenant."""
 
-REQUESTS: Mapping[str, str] = MappingProxyType({"cpu": "100m", "memory": "128Mi"})
+REQUESTS: Mapping[str, str] = frozendict({"cpu": "100m", "memory": "128Mi"})
 """Default requests for containers that set none. In a namespace with a quota, the API rejects such containers."""
 
 _QUOTA_RESOURCES = frozenset(

@@ -301,7 +301,7 @@ def _run_local(*command: str) -> str | None:
         output = subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=_TIMEOUT, env={"LC_ALL": "C"}
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     return output.stdout if output.returncode == 0 else None
 

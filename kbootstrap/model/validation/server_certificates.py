@@ -71,7 +71,7 @@ def key_problems(pem: bytes, certificate: bytes) -> Iterator[tuple[str, str]]:
     except TypeError:
         yield "the key is encrypted, and Nginx could not read it", "decrypt it: openssl pkey -in FILE -out FILE"
         return
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         yield "it contains no readable private key", "PEM: -----BEGIN PRIVATE KEY----- …"
         return
     try:
@@ -101,6 +101,6 @@ def _names(certificate: x509.Certificate) -> tuple[str, ...]:
 def _issued(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True

@@ -5,7 +5,6 @@ import codecs
 import re
 import warnings
 from collections.abc import Iterator
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
@@ -13,8 +12,6 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import load_der_private_key, pkcs7
 
 from kbootstrap.model.values.fields import InvalidValue
-
-_Extension = TypeVar("_Extension", bound=x509.ExtensionType)
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
 _DER_SEQUENCE = b"\x30"
@@ -29,7 +26,7 @@ def parse_chain(content: bytes) -> tuple[x509.Certificate, ...]:
     """
     try:
         certs = [cert for der in _blocks(content, ("CERTIFICATE", "PKCS7")) for cert in _certificates(der)]
-    except (ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension):
+    except ValueError, UnsupportedAlgorithm, x509.InvalidVersion, x509.DuplicateExtension:
         certs = []
     if not certs:
         raise InvalidValue("it contains no readable certificate", f"PEM, DER or PKCS #7; {_CONVERT}")
@@ -60,7 +57,7 @@ def parse_key(content: bytes) -> PrivateKeyTypes:
         )
     except TypeError:
         raise InvalidValue(*_ENCRYPTED) from None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise InvalidValue("it does not contain exactly one readable private key", f"PEM or DER; {_CONVERT}") from None
     return key
 
@@ -69,14 +66,14 @@ def is_issuer(issuer: x509.Certificate, certificate: x509.Certificate) -> bool:
     """Whether `issuer` signed `certificate`. For an algorithm that cannot be verified, such as SHA-1, names decide."""
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (InvalidSignature, TypeError):
+    except InvalidSignature, TypeError:
         return False
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return certificate.issuer == issuer.subject
     return True
 
 
-def extension(certificate: x509.Certificate, kind: type[_Extension]) -> _Extension | None:
+def extension[E: x509.ExtensionType](certificate: x509.Certificate, kind: type[E]) -> E | None:
     """Return the value of a certificate's extension, or None if it has none of that kind."""
     return next((entry.value for entry in certificate.extensions if isinstance(entry.value, kind)), None)
 

@@ -25,7 +25,7 @@ def is_json(text: str) -> bool:
     try:
         while (space := _SPACE.match(text, position)) and space.end() < len(text):
             _, position = decoder.raw_decode(text, space.end())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

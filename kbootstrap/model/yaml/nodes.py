@@ -47,7 +47,7 @@ class Plain(str):
         """Return the value under YAML's own rules: a number, a boolean, or a string."""
         try:
             value = yaml.load(str(self), Loader=yaml.CSafeLoader)
-        except (yaml.YAMLError, ValueError):
+        except yaml.YAMLError, ValueError:
             return str(self)
         return value if isinstance(value, bool | int | float) else str(self)
 
@@ -74,7 +74,7 @@ class ListNode:
     """A list. `depth` counts its levels, with aliases expanded."""
 
     mark: Mark
-    items: "list[Node]" = field(default_factory=list)
+    items: list[Node] = field(default_factory=list)
     depth: int = 1
 
 
@@ -83,7 +83,7 @@ class MapNode:
     """A mapping, with the position of each key. Unquoted keys are Plain."""
 
     mark: Mark
-    entries: "dict[str, tuple[Mark, Node]]" = field(default_factory=dict)
+    entries: dict[str, tuple[Mark, Node]] = field(default_factory=dict)
     depth: int = 1
 
 
@@ -128,7 +128,7 @@ def child(node: Node, key: str) -> Node:
     return node.entries[key][1] if isinstance(node, MapNode) and key in node.entries else ScalarNode(node.mark, None)
 
 
-def _build(builder: "_Builder", events: Iterable[yaml.Event]) -> None:
+def _build(builder: _Builder, events: Iterable[yaml.Event]) -> None:
     try:
         for event in events:
             builder.feed(event)

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from typing import TypeVar
 
 from kbootstrap.agent.storage.lines import VOLUMES
 from kbootstrap.agent.storage.names import LOCAL, fork_of, owner_of
@@ -41,8 +40,6 @@ from kbootstrap.records.request import Kind, Request
 from kbootstrap.records.signers import known_signers
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all, raise_failures
-
-R = TypeVar("R")
 
 LATEST = "latest"
 
@@ -213,7 +210,7 @@ def _prune(connection: Connection, place: str, *, dry_run: bool) -> list[tuple[s
     return [(connection.name if where == LOCAL else where, name) for where, name in deleted]
 
 
-def _for_each_location(
+def _for_each_location[R](
     cluster: Cluster, connections: Mapping[str, Connection], work: Callable[[Connection, str], list[R]]
 ) -> list[R]:
     """Run `work` on every host for its local backups, and on the first host for each target. Join the results."""

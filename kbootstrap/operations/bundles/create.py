@@ -197,7 +197,7 @@ def _modules() -> dict[str, str]:
 def _add_python(builder: BundleBuilder, architectures: Sequence[str], cache: Cache, work: Path) -> None:
     """Add what `install.sh` needs on a machine whose own Python is too old."""
     script, directory = Path(provide_python.__file__), cache.root / "python-packages"
-    command = (sys.executable, "-I", script, "download", directory, *(MACHINES[arch] for arch in architectures))
+    command = (sys.executable, "-I", str(script), "download", str(directory), *(MACHINES[one] for one in architectures))
     run_tool(command, work, os.environ, LOCK_SECONDS, subject=f"Python {provide_python.VERSION}", action="the download")
     for arch in architectures:
         for package in provide_python.packages_for(MACHINES[arch]):

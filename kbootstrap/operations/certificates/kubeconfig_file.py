@@ -106,7 +106,7 @@ def _lost_contexts(before: Mapping[str, Any], after: Mapping[str, Any]) -> list[
 def _is_expired(user: Mapping[str, Any]) -> bool:
     try:
         certificate = first_certificate(base64.b64decode(user["client-certificate-data"]))
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return False
     return certificate.not_valid_after_utc < datetime.now(UTC)
 
@@ -181,7 +181,7 @@ def _parse_kubeconfig(existing: bytes, path: Path) -> dict[str, Any]:
     """Parse the content of a kubeconfig file. Raises InvalidInput if it is not a kubeconfig."""
     try:
         document = yaml.load(existing, _Loader)  # noqa: S506 - a SafeLoader subclass
-    except (yaml.YAMLError, UnicodeDecodeError, ValueError):
+    except yaml.YAMLError, UnicodeDecodeError, ValueError:
         document = None
     if not isinstance(document, dict) or not _is_kubeconfig(document):
         raise InvalidInput(

@@ -117,7 +117,7 @@ class NodeAssessment:
         no_nodes = {host.name for host in cluster.hosts if not host.is_node}
         return tuple(name for name in names if name not in no_nodes)
 
-    def require(self) -> "NodeAssessment":
+    def require(self) -> NodeAssessment:
         """Raise PreflightFailed with all blocking problems, if any."""
         if self.problems:
             raise PreflightFailed(

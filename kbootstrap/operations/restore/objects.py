@@ -63,7 +63,7 @@ class ObjectRestore:
         names = [host.name for host in cluster.hosts]
         return Needs(optional=names, including=names)
 
-    def propose(self, run: Run) -> Proposal["RestoredObjects"]:
+    def propose(self, run: Run) -> Proposal[RestoredObjects]:
         """Read the backup and plan. Raises InvalidInput for names that are not in it, and BackupUnusable.
 
         Unless the user has named a backup or a moment, a deleted namespace comes from before its deletion.
@@ -81,7 +81,7 @@ class ObjectRestore:
             to = f"{REVISION}{error.deletion.last_revision}"
             return self._at(to)._propose(run.remembering(key, to), error.deletion.describe())
 
-    def _at(self, to: str) -> "ObjectRestore":
+    def _at(self, to: str) -> ObjectRestore:
         return replace(self, selection=replace(self.selection, to=to))
 
     def _read(self, run: Run) -> tuple[OpenBackup, Listing, set[Key]]:
@@ -99,7 +99,7 @@ class ObjectRestore:
             deletions = partial(find_deletion, cluster, replace(selection, targets=targets), backup.revision, emit)
             return backup, listing, select_for_restore(self.scope, listing, deletions)
 
-    def _propose(self, run: Run, why: str = "") -> Proposal["RestoredObjects"]:
+    def _propose(self, run: Run, why: str = "") -> Proposal[RestoredObjects]:
         """Plan the restore of the selected moment. `why` explains a moment that the user has not named."""
         cluster, emit, volumes = run.cluster, run.emit, list[VolumeRestore]()
         api = run.resources.enter_context(cluster_api(cluster, run.connections))

@@ -6,7 +6,7 @@ Replaced data always gets a new cluster ID and a higher revision.
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kbootstrap.artifacts.store.cache import sha256_of
 from kbootstrap.components.context import HostContext
@@ -40,8 +40,6 @@ from kbootstrap.records.restore_record import RestoreRecord
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
-
-S = TypeVar("S")
 
 SEND_SECONDS = 900.0
 UNDO = ("restore", "--undo")
@@ -148,7 +146,7 @@ def plan_replacement(
     return Replacement(run.remembering(ATTEMPT, record.id), stages, part(unfences=True))
 
 
-def propose_completion(
+def propose_completion[S](
     run: Run, inventory: Cluster, earlier: Earlier, without: Collection[str], summary: S
 ) -> Proposal[S]:
     """Propose what is left once etcd has the restored data. It needs no backup, loses nothing, and can spare hosts."""

@@ -70,7 +70,7 @@ class Rotate:
     def needs(self, cluster: Cluster) -> Needs:
         return Needs()
 
-    def propose(self, run: Run) -> Proposal["Rotation"]:
+    def propose(self, run: Run) -> Proposal[Rotation]:
         hosts = RotationHosts(run.cluster, run.connections)
         pki = read_pki(hosts)
         has_ended = not pki.rotation.in_progress and pki.rotation.revision > int(run.memory.get(_REVISION, -1))

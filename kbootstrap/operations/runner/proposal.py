@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import KW_ONLY, dataclass, field
 from datetime import timedelta
 from enum import Enum, auto
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 from kbootstrap.engine.plan import Plan, Task, joined
 from kbootstrap.engine.playbook import Phase, Playbook
@@ -19,8 +19,6 @@ from kbootstrap.records.request import Request
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
-
-S_co = TypeVar("S_co", covariant=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,14 +99,14 @@ class Prompt(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Proposal(Generic[S_co]):
+class Proposal[S]:
     """What an operation would do. The runner checks its preconditions, has it confirmed, and applies it."""
 
     run: Run
     stages: Sequence[Stage]
     prompt: Prompt = Prompt.NONE
     _: KW_ONLY
-    summary: S_co = field(default=cast("Any", None))
+    summary: S = field(default=cast("Any", None))
     """What the command shows before and after the run. Its stages fill in what only they can know."""
     around: Callable[[Run], AbstractContextManager[object]] = nullcontext
     """Held while the stages are applied, such as probes. If it yields a Run, the stages get that one."""
@@ -129,7 +127,7 @@ class Proposal(Generic[S_co]):
         return self.prompt in (Prompt.YES_NO, Prompt.CLUSTER_NAME) and plan.losses == plan.deletions
 
 
-class Operation(Protocol[S_co]):
+class Operation[S](Protocol):
     """A command that changes a cluster, as an immutable value with its options."""
 
     @property
@@ -139,16 +137,16 @@ class Operation(Protocol[S_co]):
         """Return the hosts to connect. Raises InvalidInput."""
         ...
 
-    def propose(self, run: Run) -> Proposal[S_co]:
+    def propose(self, run: Run) -> Proposal[S]:
         """Read the hosts and plan, without changing them. Raises PreflightFailed for the operation's own checks."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome(Generic[S_co]):
+class Outcome[S]:
     """The changes that a run has made, or that a dry run would make and the pods that it would evict."""
 
     run: Run
     plan: Plan
-    summary: S_co
+    summary: S
     evictions: Evictions = field(default_factory=dict)

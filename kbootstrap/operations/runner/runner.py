@@ -9,7 +9,7 @@ no message says itself that nothing was changed.
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from tenacity import Retrying, retry_if_exception_type, stop_after_delay, wait_fixed
 
@@ -59,8 +59,6 @@ from kbootstrap.records.record import Unfinished, holds_record
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.records.unfinished import operation_facts, unfinished_operations
 
-S = TypeVar("S")
-
 LOCK_PAUSE_SECONDS = 15
 _LOCK = LockOwnerFile(OWNER_FILE)
 
@@ -84,7 +82,7 @@ class Operator:
     """Whether changes are tested, and put back if they fail."""
 
 
-def run_operation(cluster: Cluster, operation: Operation[S], operator: Operator) -> Outcome[S]:
+def run_operation[S](cluster: Cluster, operation: Operation[S], operator: Operator) -> Outcome[S]:
     """Run an operation. An error with exit code 3, 5 or 6 means that no host was changed."""
     progress = Progress()
     with ExitStack() as session:
@@ -227,7 +225,7 @@ def _require_initial_checks(proposal: Proposal[Any]) -> None:
         require_initial_checks(run.cluster, run.connections, proposal.stages[0].plan)
 
 
-def _with_confirmed_losses(proposal: Proposal[S], accept: Confirm) -> Proposal[S]:
+def _with_confirmed_losses[S](proposal: Proposal[S], accept: Confirm) -> Proposal[S]:
     losses = proposal.plan.losses
     if proposal.run.mode == Mode.PLAN or not losses or proposal.confirms_losses or accept(losses):
         return proposal
@@ -235,7 +233,7 @@ def _with_confirmed_losses(proposal: Proposal[S], accept: Confirm) -> Proposal[S
     return replace(proposal, stages=stages)
 
 
-def _apply(proposal: Proposal[S], progress: Progress) -> Outcome[S]:
+def _apply[S](proposal: Proposal[S], progress: Progress) -> Outcome[S]:
     """Apply the stages. The record is closed before the health check: resuming would not repair what that finds."""
     run, done = proposal.run, list[Plan]()
     with ExitStack() as applying:

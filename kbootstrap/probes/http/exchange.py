@@ -265,7 +265,7 @@ def _message(response: Response) -> str:
     """Extract the message from an API Status object or a plain-text body."""
     try:
         text = str(json.loads(response.body)["message"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         text = response.body.decode(errors="replace")
     text = " ".join(text.split())[:MESSAGE_LENGTH]
     return f": {text}" if text else ""

@@ -58,7 +58,7 @@ class IssuedKubeconfig:
             record = from_value(cls, json.loads(text))
             has_zone = datetime.fromisoformat(record.expires).tzinfo is not None
             return record if has_zone and re.fullmatch(r"[0-9a-f]+", record.id) and record.identity else None
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return None
 
     def to_json(self) -> str:

@@ -275,7 +275,7 @@ def _local_directory(cluster: Cluster) -> Path:
 def _local_records(cluster: Cluster) -> list[IssuedKubeconfig]:
     try:
         texts = [path.read_bytes() for path in _local_directory(cluster).glob("*.json")]
-    except (OSError, RuntimeError):
+    except OSError, RuntimeError:
         return []
     now = datetime.now(UTC)
     return [record for record in map(IssuedKubeconfig.parse, texts) if record and not record.is_expired(now)]

@@ -39,11 +39,11 @@ class Reason:
     hint: str | None = None
 
     @classmethod
-    def of(cls, error: KbootstrapError) -> "Reason":
+    def of(cls, error: KbootstrapError) -> Reason:
         """Create the reason for a test failure from an expected error, omitting the host, which the outcome names."""
         return cls(error.message, command=error.command, output=error.output, hint=error.hint)
 
-    def masked(self) -> "Reason":
+    def masked(self) -> Reason:
         """Return a copy in which all that may be a secret is masked."""
         values = (self.expected, self.found, self.command, self.output, self.hint)
         return Reason(mask(self.message), *(value and mask(value) for value in values))

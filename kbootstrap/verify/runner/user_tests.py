@@ -61,7 +61,7 @@ class _UserReporter(OutcomeReporter):
         self._report_module(path, OutcomeStatus.FAILED, reason)
 
     @pytest.hookimpl(wrapper=True)
-    def pytest_load_initial_conftests(self) -> Generator[None, None, None]:
+    def pytest_load_initial_conftests(self) -> Generator[None]:
         try:
             return (yield)
         except Exception as error:

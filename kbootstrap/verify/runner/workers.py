@@ -7,12 +7,10 @@ this process. They run commands on hosts through this process (see `serve_comman
 import multiprocessing
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from inspect import isfunction
 from multiprocessing import forkserver
 from multiprocessing.connection import Connection as Pipe
 from multiprocessing.connection import wait
@@ -122,7 +120,7 @@ def _drain(reader: Pipe, seconds: float, on_outcome: Callable[[CaseOutcome], Non
     try:
         while reader.poll(max(0.0, deadline - time.monotonic())):
             on_outcome(reader.recv())
-    except (EOFError, OSError):
+    except EOFError, OSError:
         return True
     return False
 

@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import TypeVar
 
 import pytest
 
@@ -12,8 +11,6 @@ from kbootstrap.errors import KbootstrapError, Unreachable
 from kbootstrap.verify.remote import MAX_CONCURRENT, Remote
 
 SECONDS = 30.0
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +51,7 @@ class HostGroup:
         bounds = self._in_parallel(list(self.remotes), offsets).values()
         return max(0.0, max(low for low, _ in bounds) - min(high for _, high in bounds))
 
-    def _in_parallel(self, names: list[str], query: Callable[[str], T]) -> dict[str, T]:
+    def _in_parallel[T](self, names: list[str], query: Callable[[str], T]) -> dict[str, T]:
         def try_query(name: str) -> tuple[str, T] | None:
             try:
                 return name, query(name)

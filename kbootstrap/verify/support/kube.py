@@ -32,7 +32,7 @@ class Kube(Client):
     error_type = ApiRefused
     api_name = "the API"
 
-    def impersonating(self, group: str) -> "Kube":
+    def impersonating(self, group: str) -> Kube:
         """Return a copy of this client that impersonates a member of `group`."""
         return replace(self, headers={"Impersonate-User": f"{USER.common_name}-member", "Impersonate-Group": group})
 

@@ -38,7 +38,7 @@ class Pod:
     address: str
     address6: str = ""
 
-    def in_ipv6(self) -> "Pod":
+    def in_ipv6(self) -> Pod:
         """Return the pod as it is reached over IPv6."""
         return Pod(self.name, self.address6)
 
@@ -73,7 +73,7 @@ class Sandbox:
     avoided: Collection[str] = ()
     """The nodes that get no test pods."""
 
-    def in_ipv6(self) -> "Sandbox":
+    def in_ipv6(self) -> Sandbox:
         """Create Services that have only IPv6, and return the sandbox with their name, address and ports."""
         return _create_services(self.api, self.namespace, self.host_port, "-ipv6", ipFamilies=["IPv6"])
 

@@ -26,7 +26,7 @@ def program() -> Path:
     return get_artifacts([ref], SourceSettings(), default_cache())[ref].path
 
 
-def bucket_target(store: "ObjectStore", bucket: str, directory: Path) -> dict[str, Any]:
+def bucket_target(store: ObjectStore, bucket: str, directory: Path) -> dict[str, Any]:
     """Create a bucket and return its backup target settings for the inventory in `directory`."""
     (store.directory / bucket).mkdir(parents=True)
     secret = directory / "s3-secret"

@@ -213,7 +213,7 @@ def request_status(host: str, port: int, path: str, credentials: Path | None, he
     try:
         connection.request("GET", path, headers=headers)
         return connection.getresponse().status
-    except (ssl.SSLError, ConnectionResetError, BrokenPipeError):
+    except ssl.SSLError, ConnectionResetError, BrokenPipeError:
         return "no connection"
     finally:
         connection.close()

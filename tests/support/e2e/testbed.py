@@ -70,7 +70,7 @@ class Outcome:
         _, head, rows = self.text.partition("PHASE ")
         return f"`{self.command}` took {self.seconds:.1f} s (exit {self.code})\n{head}{rows}".rstrip()
 
-    def expect(self, code: int = 0, *fragments: str) -> "Outcome":
+    def expect(self, code: int = 0, *fragments: str) -> Outcome:
         """Fail the test, with the full output, unless the exit code matches and the output contains all strings."""
         missing = [fragment for fragment in fragments if fragment not in self.text]
         if self.code != code or missing:
@@ -123,14 +123,14 @@ class Testbed:
             wanted = _merged(wanted, settings)
         self.inventory.write_text(yaml.safe_dump(with_substitutes(wanted)))
 
-    def with_workers(self, count: int) -> "Testbed":
+    def with_workers(self, count: int) -> Testbed:
         """Boot the missing workers of a standard lab, and return the testbed with a new inventory."""
         larger = standard(subnet=self.spec.subnet, control_planes=len(self.control_planes), workers=count)
         testbed = replace(self, spec=self.spec.model_copy(update={"hosts": larger.hosts}))
         testbed.boot()
         return testbed
 
-    def with_hosts(self, **counts: int) -> "Testbed":
+    def with_hosts(self, **counts: int) -> Testbed:
         """Boot the hosts that `standard` has with these counts, and return the testbed with them in its inventory."""
         hosts = {**standard(subnet=self.spec.subnet, **counts).hosts, **self.spec.hosts}
         Lab.up(self.spec.model_copy(update={"hosts": {**self.lab.spec.hosts, **hosts}}))

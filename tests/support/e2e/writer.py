@@ -38,7 +38,7 @@ class Writer:
     recording: Recording
 
     @classmethod
-    def create(cls, cluster: Cluster, connections: Mapping[str, Connection]) -> "Writer":
+    def create(cls, cluster: Cluster, connections: Mapping[str, Connection]) -> Writer:
         """Issue the client's certificate and create its namespace."""
         host = connections[cluster.control_planes[0].name]
         credentials = issue_credentials(host, CLUSTER_CA, USER, cluster.endpoint_host)

@@ -8,7 +8,6 @@ from datetime import UTC, datetime
 from functools import cache
 from ipaddress import IPv4Address, IPv4Interface, IPv6Address
 from pathlib import Path
-from types import MappingProxyType
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
@@ -95,7 +94,7 @@ _TAINTED = Host(
     "w1",
     IPv4Address("198.18.0.21"),
     _WORKER,
-    labels=MappingProxyType({"disk": "fast"}),
+    labels=frozendict({"disk": "fast"}),
     taints=(Taint("dedicated", "db", "NoSchedule"),),
 )
 _REGISTRIES = {
@@ -151,9 +150,9 @@ _ADDONS = {
     },
 }
 CERTIFICATES = {Path(f"/{name}.{suffix}"): b"-----BEGIN" for name in ("shop", "billing") for suffix in ("crt", "key")}
-FILES = MappingProxyType({Path("/ca.pem"): b"CA\n", Path("/password"): b"s3cret\n", **CERTIFICATES})
+FILES = frozendict({Path("/ca.pem"): b"CA\n", Path("/password"): b"s3cret\n", **CERTIFICATES})
 
-TOPOLOGIES: Mapping[str, Cluster] = MappingProxyType(
+TOPOLOGIES: Mapping[str, Cluster] = frozendict(
     {
         "vip": cluster((*hosts("cp", 11, 3, _CONTROL_PLANE), _TAINTED), {"endpoint": _VIP}),
         "local": cluster(
@@ -256,7 +255,7 @@ TOPOLOGIES: Mapping[str, Cluster] = MappingProxyType(
     }
 )
 
-SHOWN: Mapping[str, tuple[str, ...]] = MappingProxyType(
+SHOWN: Mapping[str, tuple[str, ...]] = frozendict(
     {
         "vip": ("cp1", "cp2", "w1"),
         "local": ("cp1", "w1"),

@@ -3,7 +3,6 @@
 import socket
 from collections.abc import Callable
 from dataclasses import replace
-from types import MappingProxyType
 
 import pytest
 
@@ -15,7 +14,7 @@ from tests.support.ssh.server import Server
 
 
 def test_each_remote_gets_a_port_and_all_close_together(make_server: Callable[..., Server]) -> None:
-    host = replace(make_server().host(), labels=MappingProxyType({"disk": "fast"}))
+    host = replace(make_server().host(), labels=frozendict({"disk": "fast"}))
     with echo_server() as one, echo_server() as other:
         with isolated_tunnels(Timeouts()) as open_tunnels:
             ways = open_tunnels(host, [("127.0.0.1", one), ("127.0.0.1", other)])

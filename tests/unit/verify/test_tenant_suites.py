@@ -26,7 +26,7 @@ class FakeApi(FakeCluster):
     visible: tuple[str, ...] = ()
     is_member: bool = False
 
-    def impersonating(self, group: str) -> "FakeApi":
+    def impersonating(self, group: str) -> FakeApi:
         return replace(self, is_member=True)
 
     def create(self, path: str, body: Object) -> Object:

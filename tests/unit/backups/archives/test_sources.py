@@ -29,7 +29,7 @@ class FakeSource:
     def forks(self) -> tuple[str, ...]:
         return ()
 
-    def of_line(self, fork: str) -> "FakeSource":
+    def of_line(self, fork: str) -> FakeSource:
         return self
 
     def names(self) -> tuple[str, ...]:

@@ -4,7 +4,6 @@ import re
 import tomllib
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
-from types import MappingProxyType
 from typing import Any
 
 import pytest
@@ -27,7 +26,7 @@ BASIC = {"Authorization": "Basic cm9ib3Q6czNjcmV0"}
 def steps_for(entries: dict[str, Any], host: str = "w1", **more: Any) -> list[Step]:
     settings = Settings.model_validate({"containerd": {"registries": entries}, **more})
     cluster = replace(TOPOLOGIES["vip"], settings=settings)
-    contents = MappingProxyType({Path("/ca.pem"): b"CA\n", Path("/password"): b"s3cret\n"})
+    contents = frozendict({Path("/ca.pem"): b"CA\n", Path("/password"): b"s3cret\n"})
     return registries(replace(ctx(cluster, host), files=contents))
 
 

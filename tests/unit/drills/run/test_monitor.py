@@ -98,5 +98,5 @@ def test_no_stream_outlives_the_monitor(tmp_path) -> None:
     assert not fifo.exists()
 
 
-def matching(words: str) -> "re.Pattern[str]":
+def matching(words: str) -> re.Pattern[str]:
     return re.compile(f"(?s).*{re.escape(words)}.*")
