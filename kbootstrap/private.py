@@ -7,16 +7,17 @@ from pathlib import Path
 from tempfile import mkdtemp
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.shell import sh
 
-PIDS = "*.pid"
+PIDS = sh(t"*.pid")
 """PID files in the directory. These processes are killed when it is removed."""
 
-KEEPER = f"""\
+KEEPER = sh(t"""\
 cat >/dev/null
 for file in "$1"/{PIDS}; do [ ! -e "$file" ] || kill -KILL "$(cat "$file")"; done
 tries=0
 while ! rm -rf "$1" && [ "$tries" -lt 20 ]; do tries=$((tries + 1)); sleep 0.1; done
-"""
+""")
 """Shell script that waits for EOF on stdin, then kills the listed processes and removes the directory `$1`."""
 
 

@@ -1,11 +1,12 @@
 """Data files shipped with the package: templates, playbooks, example inventories and plain scripts."""
 
 import re
-import shlex
 from collections.abc import Mapping
 from functools import cache
 from importlib.resources import files
 from pathlib import Path
+
+from kbootstrap.shell import Script, joined, sh
 
 
 @cache
@@ -22,17 +23,22 @@ def source(package: str | None, name: str) -> str:
     return files(package or __name__).joinpath(name).read_text(encoding="utf-8")
 
 
-def plain_script(package: str | None, /, *names: str, **variables: object) -> str:
+def script_file(package: str | None, name: str) -> Script:
+    """Return a package's script NAME.sh."""
+    return Script(source(package, f"{name}.sh"))
+
+
+def plain_script(package: str | None, /, *names: str, **variables: object) -> Script:
     """Return a package's scripts NAME.sh as one, after the assignments of those variables that they use."""
-    text = "".join(source(package, f"{name}.sh") for name in names)
+    text = joined((script_file(package, name) for name in names), "")
     used = set(re.findall(r"\w+", " ".join(re.findall(r"\$\{?\w+|\$\(\(.*\)\)", text))))
     return assignments({name: value for name, value in variables.items() if name in used}) + text
 
 
-def assignments(variables: Mapping[str, object]) -> str:
+def assignments(variables: Mapping[str, object]) -> Script:
     """Return shell that sets variables. None becomes an empty value, and a tuple a list of words."""
     words = {
         name: value if isinstance(value, tuple) else () if value is None else (value,)
         for name, value in variables.items()
     }
-    return "".join(f"{name}={shlex.quote(' '.join(map(str, value)))}\n" for name, value in words.items())
+    return joined((sh(t"{name}={' '.join(map(str, value))}\n") for name, value in words.items()), "")

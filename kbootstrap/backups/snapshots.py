@@ -10,6 +10,7 @@ from kbootstrap.agent.storage.recency import FUTURE_SECONDS
 from kbootstrap.components.etcd.snapshot import DIRECTORY
 from kbootstrap.facts.fact import CommandFact, read_facts
 from kbootstrap.facts.installed.membership import MEMBERSHIP_FACTS, Membership
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -30,9 +31,10 @@ class HostSnapshot:
 class _Records(CommandFact[Mapping[str, str]]):
     """The JSON of each complete snapshot, by its name."""
 
-    command = (
-        f"cd {DIRECTORY} || exit 0\n"
-        'for file in *.sha256; do name=${file%.sha256}; [ ! -s "$name.db" ] || echo "$name $(cat "$name.json")"; done'
+    command = sh(
+        t"cd {DIRECTORY} || exit 0\n"
+        t"for file in *.sha256; do name=${{file%.sha256}};"
+        t' [ ! -s "$name.db" ] || echo "$name $(cat "$name.json")"; done'
     )
 
     def value(self, output: bytes) -> Mapping[str, str]:

@@ -15,12 +15,13 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import REGISTRY_SYNC
 from kbootstrap.model.sections.addons import CILIUM, PART_OF, EnabledAddon, enabled_addons
 from kbootstrap.model.sections.settings import Settings
+from kbootstrap.shell import Script, sh
 
 CA = "/etc/kubernetes/pki/ca.crt"
 LIBEXEC = "/opt/kbootstrap/libexec"
 
 
-_CURL = f"{CURL} --show-error --fail"
+_CURL = sh(t"{CURL} --show-error --fail")
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +73,7 @@ def apiserver_ready(scope: CheckContext) -> Check:
     url = endpoints.apiserver(scope.cluster, scope.host)
     return Check(
         "apiserver-ready",
-        f"{_CURL} --max-time 3 --cacert {CA} {url}",
+        sh(t"{_CURL} --max-time 3 --cacert {CA} {url}"),
         deadline=90,
         interval=0.4,  # each curl takes CPU time from the starting API server
         hint="on the host: journalctl -u kube-apiserver",
@@ -85,7 +86,7 @@ def apiserver_ready_or_stopped(scope: CheckContext) -> Check:
     A rollout repairs a stopped API server first, so it must not block the rollout from starting.
     """
     ready = apiserver_ready(scope)
-    probe = f"! systemctl is-active --quiet kube-apiserver || {ready.test}"
+    probe = sh(t"! systemctl is-active --quiet kube-apiserver || {ready.test}")
     return replace(ready, name="apiserver-ready-or-stopped", test=probe)
 
 
@@ -93,7 +94,7 @@ def controllers_healthy(scope: CheckContext) -> Check:
     """Check that the host's controller manager and scheduler report healthy."""
     return Check(
         "controllers-healthy",
-        f"{_CURL} --insecure --max-time 3 {endpoints.CONTROLLER_MANAGER} {endpoints.SCHEDULER}",
+        sh(t"{_CURL} --insecure --max-time 3 {endpoints.CONTROLLER_MANAGER} {endpoints.SCHEDULER}"),
         deadline=60,
         hint="on the host: journalctl -u kube-controller-manager -u kube-scheduler",
     )
@@ -145,19 +146,19 @@ def boot_id_reported(scope: CheckContext) -> Check:
 def kubelet_healthy(scope: CheckContext) -> Check:
     """Check that the host's kubelet responds, and its kube-proxy and Cilium agent if it has them."""
     settings = scope.cluster.settings
-    probe, hint = f"{_CURL} --max-time 3 {endpoints.KUBELET}", "on the host: journalctl -u kubelet"
+    probe, hint = sh(t"{_CURL} --max-time 3 {endpoints.KUBELET}"), "on the host: journalctl -u kubelet"
     if settings.has_kube_proxy:
-        probe, hint = f"{probe} {endpoints.KUBE_PROXY}", f"{hint} -u kube-proxy"
+        probe, hint = sh(t"{probe} {endpoints.KUBE_PROXY}"), f"{hint} -u kube-proxy"
     if settings.network.cni != CILIUM:
         return Check("kubelet-healthy", probe, deadline=60, hint=hint)
     # After a reboot the node is Ready at once, but its pods have no network until the agent is back.
-    probe += f" && {{ [ ! -e {endpoints.CILIUM_CONFLIST} ] || {endpoints.CILIUM_HEALTHY}; }}"
+    probe += sh(t" && {{ [ ! -e {endpoints.CILIUM_CONFLIST} ] || {endpoints.CILIUM_HEALTHY}; }}")
     return Check("kubelet-healthy", probe, deadline=180, hint=f"{hint}; crictl ps --all --name cilium")
 
 
 def policies_enforced(_scope: CheckContext) -> Check:
     """Check that the host's kube-router, which enforces NetworkPolicies, responds and has written its rules."""
-    probe = f"{_CURL} --max-time 3 {endpoints.KUBE_ROUTER} && [ -e {endpoints.KUBE_ROUTER_SYNCED} ]"
+    probe = sh(t"{_CURL} --max-time 3 {endpoints.KUBE_ROUTER} && [ -e {endpoints.KUBE_ROUTER_SYNCED} ]")
     hint = "on the host: journalctl -u kube-router; if its kernel lacks ipset, set `addons.network-policies` to false"
     return Check("policies-enforced", probe, deadline=90, hint=hint)
 
@@ -166,10 +167,10 @@ def registry_replicating(scope: CheckContext) -> Check:
     """Check that the host's Syncthing is connected to the other selected hosts of the cluster's registry, if any."""
     cluster = scope.cluster
     peers = (host.name for host in scope.hosts if host.is_control_plane and host.name != scope.host.name)
-    probe = " ".join((f"{LIBEXEC}/registry-copies connected", *(name for name in peers if name not in cluster.away)))
+    probe = sh(t"{(LIBEXEC / 'registry-copies', 'connected', *(name for name in peers if name not in cluster.away))}")
     return Check(
         "registry-replicating",
-        probe if cluster.settings.registry.on else "",
+        probe if cluster.settings.registry.on else Script(),
         deadline=60,
         interval=1,
         hint=f"allow TCP port {REGISTRY_SYNC} between control-plane hosts; on each: journalctl -u kube-registry-copies",
@@ -185,7 +186,7 @@ def endpoint_ready(scope: CheckContext) -> Check:
     theirs = f"your load balancer must forward {address}:{endpoint.port} to the apiservers' {cluster.apiserver_port}"
     return Check(
         "endpoint-ready",
-        f"{_CURL} --max-time 3 --cacert {CA} {url}",
+        sh(t"{_CURL} --max-time 3 --cacert {CA} {url}"),
         deadline=60,
         interval=0.1,
         hint=theirs if endpoint.address else own,
@@ -206,8 +207,10 @@ def balancer_ready(scope: CheckContext) -> Check:
     check_interval = ceil(scope.cluster.settings.timeouts.of_daemons)
     return Check(
         "balancer-ready",
-        f"systemctl is-active --quiet kube-endpoint-keepalived &&"
-        f" {LIBEXEC}/endpoint-alive {4 * check_interval + 1} && {LIBEXEC}/endpoint-useful",
+        sh(
+            t"systemctl is-active --quiet kube-endpoint-keepalived &&"
+            t" {LIBEXEC}/endpoint-alive {4 * check_interval + 1} && {LIBEXEC}/endpoint-useful"
+        ),
         deadline=60,
         hint="on the host: journalctl -u kube-endpoint-keepalived -u kube-endpoint-nginx -u kube-edge-nginx",
     )

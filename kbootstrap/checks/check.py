@@ -6,6 +6,7 @@ from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.resources import plain_script
+from kbootstrap.shell import Script
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +47,7 @@ class Check:
     """
 
     name: str
-    test: Condition | ClusterCondition | str | None
+    test: Condition | ClusterCondition | Script | None
     deadline: float
     hint: str = ""
     interval: float = 0.2
@@ -58,6 +59,6 @@ class Check:
     """Called now and then while the test fails. It raises if waiting any longer is pointless."""
 
 
-def polling_script(probe: str, seconds: float, interval: float) -> str:
+def polling_script(probe: str, seconds: float, interval: float) -> Script:
     """Return shell code that exits 0 once a probe succeeds, or 1 with its last output after `seconds`."""
     return plain_script(__package__, "poll", probe=probe, seconds=max(1, round(seconds)), interval=f"{interval:g}")

@@ -11,6 +11,7 @@ from kbootstrap.facts.network.reachability import PeerPort, PeerPorts
 from kbootstrap.facts.network.vrrp import VrrpStates
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import sh
 
 KEEPALIVED = "kube-endpoint-keepalived.service"
 STATES = VrrpStates(KEEPALIVED)
@@ -40,7 +41,7 @@ def vip_condition(cluster: Cluster) -> ClusterCondition | None:
 
 def has_address(vip: IPv4Address) -> Succeeds:
     """Return a fact: whether a host has the address, other than as a Service's external IP in IPVS mode."""
-    return Succeeds(f"ip -4 -oneline address show to {vip}/32 | grep -qv kube-ipvs0")
+    return Succeeds(sh(t"ip -4 -oneline address show to {vip}/32 | grep -qv kube-ipvs0"))
 
 
 def _needed_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:

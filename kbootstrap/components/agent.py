@@ -3,7 +3,6 @@
 import io
 import json
 import re
-import shlex
 from base64 import b64encode
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,9 +17,10 @@ from kbootstrap.components.service import NODE_OOM_SCORE, STRICT_SANDBOX, Servic
 from kbootstrap.facts.system.python import HAS_PYTHON, NO_PYTHON, PYTHON, REINSTALL, ZIPAPP
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, SharedFile
-from kbootstrap.steps.step import Step, fingerprint, quote
+from kbootstrap.steps.step import Step, fingerprint
 
 WATCHDOG_SECONDS = 20
 """The silence after which systemd restarts a job, before scaling. It exceeds a heartbeat plus a program's timeout."""
@@ -30,8 +30,8 @@ _MAIN = "__main__.py"
 _IMPORT = re.compile(r"^ *from kbootstrap\.agent\.([\w.]+) import ", re.MULTILINE)
 
 
-def _python_check(refusal: str) -> str:
-    return f"{HAS_PYTHON.command} 2>/dev/null || {{ echo {quote(refusal)} >&2; exit 1; }}"
+def _python_check(refusal: str) -> Script:
+    return sh(t"{HAS_PYTHON.command} 2>/dev/null || {{ echo {refusal} >&2; exit 1; }}")
 
 
 _REQUIRE_PYTHON = Command(
@@ -70,23 +70,24 @@ class Job:
         text = json.dumps({"code": code_digest(self.name), "config": config._asdict()}, indent=2)
         return [_REQUIRE_PYTHON, zipapp(), File(self.config, f"{text}\n".encode())]
 
-    def deliver(self, config: NamedTuple, directory: str) -> tuple[str, str]:
+    def deliver(self, config: NamedTuple, directory: Script) -> tuple[Script, Script]:
         """For a host that may lack the agent: return a script that writes this job to a directory, and its command."""
         files = {"agent.pyz": archive(self.name), self.config.name: json.dumps({"config": config._asdict()}).encode()}
         lines = (
-            f"printf %s {b64encode(data).decode()} | base64 -d >{directory}/{name}\n" for name, data in files.items()
+            sh(t"printf %s {b64encode(data).decode()} | base64 -d >{directory}/{name}\n")
+            for name, data in files.items()
         )
         check = _python_check(f"{NO_PYTHON}; {REINSTALL}")
-        command = f"{' '.join(PYTHON)} {directory}/agent.pyz {self.name} {directory}/{self.config.name}"
-        return f"{check}\n{''.join(lines)}", command
+        command = sh(t"{PYTHON} {directory}/agent.pyz {self.name} {directory}/{self.config.name}")
+        return sh(t"{check}\n{joined(lines, '')}"), command
 
     def command(self, *arguments: str) -> tuple[str, ...]:
         """Return the command line that runs the job."""
         return (*PYTHON, str(ZIPAPP), self.name, str(self.config), *arguments)
 
-    def script(self, path: PurePosixPath, *arguments: str, preamble: str = "") -> File:
+    def script(self, path: PurePosixPath, *arguments: str, preamble: Script = Script()) -> File:
         """Write a command that runs the job with these arguments and its own."""
-        text = f'#!/bin/sh\n# Written by kbootstrap.\n{preamble}exec {shlex.join(self.command(*arguments))} "$@"\n'
+        text = sh(t'#!/bin/sh\n# Written by kbootstrap.\n{preamble}exec {self.command(*arguments)} "$@"\n')
         return File(path, text.encode(), 0o755)
 
     def service(self, cluster: Cluster, description: str, options: Mapping[str, str], *arguments: str) -> Service:

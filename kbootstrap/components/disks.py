@@ -21,11 +21,12 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.disks import STAGE, DataPlacement, Placement
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.deletion import EXTRA_SECONDS, FUNCTIONS
 from kbootstrap.steps.effects import Keeps, Restarts
 from kbootstrap.steps.file import Directory, File
-from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 
 SCRIPT = LIBEXEC / "data-disk"
 RECORDS = CONFIG_DIR / "disks"
@@ -127,8 +128,8 @@ class _Relocation:
         moves = Keeps((directory.on(self.now.disk),), f"the data of {directory.name}", directory.on(self.disk))
         return Restarts(directory.daemon), moves
 
-    def command(self, action: str) -> str:
-        return f"{SCRIPT} {action} {self.directory.name} {quote(self.disk or '')}"
+    def command(self, action: str) -> Script:
+        return sh(t"{SCRIPT} {action} {self.directory.name} {self.disk or ''}")
 
 
 def _relocations(ctx: HostContext, directories: Iterable[DataDirectory]) -> list[_Relocation]:
@@ -151,21 +152,21 @@ def disks(ctx: HostContext) -> list[Step]:
             steps += _units(directory)
         if item.is_due and not item.now.has_daemon:
             title = f"store {directory.path} in {directory.on(item.disk)}"
-            steps.append(Command(title, f"{item.command('movable')}\n{item.command('move')}", unless="false"))
+            steps.append(Command(title, sh(t"{item.command('movable')}\n{item.command('move')}"), unless=sh(t"false")))
     return steps
 
 
 def _units(directory: DataDirectory) -> list[Step]:
     unit, daemon, drop_in = unit_path(directory.unit), unit_path(directory.daemon), directory.drop_in
-    loaded = f"systemctl show --property=Wants --value {directory.daemon} | grep -qF {directory.unit}"
+    loaded = sh(t"systemctl show --property=Wants --value {directory.daemon} | grep -qF {directory.unit}")
     return [
         File(unit, render_file("disks/disk.service.j2", directory=directory, script=SCRIPT)),
         Directory(drop_in.parent),
         File(drop_in, render_file("disks/daemon.conf.j2", directory=directory, script=SCRIPT)),
         Command(
             f"enable {directory.unit}",
-            f"systemctl enable --quiet --no-reload {directory.unit}\nsystemctl daemon-reload",
-            unless=f"systemctl is-enabled {directory.unit} && {{ [ ! -e {daemon} ] || {loaded}; }}",
+            sh(t"systemctl enable --quiet --no-reload {directory.unit}\nsystemctl daemon-reload"),
+            unless=sh(t"systemctl is-enabled {directory.unit} && {{ [ ! -e {daemon} ] || {loaded}; }}"),
             inputs=(unit, drop_in),
         ),
     ]
@@ -173,16 +174,16 @@ def _units(directory: DataDirectory) -> list[Step]:
 
 def etcd_disk(ctx: HostContext) -> list[Step]:
     """Move the data of an installed etcd member to the disk that the inventory names."""
-    return _moves(ctx, (ETCD,), f"systemctl stop {etcd.UNIT}")
+    return _moves(ctx, (ETCD,), sh(t"systemctl stop {etcd.UNIT}"))
 
 
 def node_disks(ctx: HostContext) -> list[Step]:
     """Move the data of an installed node to the disks that the inventory names. Runs after the node is drained."""
-    stop = f"systemctl stop {kubelet.UNIT}\n{stop_pods()}\nsystemctl stop {containerd.UNIT}"
+    stop = sh(t"systemctl stop {kubelet.UNIT}\n{stop_pods()}\nsystemctl stop {containerd.UNIT}")
     return _moves(ctx, (CONTAINERD, KUBELET), stop)
 
 
-def _moves(ctx: HostContext, directories: tuple[DataDirectory, ...], stop: str) -> list[Step]:
+def _moves(ctx: HostContext, directories: tuple[DataDirectory, ...], stop: Script) -> list[Step]:
     items = _relocations(ctx, directories)
     due = tuple(item for item in items if item.is_due and item.now.has_daemon)
     return [
@@ -197,7 +198,7 @@ class MoveData(ServingStep):
 
     items: tuple[_Relocation, ...]
     daemons: tuple[str, ...]
-    stop: str
+    stop: Script
 
     def needs(self) -> Sequence[Fact[Any]]:
         return ()
@@ -207,18 +208,18 @@ class MoveData(ServingStep):
         return kubelet.UNIT in self.daemons
 
     def diff(self, facts: Facts, touched: Paths) -> Change:
-        start = f"""\
+        start = sh(t"""\
 running=
-for unit in {" ".join(self.daemons)}; do
+for unit in {self.daemons}; do
   case $(systemctl is-active $unit) in inactive | failed) ;; *) running="$running $unit" ;; esac
 done
 trap '[ -z "$running" ] || systemctl start --no-block $running' EXIT
-trap 'exit 1' HUP PIPE TERM"""
+trap 'exit 1' HUP PIPE TERM""")
         checks, moves = ([item.command(action) for item in self.items] for action in ("movable", "move"))
         paths = [f"{item.directory.on(item.now.disk)} -> {item.directory.on(item.disk)}" for item in self.items]
         return Change(
             title=f"move the data of {' and '.join(item.directory.daemon for item in self.items)}",
-            script="\n".join((*checks, start, self.stop, *moves)),
+            script=joined((*checks, start, self.stop, *moves)),
             fingerprint=fingerprint("move-data", *paths),
             diff="\n".join(paths),
             disrupts=True,
@@ -232,13 +233,13 @@ def uninstall(directory: DataDirectory) -> Step:
     unit = unit_path(directory.unit)
     return Command(
         f"remove {directory.unit}",
-        f"""\
+        sh(t"""\
 systemctl disable --now --quiet {directory.unit}
 left=$([ ! -x {SCRIPT} ] || {SCRIPT} release {directory.name})
 [ -z "$left" ] || tell "not deleted, because it was not mounted at {directory.path}:" $left
 rm -f {directory.drop_in} {unit}
 rmdir {directory.drop_in.parent} 2>/dev/null || true
 systemctl daemon-reload
-systemctl reset-failed {directory.unit} 2>/dev/null || true""",
-        unless=f"[ ! -e {unit} ]",
+systemctl reset-failed {directory.unit} 2>/dev/null || true"""),
+        unless=sh(t"[ ! -e {unit} ]"),
     )

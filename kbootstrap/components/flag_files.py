@@ -12,9 +12,10 @@ from kbootstrap.facts.installed.baseline import BASELINE, baseline_paths
 from kbootstrap.facts.system.directories import DirectoryEntries, visible
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.sections.flag_files import Component, files_directory
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.deletion import FUNCTIONS, MovedAside
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import REPLACED, Change, Paths, Step, Undo, fingerprint, quote
+from kbootstrap.steps.step import REPLACED, Change, Paths, Step, Undo, fingerprint
 
 _CREDENTIALS = re.compile(rb"PRIVATE KEY-----|(key-data|token|password|secret)\"?\s*:", re.IGNORECASE)
 
@@ -57,11 +58,11 @@ class FlagFiles:
         if not (paths := [path for path in found if path not in self.paths]):
             return None
         recorded, copies = baseline_paths(facts[PathState(self.baseline)].content), self.directory / REPLACED
-        lines = [f"rm -f {quote(copies / path.name)}.[0-9]*Z.* {quote(path)}" for path in paths if path in recorded]
+        lines = [sh(t"rm -f {copies / path.name}.[0-9]*Z.* {path}") for path in paths if path in recorded]
         others = MovedAside(tuple(path for path in paths if path not in recorded), "not in the inventory", copies)
         return Change(
             title=f"remove {' '.join(map(str, paths))}",
-            script="\n".join((*lines, *([FUNCTIONS + others.command] if others.paths else ()))),
+            script=joined((*lines, *([FUNCTIONS + others.command] if others.paths else ()))),
             effects=frozenset({others.effect} if others.paths else ()),
             fingerprint=fingerprint("stale-files", *paths),
             paths=frozenset(paths),

@@ -6,10 +6,11 @@ from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
 from kbootstrap.distros.rhel import RHEL
 from kbootstrap.facts.system.identity import HostIdentity
+from kbootstrap.shell import Script, joined, sh
 
 DISTROS: tuple[Distro, ...] = (DEBIAN, RHEL)
 
-PRINT_IDS = '. /etc/os-release; echo "$ID ${ID_LIKE:-}"'
+PRINT_IDS = Script('. /etc/os-release; echo "$ID ${ID_LIKE:-}"')
 """Shell code that prints the words for `distro_with`."""
 
 
@@ -23,8 +24,12 @@ def distro_of(identity: HostIdentity) -> Distro:
     return distro_with((identity.os, *identity.os_like))
 
 
-def for_own_distro(script: Callable[[Distro], str]) -> str:
+def for_own_distro(script: Callable[[Distro], Script]) -> Script:
     """Return shell code that runs the `script` of the host's family, for a host whose identity is not known yet."""
-    patterns = {distro: " | ".join(f"*' {name} '*" for name in distro.ids) for distro in DISTROS if distro != DEBIAN}
-    cases = "".join(f"({pattern})\n{script(distro)}\n;;\n" for distro, pattern in (patterns | {DEBIAN: "*"}).items())
-    return f'case " $({PRINT_IDS}) " in\n{cases}esac'
+    patterns = {
+        distro: joined((sh(t"*' {name} '*") for name in distro.ids), " | ") for distro in DISTROS if distro != DEBIAN
+    }
+    cases = joined(
+        (sh(t"({pattern})\n{script(distro)}\n;;\n") for distro, pattern in (patterns | {DEBIAN: sh(t"*")}).items()), ""
+    )
+    return sh(t'case " $({PRINT_IDS}) " in\n{cases}esac')

@@ -5,17 +5,17 @@ command is retried.
 """
 
 from collections.abc import Iterable, Sequence
-from shlex import quote
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
 from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.timeouts import scaled
 
 LISTS = "/var/lib/apt/lists"
 REFRESHED = "/var/lib/apt/periodic/update-success-stamp"
 """Touched after a successful refresh of the lists, also by Ubuntu. Lists that were current keep their own times."""
 
-DPKG_STATUS = "dpkg-query --status"
+DPKG_STATUS = sh(t"dpkg-query --status")
 """Prints the package database, including the changes that a killed dpkg has left in its journal."""
 
 _REQUEST_TIMEOUT = 5
@@ -23,20 +23,34 @@ _REQUEST_TIMEOUT = 5
 
 _CONFIGURATION = ("--force-confdef", "--force-confold")
 """Keep modified configuration files. Otherwise dpkg would prompt, and the run is not interactive."""
-_KEEP_CONFIGURATION = tuple(f"-o DPkg::Options::={option}" for option in _CONFIGURATION)
+_KEEP_CONFIGURATION = tuple(sh(t"-o DPkg::Options::={option}") for option in _CONFIGURATION)
 
-NO_SOURCES = ("-o Dir::Etc::SourceList=/dev/null", "-o Dir::Etc::SourceParts=/dev/null")
+NO_SOURCES = (sh(t"-o Dir::Etc::SourceList=/dev/null"), sh(t"-o Dir::Etc::SourceParts=/dev/null"))
 
 UPDATES = "/var/cache/kbootstrap/updates"
 """The directory on a host that holds the files of its updates until they are installed."""
 _SPARE_KIB = 100 * 1024
 """Free space for dpkg's database, logs and generated files."""
 
-_WAIT_FOR_LOCK = f"""\
+_WAIT_FOR_LOCK = sh(t"""\
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1  # Ubuntu's apt would restart what serves
-{wait_for_lock("apt or dpkg", "Could not get lock", "locked by another process")}"""
+{wait_for_lock("apt or dpkg", "Could not get lock", "locked by another process")}""")
 
-_QUERY = """\
+
+REPORT_INTERRUPTED = Script("""\
+if dpkg-query --show --showformat='${db:Status-Abbrev}\\n' | grep -q '^.[HUFWt]\\|^..R'; then echo interrupted; fi
+""")
+"""Shell code that tells `parse_updates` of an unfinished installation."""
+
+
+def query_script(options: Script = Script(), *, security_only: bool = False, quick: bool = False) -> Script:
+    """Return shell code that prints the updates for `parse_updates`, from the current lists. `options` are apt's.
+
+    A `quick` query omits new packages and architectures, since a simulation costs 20 ms for each package.
+    """
+    mode = "--print-uris" if quick else "--simulate"
+    # An update fixes a vulnerability if any newer version is in a security suite: a later one may have superseded it.
+    return sh(t"""\
 simulate() {{
   plan=$(apt-get {options} -o Dir::Log::Planner= {mode} --verbose-versions --fix-broken --no-remove "$@" 2>&1) && return
   printf '%s\\n' "$plan" | sed 's/^/error /'
@@ -53,7 +67,7 @@ security() {{
     newer && $3 ~ /-security(\\/|$)/ {{ print name; newer = 0 }}'
 }}
 fixes=$(security $installed $held)
-if {security_only}; then
+if {"true" if security_only else "false"}; then
   held=$(printf '%s\\n' $held | grep -xF "$fixes" || :)
   simulate install $(printf '%s\\n' $installed | grep -xF "$fixes" || :)
 fi
@@ -61,39 +75,23 @@ printf '%s\\n' "$plan" | grep '^Inst ' ||
   section 'will be upgraded' | tr -d '()' | awk '{{ print "Inst", $1, "[" $2 "] (" $4, "[unknown])" }}'
 echo security $fixes
 echo held $held
-"""
-"""An update fixes a vulnerability if any newer version is in a security suite: a later one may have superseded it."""
-
-REPORT_INTERRUPTED = """\
-if dpkg-query --show --showformat='${db:Status-Abbrev}\\n' | grep -q '^.[HUFWt]\\|^..R'; then echo interrupted; fi
-"""
-"""Shell code that tells `parse_updates` of an unfinished installation."""
+""")
 
 
-def query_script(options: str = "", *, security_only: bool = False, quick: bool = False) -> str:
-    """Return shell code that prints the updates for `parse_updates`, from the current lists. `options` are apt's.
-
-    A `quick` query omits new packages and architectures, since a simulation costs 20 ms for each package.
-    """
-    mode = "--print-uris" if quick else "--simulate"
-    return _QUERY.format(options=options, mode=mode, security_only=str(security_only).lower())
-
-
-def install_script(names: Iterable[str], files: str = "", options: Iterable[str] = ()) -> str:
+def install_script(names: Iterable[str], files: Script = Script(), options: Iterable[Script] = ()) -> Script:
     """Return shell code that installs `names`, from `files` (with all dependencies) or the host's repositories.
 
     Interrupted installations are completed, and nothing is removed. An unrelated broken package is tolerated if all of
     `names` end up installed.
     """
-    wanted = " ".join(map(quote, names))
-    configuration = " ".join(_CONFIGURATION)
+    wanted = sh(t"{[*names]}")
     # Not for files: they include installed dependencies, and reinstalling a library such as OpenSSL requires a reboot.
-    settings = " ".join((*_KEEP_CONFIGURATION, *options, *(() if files else ("--reinstall",))))
+    settings = joined((*_KEEP_CONFIGURATION, *options, *(() if files else (sh(t"--reinstall"),))), " ")
     if files:  # apt refuses to work while any other package has unmet dependencies
-        fallback = f"patiently dpkg --install {configuration} {files}"
+        fallback = sh(t"patiently dpkg --install {_CONFIGURATION} {files}")
     else:
-        fallback = "{ patiently apt-get update -qq || true; install_packages; }"
-    return f"""\
+        fallback = Script("{ patiently apt-get update -qq || true; install_packages; }")
+    return sh(t"""\
 {_WAIT_FOR_LOCK}
 install_packages() {{
   patiently apt-get install -qq -y --no-install-recommends --fix-broken --no-remove \\
@@ -103,12 +101,12 @@ are_installed() {{
   states=$(dpkg-query --show --showformat='${{db:Status-Status}}\\n' {wanted}) &&
     ! printf '%s\\n' "$states" | grep -vqx installed
 }}
-patiently dpkg --configure -a {configuration} || true  # left by a killed run; apt repairs the rest
+patiently dpkg --configure -a {_CONFIGURATION} || true  # left by a killed run; apt repairs the rest
 install_packages || {fallback} || {{
   code=$?
   are_installed || exit $code
   tell "an unrelated package is broken: see dpkg --audit"
-}}"""
+}}""")
 
 
 class Debian(Distro):
@@ -126,61 +124,63 @@ class Debian(Distro):
     nginx_user = "www-data"
     nginx_stream_module = "modules/ngx_stream_module.so"
 
-    list_packages = "dpkg-query --show --showformat='${db:Status-Abbrev}${Package} ${Version}\\n' | sed -n 's/^.i //p'"
-    probe_sources = f"""\
+    list_packages = Script(
+        "dpkg-query --show --showformat='${db:Status-Abbrev}${Package} ${Version}\\n' | sed -n 's/^.i //p'"
+    )
+    probe_sources = sh(t"""\
 dir=$(mktemp -d)
 for list in $(apt-get update --print-uris | sed -n "s/^'\\(.*InRelease\\)'.*/\\1/p"); do
   timeout {scaled(_REQUEST_TIMEOUT)} /usr/lib/apt/apt-helper -o Acquire::Retries=0 download-file "$list" "$dir/list" \\
     >/dev/null && echo yes && break
 done
 rm -rf "$dir"
-"""
-    pending_updates = f"""\
+""")
+    pending_updates = sh(t"""\
 lists=$(find {LISTS} -maxdepth 1 -name '*_Packages*')
 [ -n "$lists" ] || {{ echo 'error no package lists'; exit; }}
 refreshed=$(stat --format=%Z $lists {LISTS}/*Release {REFRESHED} | sort -n | tail -n 1)
 echo "age $(($(date +%s) - refreshed))"
 {REPORT_INTERRUPTED}
 timeout {scaled(QUERY_SECONDS)} sh <<'END_OF_QUERY'
-{query_script("-o Dir::Cache::pkgcache=", quick=True)}
-END_OF_QUERY"""
-    wait_until_idle = f"""\
+{query_script(sh(t"-o Dir::Cache::pkgcache="), quick=True)}
+END_OF_QUERY""")
+    wait_until_idle = sh(t"""\
 {_WAIT_FOR_LOCK}
 patiently apt-get check -qq 2>/dev/null ||
   case $errors in *"did not finish within"*) printf '%s\\n' "$errors" >&2; exit 1 ;; esac
-"""
-    clear_updates = f"rm -rf {UPDATES}; mkdir -p {UPDATES}\n"
+""")
+    clear_updates = sh(t"rm -rf {UPDATES}; mkdir -p {UPDATES}\n")
 
-    def install_script(self, names: Sequence[str]) -> str:
+    def install_script(self, names: Sequence[str]) -> Script:
         return install_script(names)
 
-    def remove_script(self, list_file: str) -> str:
-        return f"{_WAIT_FOR_LOCK}patiently dpkg --purge $(sort -u {list_file})"
+    def remove_script(self, list_file: str) -> Script:
+        return sh(t"{_WAIT_FOR_LOCK}patiently dpkg --purge $(sort -u {list_file})")
 
-    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> str:
+    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> Script:
         if dry_run:
-            options = '-o Dir::State::lists="$copy/lists" -o Dir::Cache="$copy"'
-            refresh = f"""\
+            options = sh(t'-o Dir::State::lists="$copy/lists" -o Dir::Cache="$copy"')
+            refresh = sh(t"""\
 copy=$(mktemp -d -p /var/tmp kbootstrap.XXXXXX)
 trap 'rm -rf "$copy"' EXIT; trap 'exit 1' HUP INT PIPE TERM
 chmod 755 "$copy"; cp -a {LISTS} "$copy/lists"
 # These hooks would record that the host's own lists were refreshed. Only a file can clear a list.
 printf '#clear APT::Update::%s;\\n' Post-Invoke Post-Invoke-Success >"$copy/apt.conf"
-apt-get -c "$copy/apt.conf" {options} update -qq --error-on=any"""
+apt-get -c "$copy/apt.conf" {options} update -qq --error-on=any""")
         else:
-            options = ""
-            refresh = f"""\
+            options = Script()
+            refresh = sh(t"""\
 {_WAIT_FOR_LOCK}patiently apt-get update -qq --error-on=any
-mkdir -p {REFRESHED.rpartition("/")[0]}; touch {REFRESHED}"""
-        return f"{refresh}\n{REPORT_INTERRUPTED}{query_script(options, security_only=security_only)}"
+mkdir -p {REFRESHED.rpartition("/")[0]}; touch {REFRESHED}""")
+        return sh(t"{refresh}\n{REPORT_INTERRUPTED}{query_script(options, security_only=security_only)}")
 
-    def download_script(self, updates: Sequence[Update]) -> str:
-        wanted = " ".join(quote(f"{update.name}:{update.arch}={update.version}") for update in updates)
-        return f"cd {UPDATES}; chown _apt . || :\napt-get download -qq {wanted}; chown -R root .\n"
+    def download_script(self, updates: Sequence[Update]) -> Script:
+        wanted = [f"{update.name}:{update.arch}={update.version}" for update in updates]
+        return sh(t"cd {UPDATES}; chown _apt . || :\napt-get download -qq {wanted}; chown -R root .\n")
 
-    def require_space_script(self, updates: Sequence[Update]) -> str:
+    def require_space_script(self, updates: Sequence[Update]) -> Script:
         """apt checks only the space for downloads. dpkg unpacks a file beside the old one; a kernel needs an initrd."""
-        return f"""\
+        return sh(t"""\
 require_space() {{
   free=$(df -Pk "$1" | awk 'NR == 2 {{ print $4 }}')
   [ "$free" -ge "$2" ] || {{ echo "$1 has $((free / 1024)) MiB free, and needs $(($2 / 1024)) MiB$3" >&2; exit 1; }}
@@ -192,14 +192,15 @@ require_space /var {_SPARE_KIB} ""
 kernels=$(find {UPDATES} -name 'linux-image-[0-9]*.deb' | wc -l)
 each=$((($(largest /boot/vmlinu*) + $(largest /boot/initrd*)) * 5 / 4))
 [ "$kernels" = 0 ] || require_space /boot $((kernels * each)) "; apt-get autoremove --purge removes old kernels"
-"""
+""")
 
-    def install_updates_script(self, updates: Updates) -> str:
+    def install_updates_script(self, updates: Updates) -> Script:
         """Install the files in UPDATES. Nothing is removed or downgraded."""
-        options = " ".join(
-            (*_KEEP_CONFIGURATION, *NO_SOURCES, "-o Dir::Cache::pkgcache=", "-o Dir::Cache::srcpkgcache=")
+        options = joined(
+            (*_KEEP_CONFIGURATION, *NO_SOURCES, sh(t"-o Dir::Cache::pkgcache="), sh(t"-o Dir::Cache::srcpkgcache=")),
+            " ",
         )
-        return f"""\
+        return sh(t"""\
 {_WAIT_FOR_LOCK}
 export UCF_FORCE_CONFFOLD=1 APT_LISTCHANGES_FRONTEND=none APT_LISTBUGS_FRONTEND=none
 {DETACHED}
@@ -209,12 +210,12 @@ tell_of_conffiles() {{
   done
 }}
 mkdir -p {UPDATES}
-patiently detached dpkg --configure -a {" ".join(_CONFIGURATION)} 2>/dev/null || :  # apt repairs the rest
+patiently detached dpkg --configure -a {_CONFIGURATION} 2>/dev/null || :  # apt repairs the rest
 tell_of_conffiles
 patiently detached apt-get install -q -y --fix-broken --no-remove --mark-auto -o DPkg::Use-Pty=0 {options} \\
   $(find {UPDATES} -name '*.deb')
 tell_of_conffiles
-rm -rf {UPDATES}"""
+rm -rf {UPDATES}""")
 
 
 DEBIAN = Debian()

@@ -1,12 +1,12 @@
 """Facts that a host's package manager provides: installed packages, usable sources and pending updates."""
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from kbootstrap.distros.catalogue import for_own_distro
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.updates import Updates, parse_updates
+from kbootstrap.shell import Script, joined, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,8 +29,8 @@ class SourcesReachable(CommandFact[bool]):
     environment: tuple[tuple[str, str], ...] = field(default=(), repr=False)
 
     @property
-    def command(self) -> str:
-        exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in self.environment)
+    def command(self) -> Script:
+        exports = joined((sh(t"export {name}={value}\n") for name, value in self.environment), "")
         return exports + for_own_distro(lambda distro: distro.probe_sources)
 
     def value(self, output: bytes) -> bool:

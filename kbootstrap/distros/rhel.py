@@ -1,11 +1,11 @@
 """RHEL 9 and 10, their rebuilds, and openEuler: dnf 4 and rpm."""
 
-import shlex
 from collections.abc import Sequence
 
 from kbootstrap.distros.distro import DETACHED, UPDATE_LOG, Distro, wait_for_lock
 from kbootstrap.facts.system.boot import REQUIRED
 from kbootstrap.facts.system.updates import QUERY_SECONDS, Update, Updates
+from kbootstrap.shell import Script, quote, sh
 from kbootstrap.transport.timeouts import scaled
 
 _CACHE = "/var/cache/dnf"
@@ -13,13 +13,13 @@ _TRANSACTION_LOCK = "/var/lib/dnf/rpmdb_lock.pid"
 _PROBE_SECONDS = 15
 """A dnf that has not failed by then is downloading."""
 
-_DNF = "dnf --assumeyes --setopt=exit_on_lock=True"
+_DNF = sh(t"dnf --assumeyes --setopt=exit_on_lock=True")
 """By itself, dnf waits for a lock without a deadline."""
 _WAIT_FOR_LOCK = wait_for_lock("dnf or rpm", "already locked by", "can't create transaction lock")
-_TEMPORARY_CACHE = """\
+_TEMPORARY_CACHE = sh(t"""\
 cache=$(mktemp -d -p /var/tmp kbootstrap.XXXXXX)
 trap 'rm -rf "$cache"' EXIT; trap 'exit 1' HUP INT PIPE TERM
-"""
+""")
 
 _QUERY = """\
 import os, sys, time
@@ -83,14 +83,14 @@ A killed transaction leaves two versions of a package. Kernels are meant to have
 """
 
 
-def _query_command(cache: str, mode: str) -> str:
+def _query_command(cache: Script, mode: str) -> Script:
     """Return the command that prints updates. `mode` is `all`, `security`, or `status` for all and the lists' age."""
-    return f"/usr/bin/python3 -I -c {shlex.quote(_QUERY)} {cache} {mode}"
+    return sh(t"/usr/bin/python3 -I -c {_QUERY} {cache} {mode}")
 
 
-def _upgrade_arguments(updates: Sequence[Update]) -> str:
+def _upgrade_arguments(updates: Sequence[Update]) -> Script:
     """Return dnf's arguments for exactly these updates. It skips the new packages, and adds them as dependencies."""
-    return shlex.join(("upgrade", *(f"{update.name}-{update.version}.{update.arch}" for update in updates)))
+    return sh(t"{('upgrade', *(f'{update.name}-{update.version}.{update.arch}' for update in updates))}")
 
 
 class Rhel(Distro):
@@ -128,13 +128,15 @@ class Rhel(Distro):
     )
 
     # What a package provides counts as installed: curl-minimal provides curl, and conflicts with it.
-    list_packages = "rpm --query --all --queryformat='[%{PROVIDENAME} %{PROVIDEVERSION}\\n]' | grep -v '^[^ ]*('"
-    probe_sources = f"""\
+    list_packages = Script(
+        "rpm --query --all --queryformat='[%{PROVIDENAME} %{PROVIDEVERSION}\\n]' | grep -v '^[^ ]*('"
+    )
+    probe_sources = sh(t"""\
 {_TEMPORARY_CACHE}timeout --kill-after=1 {scaled(_PROBE_SECONDS)} dnf --quiet --setopt=cachedir="$cache" \\
   --setopt=timeout=5 --setopt=retries=1 makecache >/dev/null
-[ $? = 1 ] || echo yes"""
-    pending_updates = f"timeout {scaled(QUERY_SECONDS)} {_query_command(_CACHE, 'status')}"
-    wait_until_idle = f"""\
+[ $? = 1 ] || echo yes""")
+    pending_updates = sh(t"timeout {scaled(QUERY_SECONDS)} {_query_command(quote(_CACHE), 'status')}")
+    wait_until_idle = sh(t"""\
 {_WAIT_FOR_LOCK}
 is_idle() {{
   owner=$(cat {_TRANSACTION_LOCK} 2>/dev/null) && [ -d "/proc/${{owner:-none}}" ] || return 0
@@ -142,31 +144,31 @@ is_idle() {{
   return 1
 }}
 patiently is_idle
-"""
-    clear_updates = f"rm -f {_CACHE}/*/packages/*.rpm\n"
+""")
+    clear_updates = sh(t"rm -f {_CACHE}/*/packages/*.rpm\n")
 
-    def install_script(self, names: Sequence[str]) -> str:
-        return _install(shlex.join(names))
+    def install_script(self, names: Sequence[str]) -> Script:
+        return _install(sh(t"{names}"))
 
-    def install_modules_script(self) -> str:
+    def install_modules_script(self) -> Script:
         """The bare name would install the modules of the newest kernel in the repositories, along with that kernel.
 
         So name the running kernel, and the newest installed one, which boots next. A release such as
         6.12.0-55.el10.aarch64+64k belongs to kernel-64k.
         """
-        return f"""\
+        return sh(t"""\
 releases=$(ls /lib/modules/*/vmlinuz 2>/dev/null | cut -d/ -f4 | sort -V | tail -n 1; uname -r)
 packages=$(echo "$releases" |
   sed -E 's/^([^+]*)$/kernel-modules-extra-\\1/; s/(.*)[+](.*)/kernel-\\2-modules-extra-\\1/')
-{_install("$packages")} || {{
+{_install(sh(t"$packages"))} || {{
   echo "if the repositories no longer have this kernel, run on the host:" \\
     "dnf upgrade kernel && dnf install kernel-modules-extra && reboot" >&2
   exit 1
-}}"""
+}}""")
 
-    def remove_script(self, list_file: str) -> str:
+    def remove_script(self, list_file: str) -> Script:
         """`dnf remove` would also remove all that depends on them. So remove what becomes unneeded without them."""
-        return f"""\
+        return sh(t"""\
 {_WAIT_FOR_LOCK}
 ours=$(rpm --query --whatprovides --queryformat='%{{NAME}}\\n' $(sort -u {list_file}) | grep -v ' ' || :)
 mark() {{ patiently {_DNF} --quiet --disablerepo='*' mark "$1" $ours; }}
@@ -176,43 +178,47 @@ if [ -n "$ours" ]; then
   mark remove; after=$(unneeded)
   set -- $(echo "$after" | grep -vxF "$before")
   [ $# = 0 ] || patiently rpm --erase "$@"
-fi"""
+fi""")
 
-    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> str:
-        copy = f'{_TEMPORARY_CACHE}cp -a {_CACHE}/. "$cache" 2>/dev/null || :; rm -f "$cache"/*.pid'
-        return f"""\
-{_WAIT_FOR_LOCK}{copy if dry_run else f"cache={_CACHE}"}
+    def find_updates_script(self, *, security_only: bool, dry_run: bool) -> Script:
+        copy = sh(t'{_TEMPORARY_CACHE}cp -a {_CACHE}/. "$cache" 2>/dev/null || :; rm -f "$cache"/*.pid')
+        return sh(t"""\
+{_WAIT_FOR_LOCK}{copy if dry_run else sh(t"cache={_CACHE}")}
 patiently {_DNF} --quiet --setopt=cachedir="$cache" --setopt='*.skip_if_unavailable=False' --refresh makecache
-{_query_command('"$cache"', "security" if security_only else "all")}"""
+{_query_command(sh(t'"$cache"'), "security" if security_only else "all")}""")
 
-    def download_script(self, updates: Sequence[Update]) -> str:
-        return f"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet --downloadonly {_upgrade_arguments(updates)}"
+    def download_script(self, updates: Sequence[Update]) -> Script:
+        return sh(t"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet --downloadonly {_upgrade_arguments(updates)}")
 
-    def require_space_script(self, updates: Sequence[Update]) -> str:
+    def require_space_script(self, updates: Sequence[Update]) -> Script:
         """rpm's test of a transaction covers every file system."""
-        test = "--cacheonly --setopt=tsflags=test --setopt=keepcache=True"
-        return f"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet {test} {_upgrade_arguments(updates)}" if updates else ":"
+        test = sh(t"--cacheonly --setopt=tsflags=test --setopt=keepcache=True")
+        return (
+            sh(t"{_WAIT_FOR_LOCK}patiently {_DNF} --quiet {test} {_upgrade_arguments(updates)}")
+            if updates
+            else sh(t":")
+        )
 
-    def install_updates_script(self, updates: Updates) -> str:
+    def install_updates_script(self, updates: Updates) -> Script:
         """dnf's plugin needs-restarting, if installed, knows of updates that no process shows, such as microcode."""
-        repair = f"patiently detached {_DNF} --setopt=keepcache=True remove --duplicates"
-        upgrade = f"patiently detached {_DNF} --cacheonly {_upgrade_arguments(updates.packages)}"
-        return f"""\
+        repair = sh(t"patiently detached {_DNF} --setopt=keepcache=True remove --duplicates")
+        upgrade = sh(t"patiently detached {_DNF} --cacheonly {_upgrade_arguments(updates.packages)}")
+        return sh(t"""\
 {_WAIT_FOR_LOCK}{DETACHED}
-{repair if updates.interrupted else ""}
-{upgrade if updates.packages else ""}
+{repair if updates.interrupted else Script()}
+{upgrade if updates.packages else Script()}
 sed -n 's/.*warning: \\(.*\\) created as .*[.]rpmnew$/\\1/p' {UPDATE_LOG} | while read -r file; do
   tell "kept the modified $file; the package's new version is $file.rpmnew"
 done
 case $(dnf --disablerepo='*' needs-restarting --reboothint 2>/dev/null) in
   *"Reboot is required"*) touch {REQUIRED} ;;
-esac"""
+esac""")
 
 
-def _install(arguments: str) -> str:
+def _install(arguments: Script) -> Script:
     """Return shell code that installs packages. Cached lists may name files that the mirrors no longer have."""
-    command = f"patiently {_DNF} --quiet --setopt=install_weak_deps=False install {arguments}"
-    return f"{_WAIT_FOR_LOCK}{command} 2>/dev/null || {command} --refresh"
+    command = sh(t"patiently {_DNF} --quiet --setopt=install_weak_deps=False install {arguments}")
+    return sh(t"{_WAIT_FOR_LOCK}{command} 2>/dev/null || {command} --refresh")
 
 
 RHEL = Rhel()

@@ -29,7 +29,7 @@ from kbootstrap.events import Note, Sink, ignore
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.ports import RELAY
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 
 DeliveryMethod = Literal["auto", "depot", "tunnel", "push"]
@@ -48,7 +48,7 @@ SLOW_RATE = 12 * 10**6
 MAX_DIRECT_SECONDS = 300
 """A relay is used below SLOW_RATE bytes per second, or if a copy for each host would take longer than this."""
 
-_PROBE_COMMAND = f"{CURL} --output /dev/null --head --connect-timeout {PROBE_SECONDS}"
+_PROBE_COMMAND = sh(t"{CURL} --output /dev/null --head --connect-timeout {PROBE_SECONDS}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +90,7 @@ class ArtifactDelivery:
     _relay_lock: Lock = field(default_factory=Lock)
     _host_locks: dict[str, Lock] = field(default_factory=dict)
 
-    def __call__(self, connection: Connection, digests: Sequence[str]) -> str:
+    def __call__(self, connection: Connection, digests: Sequence[str]) -> Script:
         """Return the shell function `fetch`, with which the host gets the artifacts that have these `digests`."""
         name = connection.name
         with self._lock:
@@ -101,7 +101,7 @@ class ArtifactDelivery:
             if name not in self._routes:
                 self._routes[name] = self._find_artifact_server(connection)
             # Asked again: once the packages are installed, the host has curl and can use the other servers.
-            if name not in self._mirrors and connection.run(f"{CURL} --version").ok:
+            if name not in self._mirrors and connection.run(sh(t"{CURL} --version")).ok:
                 self._mirrors[name] = self._find_mirror(connection)
             relay = None if self._mirrors.get(name) else self._relay_for(connection)
         nearer = [(relay.address, RELAY)] if relay and self._has_arrived(relay, digests) else []
@@ -132,7 +132,7 @@ class ArtifactDelivery:
         """Return the best speed of two short downloads, timed on the host. The first may meet a busy CPU."""
         largest = max(self.artifacts.values(), key=lambda artifact: artifact.size)
         get = artifact_server_request(*self._routes[connection.name], "GET", 5 * PROBE_SECONDS)
-        script = f"date +%s.%N; {get} {largest.sha256} | head -c {SAMPLE_BYTES} | wc -c; date +%s.%N"
+        script = sh(t"date +%s.%N; {get} {largest.sha256} | head -c {SAMPLE_BYTES} | wc -c; date +%s.%N")
         best = 1.0
         for _ in range(2):
             with suppress(ValueError, ZeroDivisionError):
@@ -166,7 +166,7 @@ class ArtifactDelivery:
         return True
 
     def _responds(self, connection: Connection, address: str, port: int) -> bool:
-        probe = f"{artifact_server_request(address, port, 'HEAD', PROBE_SECONDS)} {next(iter(self.artifacts))}"
+        probe = sh(t"{artifact_server_request(address, port, 'HEAD', PROBE_SECONDS)} {next(iter(self.artifacts))}")
         return connection.run(probe, timeout=STALL_SECONDS).ok
 
     def _find_artifact_server(self, connection: Connection) -> tuple[str, int]:
@@ -185,7 +185,7 @@ class ArtifactDelivery:
         first = crc32(connection.name.encode()) % max(1, len(self.servers))
         for server in (*self.servers[first:], *self.servers[:first]):
             base = f"{server.rstrip('/')}/sha256"
-            if connection.run(f"{_PROBE_COMMAND} {quote(base)}/", timeout=PROBE_SECONDS * 5).ok:
+            if connection.run(sh(t"{_PROBE_COMMAND} {base}/"), timeout=PROBE_SECONDS * 5).ok:
                 return (base,)
         return ()
 
@@ -197,8 +197,8 @@ class ArtifactDelivery:
                 )
             return self._servers[address]
 
-    def _push(self, connection: Connection, digests: Sequence[str]) -> str:
-        connection.run(f"mkdir -p -m 700 {INCOMING}").require("cannot create the artifact directory on the host")
+    def _push(self, connection: Connection, digests: Sequence[str]) -> Script:
+        connection.run(sh(t"mkdir -p -m 700 {INCOMING}")).require("cannot create the artifact directory on the host")
         for sha256 in digests:
             connection.put_file(str(self.artifacts[sha256].path), f"{INCOMING}/{sha256}")
         return fetch_from_dir(INCOMING)

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shlex
 import time
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +14,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Event, Progress, Sink
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.formats import from_value, to_value, type_name
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 
@@ -51,7 +51,7 @@ def append_to_journals(connections: Mapping[str, Connection], entry: JournalEntr
     """Append an entry to every host's journal. A failure does not stop the run."""
     line = json.dumps(to_value(entry))
     directory = journal.rpartition("/")[0]
-    command = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(line)} >>{journal}"
+    command = sh(t"mkdir -p {directory} && printf '%s\\n' {line} >>{journal}")
 
     def append_entry(connection: Connection) -> None:
         with suppress(KbootstrapError):

@@ -7,7 +7,6 @@ lock is released, so a `kill -9` leaves nothing to clean up. A file next to the 
 import getpass
 import json
 import secrets
-import shlex
 import socket
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -20,6 +19,7 @@ from kbootstrap.engine.version_record import RECORDED_VERSION, require_not_newer
 from kbootstrap.errors import CommandFailed, Locked
 from kbootstrap.facts.installed.runs import LOCK_FILE, OWNER_FILE
 from kbootstrap.formats import from_value, to_value
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 
 RUN_TIME = "%Y%m%d-%H%M%S"
@@ -80,7 +80,7 @@ def hold_lock(connections: Mapping[str, Connection], owner: LockOwner) -> Iterat
             list(pool.map(ExitStack.close, holds))
 
 
-def _hold(connection: Connection, command: str, stack: ExitStack) -> None:
+def _hold(connection: Connection, command: Script, stack: ExitStack) -> None:
     response = stack.enter_context(connection.hold(command))
     state, _, version = response.strip().partition(" ")
     if state != "held":
@@ -88,15 +88,15 @@ def _hold(connection: Connection, command: str, stack: ExitStack) -> None:
     require_not_newer(connection.name, version)
 
 
-def _hold_command(owner: LockOwner) -> str:
+def _hold_command(owner: LockOwner) -> Script:
     note = json.dumps(to_value(owner))
     seconds = int(MAX_LOCK_AGE.total_seconds())
-    return (
-        f"umask 022; mkdir -p {LOCK_FILE.rpartition('/')[0]}; exec 9>>{LOCK_FILE}; "
-        f"if flock --timeout {RELEASE_SECONDS} 9; then printf '%s %s' $$ {shlex.quote(note)} >{OWNER_FILE}; "
-        f'echo "held $({RECORDED_VERSION.command} 2>/dev/null)"; '
-        f"timeout {seconds} cat >/dev/null 9>&-; rm -f {OWNER_FILE}; "
-        f"else printf 'busy '; cat {OWNER_FILE} 2>/dev/null; echo; fi"
+    return sh(
+        t"umask 022; mkdir -p {LOCK_FILE.rpartition('/')[0]}; exec 9>>{LOCK_FILE}; "
+        t"if flock --timeout {RELEASE_SECONDS} 9; then printf '%s %s' $$ {note} >{OWNER_FILE}; "
+        t'echo "held $({RECORDED_VERSION.command} 2>/dev/null)"; '
+        t"timeout {seconds} cat >/dev/null 9>&-; rm -f {OWNER_FILE}; "
+        t"else printf 'busy '; cat {OWNER_FILE} 2>/dev/null; echo; fi"
     )
 
 
@@ -129,7 +129,7 @@ def locked_error(host: str, owner: LockOwner) -> Locked:
     )
 
 
-UNLOCK = f"""\
+UNLOCK = sh(t"""\
 [ -e {OWNER_FILE} ] || {{ echo 'not locked'; exit 0; }}
 read -r pid note <{OWNER_FILE}
 [ ! -e {LOCK_FILE} ] || ! flock --nonblock {LOCK_FILE} true || {{ rm -f {OWNER_FILE}; echo 'not locked'; exit 0; }}
@@ -137,5 +137,5 @@ read -r pid note <{OWNER_FILE}
 kill -TERM "$pid" 2>/dev/null || true
 rm -f {OWNER_FILE}
 echo "released: $note"
-"""
+""")
 """Shell script that terminates the process holding a host's lock, regardless of its owner."""

@@ -4,7 +4,6 @@ Nothing that the relay holds is trusted: each host verifies the digest that its 
 """
 
 import gzip
-import shlex
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -20,6 +19,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError
 from kbootstrap.events import Progress, Sink
 from kbootstrap.model.reference.ports import RELAY
 from kbootstrap.resources import source
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 DIRECTORY = "/var/cache/kbootstrap/relay"
@@ -38,7 +38,7 @@ share. On a large disk, a few copies are not what fills it."""
 THOROUGH_BELOW = 5 * 10**6
 """The rate in bytes per second below which gzip's default level is faster than the link."""
 
-_PREPARE = f"""\
+_PREPARE = sh(t"""\
 mkdir -p {DIRECTORY} && cd {DIRECTORY} && chmod 755 . .. || exit 1
 for file in *; do case " $wanted " in *" ${{file%.part}} "*) ;; *) rm -f -- "$file" ;; esac; done
 for note in {INSTALLED}/*/*/.*.sha256; do
@@ -49,7 +49,7 @@ for note in {INSTALLED}/*/*/.*.sha256; do
 done 2>/dev/null
 df --block-size=1 --output=size,avail . | tail -n 1
 stat --dereference -c '%n %s' -- * 2>/dev/null || :
-"""
+""")
 """Deletes what is not `$wanted`, links the binaries that the host has installed, and lists its space and files."""
 
 _SERVER = source(__package__, "relay.pl")
@@ -57,7 +57,7 @@ _SERVER = source(__package__, "relay.pl")
 
 It is Perl because a bare host has no Python yet. Arguments: ADDRESS PORT SECONDS CLIENT...
 """
-_UNPRIVILEGED = "setpriv --reuid=65534 --regid=65534 --clear-groups --no-new-privs"
+_UNPRIVILEGED = sh(t"setpriv --reuid=65534 --regid=65534 --clear-groups --no-new-privs")
 
 
 class Unsuitable(KbootstrapError):
@@ -98,7 +98,7 @@ class Relay:
         self.emit(self._progress(self._total))
         if not keep:
             with suppress(KbootstrapError):
-                self.connection.run(f"rm -rf {DIRECTORY}")
+                self.connection.run(sh(t"rm -rf {DIRECTORY}"))
 
     def _offset(self, artifact: Artifact) -> int:
         return min(self.present.get(f"{artifact.sha256}.part", 0), artifact.size)
@@ -141,7 +141,7 @@ def start_relay(
 ) -> Iterator[Relay]:
     """Make a host serve the artifacts to the addresses in `clients` until the context exits. Raises KbootstrapError."""
     wanted = " ".join(artifact.sha256 for artifact in artifacts)
-    listing = connection.run_script(f"wanted='{wanted}'\n{_PREPARE}").require("cannot create the relay's directory")
+    listing = connection.run_script(sh(t"wanted='{wanted}'\n{_PREPARE}")).require("cannot create the relay's directory")
     (size, free), *files = map(str.split, listing.text.splitlines())
     relay = Relay(connection, address, rate, emit, {name: int(length) for name, length in files})
     keep = False
@@ -150,8 +150,8 @@ def start_relay(
             lacking = sum(artifact.size for artifact in artifacts if artifact.sha256 not in relay.present)
             if lacking and int(free) - 2 * lacking < min(FREE_SHARE * int(size), MAX_RESERVE):
                 raise Unsuitable("its disk is too full", host=connection.name)
-            arguments = shlex.join((address, str(RELAY), str(round(STALL_SECONDS * connection.scale)), *clients))
-            server = f"cd {DIRECTORY} && exec {_UNPRIVILEGED} perl -e {shlex.quote(_SERVER)} {arguments}"
+            arguments = (address, str(RELAY), str(round(STALL_SECONDS * connection.scale)), *clients)
+            server = sh(t"cd {DIRECTORY} && exec {_UNPRIVILEGED} perl -e {_SERVER} {arguments}")
             if serving.enter_context(connection.hold(server)) != "ready":
                 raise Unsuitable(f"it cannot serve on port {RELAY}", host=connection.name)
             keep = True

@@ -20,6 +20,7 @@ from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unrea
 from kbootstrap.events import ChangeMade, Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BOOT_ID
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.reboot import NO_REBOOT
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
@@ -34,7 +35,7 @@ BOOT_TIMEOUT = 600.0
 
 MAX_PARALLEL = 64
 
-Deliver = Callable[[Connection, Sequence[str]], str]
+Deliver = Callable[[Connection, Sequence[str]], Script]
 """Makes artifacts (by digest) available to a host and returns the shell function `fetch` that downloads them."""
 
 Checks = Callable[[Task], Sequence[Check]]
@@ -175,7 +176,7 @@ class Runner:
         """Apply a task's changes, and return the messages that they sent to the user."""
         connection = self.connections[task.host]
         digests = [sha256 for change in task.changes for sha256 in change.artifact_digests]
-        fetch = self.deliver(connection, digests) if digests else ""
+        fetch = self.deliver(connection, digests) if digests else Script()
         low_priority = self.plan.phase(task.phase).low_priority
         script = task_script(task.changes, fetch, secrets.token_hex(8), low_priority=low_priority, scale=self.scale)
         applied: list[int] = []
@@ -221,7 +222,7 @@ def _without_markers(text: str, marker: str) -> str:
 
 def read_boot_id(connection: Connection) -> str:
     """Read the host's boot ID."""
-    result = connection.run(f"cat {BOOT_ID}", timeout=READ_TIMEOUT)
+    result = connection.run(sh(t"cat {BOOT_ID}"), timeout=READ_TIMEOUT)
     return result.require("cannot read the host's boot ID").text
 
 

@@ -5,12 +5,13 @@ from kbootstrap.errors import PreflightFailed
 from kbootstrap.facts.installed.runs import LastLines
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.versions import Version
+from kbootstrap.shell import sh
 
 PATH = f"{STATE_DIR}/version"
 RECORDED_VERSION = LastLines(PATH, 1)
-RECORD_VERSION = (
-    f"grep -qsFx {__version__} {PATH} || {{ (umask 022; mkdir -p {STATE_DIR})"
-    f" && echo {__version__} >{PATH}.new && sync {PATH}.new && mv {PATH}.new {PATH}; }}"
+RECORD_VERSION = sh(
+    t"grep -qsFx {__version__} {PATH} || {{ (umask 022; mkdir -p {STATE_DIR})"
+    t" && echo {__version__} >{PATH}.new && sync {PATH}.new && mv {PATH}.new {PATH}; }}"
 )
 
 

@@ -12,6 +12,7 @@ from tenacity import retry, retry_if_exception_type, stop_after_attempt
 
 from kbootstrap import grouping
 from kbootstrap.errors import CommandFailed, KbootstrapError
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.connection import CommandNotStarted, Connection, Result
 from kbootstrap.transport.log import LOG, excerpt, log_as
 from kbootstrap.transport.timeouts import scale_assignment, scaled
@@ -24,10 +25,10 @@ READ_TRIES = 3
 PATIENCE = 5
 """The factor for the timeouts of facts that are read again because their answers were late."""
 
-_LOW_PRIORITY = """\
+_LOW_PRIORITY = sh(t"""\
 renice -n 10 -p $$ >/dev/null 2>&1 || :
 echo 10 2>/dev/null >/proc/self/autogroup || :
-"""
+""")
 """Lowers the priority so that gathering facts does not slow the host: kubectl, etcdctl and openssl use 0.1 CPU s each.
 
 With autogrouping, Linux groups processes by session, and only the nice value of the group counts (sched(7)).
@@ -40,9 +41,9 @@ _WITHOUT_SECRETS = re.compile(
 """Matches the modules whose facts read no key files and no API objects. `--debug` logs only these facts' output."""
 
 
-def pause(seconds: int) -> str:
+def pause(seconds: int) -> Script:
     """Return a line that waits for about `seconds`, times the timeout scale, in a script that is read patiently."""
-    return f"sleep {scaled(-(-seconds // PATIENCE))}\n" if seconds else ""
+    return sh(t"sleep {scaled(-(-seconds // PATIENCE))}\n") if seconds else Script()
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,13 +71,13 @@ class Fact[T](ABC):
         return type(self)
 
     @classmethod
-    def setup(cls, facts: Sequence[Self]) -> Sequence[str]:
+    def setup(cls, facts: Sequence[Self]) -> Sequence[Script]:
         """Return the shell that must precede the script. A batch runs each part once, for all classes that need it."""
         return ()
 
     @classmethod
     @abstractmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """Return a POSIX shell script that prints the facts. It runs as root and must not change anything."""
 
     @classmethod
@@ -178,22 +179,25 @@ def group_by_class(facts: Iterable[Fact[Any]]) -> list[list[Fact[Any]]]:
     return sorted(by_class.values(), key=lambda group: group[0].concurrent)
 
 
-def batch_script(groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: float = 1.0, urgent: bool = False) -> str:
+def batch_script(
+    groups: Sequence[Sequence[Fact[Any]]], boundary: str, scale: float = 1.0, urgent: bool = False
+) -> Script:
     """Return one script for all groups from `group_by_class`. Each group's output ends with the `boundary` line.
 
     `scale` is the factor for the `scaled` timeouts in the scripts. Unless `urgent`, it runs at a low priority.
     """
-    end = f"printf '\\n%s\\n' {boundary}"
-    body = ":"
+    end = sh(t"printf '\\n%s\\n' {boundary}")
+    body = sh(t":")
     for group in groups:
         # A class's script may be empty, and an empty subshell is a syntax error.
-        subshell = f"(:\n{type(group[0]).script(group)}\n){'' if _is_debugged(group) else ' 2>/dev/null'} </dev/null"
+        quiet = Script() if _is_debugged(group) else sh(t" 2>/dev/null")
+        subshell = sh(t"(:\n{type(group[0]).script(group)}\n){quiet} </dev/null")
         # Both ends of a pipe run concurrently, and the pipe buffers the output until it is read. This avoids a
         # temporary file, which would fail on a full disk.
-        body = f"{subshell} | {{\n{body}\nexec cat\n}}" if group[0].concurrent else f"{body}\n{subshell}"
-        body += f"\n{end}"
-    setup = "".join(dict.fromkeys(f"{part}\n" for group in groups for part in type(group[0]).setup(group)))
-    return f"{'' if urgent else _LOW_PRIORITY}{scale_assignment(scale)}{setup}{body}\n"
+        body = sh(t"{subshell} | {{\n{body}\nexec cat\n}}") if group[0].concurrent else sh(t"{body}\n{subshell}")
+        body += sh(t"\n{end}")
+    setup = joined(dict.fromkeys(sh(t"{part}\n") for group in groups for part in type(group[0]).setup(group)), "")
+    return sh(t"{Script() if urgent else _LOW_PRIORITY}{scale_assignment(scale)}{setup}{body}\n")
 
 
 def _is_debugged(group: Sequence[Fact[Any]]) -> bool:
@@ -230,7 +234,7 @@ class CommandFact[T](Fact[T]):
 
     @property
     @abstractmethod
-    def command(self) -> str:
+    def command(self) -> Script:
         """The shell command that prints the fact. A subclass without parameters sets it as a class attribute."""
 
     @abstractmethod
@@ -238,10 +242,10 @@ class CommandFact[T](Fact[T]):
         """Parse the command's output."""
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """The last command needs no subshell, since the batch gives the script one."""
         *first, last = (fact.command for fact in facts)
-        return "\n".join((*(f"( {command}\n); printf '\\036'" for command in first), last))
+        return joined((*(sh(t"( {command}\n); printf '\\036'") for command in first), last))
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:

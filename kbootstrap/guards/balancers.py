@@ -12,6 +12,7 @@ from kbootstrap.guards.context import GuardContext
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import has_proxy
 from kbootstrap.pki import paths
+from kbootstrap.shell import joined, sh
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import retry
 
@@ -33,7 +34,7 @@ PAUSE_SECONDS = 1.0
 READY_SECONDS = 5
 """The timeout for a response from a busy apiserver."""
 
-START_ON_RELEASE = f"trap '' HUP; echo; cat >/dev/null; systemctl start --no-block {APISERVER}"
+START_ON_RELEASE = sh(t"trap '' HUP; echo; cat >/dev/null; systemctl start --no-block {APISERVER}")
 """Starts the apiserver when its SSH session ends, also after `kill -9`. systemd retries until etcd is back."""
 
 
@@ -74,35 +75,35 @@ def apiserver_stopped(ctx: GuardContext) -> Iterator[None]:
     It is removed from the load balancers first. One that is not running (not installed, or failing) is left alone.
     """
     is_stacked = ctx.host.is_control_plane and ctx.host.is_etcd
-    if not (is_stacked and ctx.connection.run(f"systemctl is-active --quiet {APISERVER}").ok):
+    if not (is_stacked and ctx.connection.run(sh(t"systemctl is-active --quiet {APISERVER}")).ok):
         yield
         return
     with out_of_balancers(ctx):
         delay = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds + STOP_MARGIN_SECONDS
         with ctx.connection.hold(START_ON_RELEASE):
-            stop = ctx.connection.run(f"systemctl stop {APISERVER}", timeout=delay + 30)
+            stop = ctx.connection.run(sh(t"systemctl stop {APISERVER}"), timeout=delay + 30)
             stop.require("could not stop the apiserver")
             yield
-        start = ctx.connection.run(f"systemctl start {APISERVER}", timeout=RESTORE_SECONDS * ctx.scale)
+        start = ctx.connection.run(sh(t"systemctl start {APISERVER}"), timeout=RESTORE_SECONDS * ctx.scale)
         start.require("could not start the apiserver again")
 
 
 def is_apiserver_ready(ctx: GuardContext) -> bool:
     """Whether the host's apiserver is ready."""
     url = f"https://{ctx.host.address}:{ctx.cluster.apiserver_port}/readyz"
-    probe = f"{CURL} --fail --output /dev/null --max-time {READY_SECONDS} --cacert {paths.CA_CERTIFICATE} {url}"
+    probe = sh(t"{CURL} --fail --output /dev/null --max-time {READY_SECONDS} --cacert {paths.CA_CERTIFICATE} {url}")
     return ctx.connection.run(probe, timeout=READY_SECONDS * 3).ok
 
 
 def _update_proxies(ctx: GuardContext, command: str, seconds: int, failure: str) -> None:
     timeout = round(seconds * ctx.scale)
-    others = " ".join(f"-e ' {host.address}:'" for host in ctx.cluster.control_planes if host != ctx.host)
+    others = joined((sh(t"-e ' {host.address}:'") for host in ctx.cluster.control_planes if host != ctx.host), " ")
     # Skip a proxy from a kbootstrap version without the script, and one that has no other apiserver to use: when a
     # single control-plane host gets peers, the proxies learn of them only after the apiservers are configured.
     # Skip one that does not list this apiserver either, as when a host returns that a recovery has abandoned.
     # An unreadable list is left to the script, which reports it.
-    listed = f"grep -qsF {others} {SERVERS} && grep -qsF ' {ctx.host.address}:' {SERVERS}"
-    usable = f"[ -x {SCRIPT} ] && {{ {listed} || [ $? != 1 ]; }}"
-    line = f"if {usable}; then {SCRIPT} {command} {ctx.host.address} {timeout}; fi"
+    listed = sh(t"grep -qsF {others} {SERVERS} && grep -qsF ' {ctx.host.address}:' {SERVERS}")
+    usable = sh(t"[ -x {SCRIPT} ] && {{ {listed} || [ $? != 1 ]; }}")
+    line = sh(t"if {usable}; then {SCRIPT} {command} {ctx.host.address} {timeout}; fi")
     proxies = ctx.connections_to(host for host in ctx.cluster.hosts if has_proxy(ctx.cluster, host))
     on_all(proxies, lambda _name, proxy: proxy.run(line, timeout=timeout + 30).require(failure))

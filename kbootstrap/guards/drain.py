@@ -9,6 +9,7 @@ from kbootstrap.errors import Advice, CheckFailed, CommandFailed, KbootstrapErro
 from kbootstrap.facts.kubernetes.nodes import CORDONED
 from kbootstrap.guards.blockers import data_loss_blockers, read_pods, read_workload, wait_for_blockers, webhook_blockers
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.shell import Script, sh
 from kbootstrap.waiting import retry
 
 UNCORDON_SECONDS = 60.0
@@ -64,7 +65,7 @@ def _is_cordoned_by_others(ctx: GuardContext) -> bool:
     return False
 
 
-def _patch_node(ctx: GuardContext, command: str) -> None:
+def _patch_node(ctx: GuardContext, command: Script) -> None:
     ctx.api.run(command).require(
         "the node cannot be changed in the API (cordon or uncordon)",
         hint=Advice("once the API accepts node updates, {} uncordons this node", "up"),
@@ -76,8 +77,8 @@ def _evict(ctx: GuardContext) -> None:
     _require_safe_eviction(ctx)
     settings = ctx.cluster.settings
     seconds = settings.timeouts.scaled(settings.upgrades.drain_seconds)
-    options = f"--ignore-daemonsets --delete-emptydir-data --force --timeout={seconds}s"
-    command = kubectl(f"drain {ctx.host.name} {options}", timeout=60)
+    options = sh(t"--ignore-daemonsets --delete-emptydir-data --force --timeout={seconds}s")
+    command = kubectl(sh(t"drain {ctx.host.name} {options}"), timeout=60)
     done = ctx.api.run(command, timeout=seconds + 60)
     if done.ok:
         return

@@ -8,6 +8,7 @@ from dataclasses import replace
 from kbootstrap.components.endpoint.lvs import FULL_WEIGHT, set_weight, virtual_server
 from kbootstrap.facts.network.ipvs import VirtualServer
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.shell import sh
 from kbootstrap.transport.parallel import on_all
 
 DRAIN_SECONDS = 5.0
@@ -39,7 +40,7 @@ def return_to_lvs(ctx: GuardContext) -> None:
 
 def _set_weight(ctx: GuardContext, table: VirtualServer, weight: int) -> None:
     own = next(server for server in table.servers if server.address.startswith(f"{ctx.host.address}:"))
-    known = f"ipvsadm --save --numeric | grep -q -- '-a -t {table.address} -r {own.address} '"
-    line = f"! {known} || {set_weight(table.address, replace(own, weight=weight))}"
+    known = sh(t"ipvsadm --save --numeric | grep -q -- '-a -t {table.address} -r {own.address} '")
+    line = sh(t"! {known} || {set_weight(table.address, replace(own, weight=weight))}")
     directors = ctx.connections_to(ctx.cluster.load_balancers)
     on_all(directors, lambda _name, host: host.run(line).require("could not change the LVS director's IPVS table"))

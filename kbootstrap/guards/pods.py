@@ -19,6 +19,7 @@ from kbootstrap.facts.kubernetes.nodes import ApiState
 from kbootstrap.facts.kubernetes.pods import ALL_PODS, PodState, PodStates, on_node, replica_queries
 from kbootstrap.grouping import grouped
 from kbootstrap.guards.context import MEMORY_LOCK, GuardContext
+from kbootstrap.shell import sh
 from kbootstrap.waiting import poll_until_empty
 
 NO_NEW_FAILURES = "no-new-failures"
@@ -233,8 +234,8 @@ def _skip_backoff(ctx: GuardContext, pods: Sequence[PodState]) -> Iterator[PodSt
     by_namespace = grouped((pod for pod in ended if pod.reason in _SHUTDOWN_REASONS), lambda pod: pod.namespace)
     for namespace, group in by_namespace.items():
         batch = group[:_DELETIONS_AT_ONCE]
-        names = " ".join(pod.name for pod in batch)
-        if ctx.api.run(kubectl(f"--namespace={namespace} delete pod {names} --ignore-not-found --wait=false")).ok:
+        names = [pod.name for pod in batch]
+        if ctx.api.run(kubectl(sh(t"--namespace={namespace} delete pod {names} --ignore-not-found --wait=false"))).ok:
             yield from batch
 
 

@@ -21,6 +21,7 @@ from kbootstrap.guards.drain_checks import DRAINED
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.hooks import Hook
 from kbootstrap.private import private_dir
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
@@ -29,7 +30,7 @@ from kbootstrap.transport.parallel import on_all
 
 UNFINISHED = STATE_DIR / "unfinished-turn"
 
-FINISH = Change("finish the interrupted work on the host", ":", fingerprint("finish"), disrupts=True)
+FINISH = Change("finish the interrupted work on the host", sh(t":"), fingerprint("finish"), disrupts=True)
 _HINT = "fix the cause, or the hook in the inventory, then run the same command again to resume"
 
 
@@ -49,7 +50,7 @@ def is_turn(plan: Plan, task: Task) -> bool:
 def with_unfinished_turns(plan: Plan, connections: Mapping[str, Connection]) -> Plan:
     """Return the plan with a turn for each host whose last one is unfinished, ahead of the other hosts of its phase."""
     hosts = {name: connection for name, connection in connections.items() if plan.tasks_on(name)}
-    marked = on_all(hosts, lambda _name, host: host.run(f"[ -e {UNFINISHED} ]").ok)
+    marked = on_all(hosts, lambda _name, host: host.run(sh(t"[ -e {UNFINISHED} ]")).ok)
     turns = {(task.phase, task.host) for task in plan.tasks if marked[task.host] and is_turn(plan, task)}
     tasks = tuple(
         replace(task, changes=(*task.changes, FINISH))
@@ -65,11 +66,11 @@ def with_unfinished_turns(plan: Plan, connections: Mapping[str, Connection]) -> 
 def turn(ctx: GuardContext, command: str, stop: threading.Event) -> Iterator[None]:
     """Run the hooks before the block and, if it succeeds, those after it. A failed hook sets `stop` and is raised."""
     hooks = ctx.cluster.settings.hooks
-    ctx.connection.run(f"touch {UNFINISHED} && sync {STATE_DIR}").require(f"could not write {UNFINISHED}")
+    ctx.connection.run(sh(t"touch {UNFINISHED} && sync {STATE_DIR}")).require(f"could not write {UNFINISHED}")
     _run_hooks(ctx, "before_host", hooks.before_host, command, stop)
     yield
     _run_hooks(ctx, "after_host", hooks.after_host, command, stop)
-    ctx.connection.run(f"rm -f {UNFINISHED}").require(f"could not remove {UNFINISHED}")
+    ctx.connection.run(sh(t"rm -f {UNFINISHED}")).require(f"could not remove {UNFINISHED}")
 
 
 def _run_hooks(ctx: GuardContext, key: str, hooks: Sequence[Hook], command: str, stop: threading.Event) -> None:
@@ -82,7 +83,7 @@ def _run_hooks(ctx: GuardContext, key: str, hooks: Sequence[Hook], command: str,
         "KBOOTSTRAP_ROLES": " ".join(sorted(ctx.host.roles)),
     }
     for number, hook in enumerate(hooks):
-        name, script = f"hooks.{key}[{number}]", f"set -e\n{export_script(variables)}{hook.run}\n"
+        name, script = f"hooks.{key}[{number}]", sh(t"set -e\n{export_script(variables)}{Script(hook.run)}\n")
         ctx.note(f"running {name}")
         try:
             if hook.where == "host":
@@ -97,7 +98,7 @@ def _run_hooks(ctx: GuardContext, key: str, hooks: Sequence[Hook], command: str,
             raise
 
 
-def _run_here(script: str, seconds: int) -> None:
+def _run_here(script: Script, seconds: int) -> None:
     """Run a script on this machine. Raises CommandFailed; its processes are killed at the timeout, or with this one."""
     # The output is no pipe, because a background process would keep that open.
     with TemporaryFile() as source, TemporaryFile() as output, private_dir() as directory:

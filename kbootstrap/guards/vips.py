@@ -9,6 +9,7 @@ from kbootstrap.components.endpoint.handover import drain_vips
 from kbootstrap.components.endpoint.keepalived import UNIT as KEEPALIVED
 from kbootstrap.errors import Advice, CheckFailed
 from kbootstrap.guards.context import GuardContext
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import poll
@@ -18,11 +19,11 @@ TAKEOVER_SECONDS = 10.0
 
 PAUSE_SECONDS = 0.5
 
-ACTIVE = f"systemctl is-active --quiet {KEEPALIVED}"
-CAN_TAKE_VIP = f"{ACTIVE} && {ALIVE_SCRIPT} && {USEFUL_SCRIPT}"
+ACTIVE = sh(t"systemctl is-active --quiet {KEEPALIVED}")
+CAN_TAKE_VIP = sh(t"{ACTIVE} && {ALIVE_SCRIPT} && {USEFUL_SCRIPT}")
 """A command that succeeds if the host is able to take over a virtual IP."""
 
-LIST_ADDRESSES = "ip -4 -oneline address"
+LIST_ADDRESSES = sh(t"ip -4 -oneline address")
 NOT_DRAINED = "not-drained"
 
 
@@ -51,19 +52,19 @@ def vips_moved(ctx: GuardContext) -> Iterator[None]:
         )
     held = _held_vips(ctx.cluster.vips, ctx.connection)
     # One command: the drained VIPs serve nobody until keepalived stops, so another round trip would add to the outage.
-    drain = f"{drain_vips(ctx.cluster.with_vips6(held))} || echo {NOT_DRAINED}; " if held else ""
-    stopped = ctx.connection.run(f"{drain}systemctl stop {KEEPALIVED}").require("could not stop keepalived")
+    drain = sh(t"{drain_vips(ctx.cluster.with_vips6(held))} || echo {NOT_DRAINED}; ") if held else Script()
+    stopped = ctx.connection.run(sh(t"{drain}systemctl stop {KEEPALIVED}")).require("could not stop keepalived")
     if NOT_DRAINED in stopped.text:
         ctx.note("nft is not available: requests in flight when the virtual IP moved have failed")
     if not _wait_for_takeover(ctx, others):
-        ctx.connection.run(f"systemctl start {KEEPALIVED}").require("could not start keepalived again")
+        ctx.connection.run(sh(t"systemctl start {KEEPALIVED}")).require("could not start keepalived again")
         raise CheckFailed(
             f"the other hosts did not take over all virtual IPs within {TAKEOVER_SECONDS * ctx.scale:.0f} s",
             host=ctx.host.name,
             hint=f"on those hosts: journalctl -u {KEEPALIVED} -n 50; this host keeps serving: keepalived runs again",
         )
     yield
-    ctx.connection.run(f"systemctl start {KEEPALIVED}").require("could not start keepalived again")
+    ctx.connection.run(sh(t"systemctl start {KEEPALIVED}")).require("could not start keepalived again")
 
 
 def _held_vips(vips: tuple[IPv4Address, ...], host: Connection) -> frozenset[IPv4Address]:

@@ -11,7 +11,7 @@ from kbootstrap.errors import Advice, CommandFailed, Locked
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.installed.backups import HostBackups, UnmountedTargets
 from kbootstrap.facts.installed.changes import HostChanges
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection, Result
 
 BACKUPS = HostBackups(DIRECTORY, TARGET_CACHE, LAST_RESULT, TIMER)
@@ -89,7 +89,7 @@ def _run_script(
     *,
     throttled: bool = False,
 ) -> Result:
-    command = " ".join(quote(word) for word in (*(_THROTTLED if throttled else ()), SCRIPT, *arguments))
+    command = sh(t"{(*(_THROTTLED if throttled else ()), SCRIPT, *arguments)}")
     result = connection.run(command, timeout=timeout, on_line=on_line)
     if result.exit_code == BUSY_EXIT_CODE:
         raise Locked(result.errors.removeprefix(PREFIX), host=result.host, hint="wait until it has finished")

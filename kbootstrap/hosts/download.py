@@ -2,7 +2,7 @@
 
 from pathlib import Path, PurePosixPath
 
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.capture import OUTPUT_LIMIT
 from kbootstrap.transport.connection import Connection
 
@@ -13,11 +13,11 @@ CHUNK_SECONDS = 600.0
 
 def download(connection: Connection, path: PurePosixPath, target: Path) -> bool:
     """Copy a host's file to `target`, and return whether it exists. Raises CommandFailed."""
-    size = connection.run(f"stat --format=%s {quote(path)} 2>/dev/null || true").text
+    size = connection.run(sh(t"stat --format=%s {path} 2>/dev/null || true")).text
     if not size.isdigit():
         return False
     with target.open("wb") as file:
         for number in range(-(-int(size) // CHUNK)):
-            chunk = f"dd if={quote(path)} bs={CHUNK} skip={number} count=1 iflag=fullblock status=none"
+            chunk = sh(t"dd if={path} bs={CHUNK} skip={number} count=1 iflag=fullblock status=none")
             file.write(connection.run(chunk, timeout=CHUNK_SECONDS).require(f"{path.name} cannot be read").stdout)
     return True

@@ -12,21 +12,22 @@ from kbootstrap.components.endpoint.keepalived import CONFIG
 from kbootstrap.engine.plan import Plan, move_hosts_last
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.etcd import EtcdStatus
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 QUERY_SECONDS = 15.0
 """The timeout for a leader query. A host that does not respond in time is not treated as the leader."""
 
-_LEADS_CONTROLLERS = (
-    f"holder=$({LOCAL_BIN / 'kubectl'} --request-timeout=5s --namespace=kube-system get lease kube-controller-manager"
-    ' --output=jsonpath=\'{.spec.holderIdentity}\') && [ "${holder%_*}" = "$(hostname)" ]'
+_LEADS_CONTROLLERS = sh(
+    t"holder=$({LOCAL_BIN / 'kubectl'} --request-timeout=5s --namespace=kube-system get lease kube-controller-manager"
+    t' --output=jsonpath=\'{{.spec.holderIdentity}}\') && [ "${{holder%_*}}" = "$(hostname)" ]'
 )
 
 
-_HOLDS_VIP = (
-    f"vips=$(sed -n 's|^ *\\([0-9.]*/32\\)$|\\1|p' {CONFIG}) && [ \"$vips\" ] &&"
-    ' ip -4 -oneline address | grep -qF "$vips"'
+_HOLDS_VIP = sh(
+    t"vips=$(sed -n 's|^ *\\([0-9.]*/32\\)$|\\1|p' {CONFIG}) && [ \"$vips\" ] &&"
+    t' ip -4 -oneline address | grep -qF "$vips"'
 )
 
 

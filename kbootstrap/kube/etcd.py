@@ -4,7 +4,6 @@
 """
 
 import json
-import shlex
 from base64 import b64decode
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -12,27 +11,30 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.timeouts import scaled
 
 DIAL_TIMEOUT = 2
 
 
-def etcdctl_command(etcdctl: str, *arguments: str, seconds: int) -> str:
+def etcdctl_command(etcdctl: Script, *arguments: str, seconds: int) -> Script:
     """Return shell that runs `etcdctl`, which is a command with an endpoint and credentials."""
-    return f"{etcdctl} {shlex.join(_with_timeout(arguments, seconds))}"
+    return sh(t"{etcdctl} {_with_timeout(arguments, seconds)}")
 
 
 def _with_timeout(arguments: Sequence[str], seconds: float) -> Sequence[str]:
     return (f"--command-timeout={seconds:.0f}s", *arguments)
 
 
-def query_script(etcdctl: str, arguments: str, seconds: int, endpoints: Sequence[str] = (), rounds: int = 1) -> str:
+def query_script(
+    etcdctl: Script, arguments: Script, seconds: int, endpoints: Sequence[str] = (), rounds: int = 1
+) -> Script:
     """Return shell that prints etcd's response for `parse_reply`. Each of its `rounds` may take `seconds`, scaled."""
-    target = f"ETCDCTL_ENDPOINTS={','.join(endpoints)} " if endpoints else ""
+    target = sh(t"ETCDCTL_ENDPOINTS={','.join(endpoints)} ") if endpoints else Script()
     limit = scaled(seconds * rounds + 1)
-    timeouts = f"--dial-timeout={scaled(DIAL_TIMEOUT)}s --command-timeout={scaled(seconds)}s"
-    return f"{target}GOMAXPROCS=1 timeout {limit} {etcdctl} {timeouts} {arguments} --write-out=json 2>&1"
+    timeouts = sh(t"--dial-timeout={scaled(DIAL_TIMEOUT)}s --command-timeout={scaled(seconds)}s")
+    return sh(t"{target}GOMAXPROCS=1 timeout {limit} {etcdctl} {timeouts} {arguments} --write-out=json 2>&1")
 
 
 def parse_reply(output: bytes) -> tuple[Any, str]:
@@ -88,11 +90,11 @@ class EtcdClient:
         return response["header"]["revision"], response.get("count", 0)
 
 
-def client_on(hosts: Sequence[Connection], etcdctl: str, seconds: float, failure: str) -> EtcdClient:
+def client_on(hosts: Sequence[Connection], etcdctl: Script, seconds: float, failure: str) -> EtcdClient:
     """Return a client that tries `etcdctl` on each host in turn. `failure` is the message of the last one's error."""
 
     def run(arguments: Sequence[str], timeout: float) -> str:
-        command = f"{etcdctl} {shlex.join(arguments)}"
+        command = sh(t"{etcdctl} {arguments}")
         for host in hosts[:-1]:
             with suppress(KbootstrapError):
                 return host.run(command, timeout=2 * timeout).require().text

@@ -15,19 +15,19 @@ from datetime import UTC, datetime
 from http import HTTPStatus
 from itertools import chain
 from pathlib import PurePosixPath
-from shlex import quote
 from typing import Any
 
 from kbootstrap.errors import Advice, CommandFailed
 from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
-from kbootstrap.resources import source
+from kbootstrap.resources import script_file
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import LOG, log_as
 from kbootstrap.transport.timeouts import scale_assignment, scaled
 
 Items = Sequence[Mapping[str, Any]]
 
-CURL = "curl --disable --silent --noproxy '*'"
+CURL = sh(t"curl --disable --silent --noproxy '*'")
 """curl for endpoints in the cluster or on this machine. It ignores the host's HTTP proxy and any ~/.curlrc."""
 
 ADMIN_CONF = KUBERNETES / "admin.conf"
@@ -54,7 +54,7 @@ BATCH_TIMEOUT = 50
 TRIES = 3
 """An apiserver briefly rejects requests after its start or in an etcd election, and drops connections under load."""
 
-READ_CLOCK = "api_time=$(date +%s)"
+READ_CLOCK = sh(t"api_time=$(date +%s)")
 """Sets the time that responses get. A script that waits before its requests runs it again."""
 
 _TIMED_OUT = "28"
@@ -146,7 +146,7 @@ def send(connection: Connection, *requests: ApiRequest, seconds: int = BATCH_TIM
     """Send requests in order, for up to `seconds` in all. Raises KbootstrapError for SSH."""
     if not requests:
         return []
-    script = "\n".join((scale_assignment(connection.scale), *setup(requests), request_script(requests, seconds)))
+    script = joined((scale_assignment(connection.scale), *setup(requests), request_script(requests, seconds)))
     with log_as(f"API requests: {', '.join(dict.fromkeys(request.method for request in requests))}"):
         result = connection.run_script(script, timeout=(seconds + REQUEST_TIMEOUT) * connection.scale)
     responses = parse_responses(requests, result.stdout)
@@ -172,44 +172,47 @@ def fetch(
     )
 
 
-def change_script(request: ApiRequest) -> str:
+def change_script(request: ApiRequest) -> Script:
     """Return a script for a change, which fails unless the request succeeds."""
     options = ("fail", "show-error", "output = /dev/null")
-    return "\n".join(("(", *setup((request,)), f"{_print_config(((request, options),))} | {CURL} --config -", ")"))
+    return joined(
+        (sh(t"("), *setup((request,)), sh(t"{_print_config(((request, options),))} | {CURL} --config -"), sh(t")"))
+    )
 
 
-def setup(requests: Iterable[ApiRequest]) -> list[str]:
+def setup(requests: Iterable[ApiRequest]) -> list[Script]:
     """Return the shell that must precede `request_script`. Scripts in one shell need each part only once."""
     return [*dict.fromkeys(_setup(requests))]
 
 
-def _setup(requests: Iterable[ApiRequest]) -> Iterator[str]:
-    yield source(__package__, "unpack.sh")
+def _setup(requests: Iterable[ApiRequest]) -> Iterator[Script]:
+    yield script_file(__package__, "unpack")
     yield READ_CLOCK
     for kubeconfig, server in dict.fromkeys((request.kubeconfig, request.server) for request in requests):
         name = _name(kubeconfig)
-        yield f"unpack {kubeconfig} {name}; {name}=$server"
+        yield sh(t"unpack {kubeconfig} {name}; {name}=$server")
         if server == OWN_SERVER:
-            yield f"""\
+            yield sh(t"""\
 server=${name}
 [ ! -e {KUBERNETES}/manifests/kube-apiserver.yaml ] || unpack {KUBERNETES}/scheduler.conf ''
-{OWN_SERVER}=$server"""
+{OWN_SERVER}=$server""")
 
 
-def request_script(requests: Sequence[ApiRequest], seconds: int = BATCH_TIMEOUT, *, parallel: bool = False) -> str:
+def request_script(requests: Sequence[ApiRequest], seconds: int = BATCH_TIMEOUT, *, parallel: bool = False) -> Script:
     """Return a script that sends requests in order, over one connection.
 
     With `parallel`, all are sent at once. Then a body may be taken for that of another response.
     """
     config = _print_config((request, (_WRITE_OUT.format(number),)) for number, request in enumerate(requests))
     guards = (
-        f"[ -n \"${_name(path)}\" ] || {{ echo '{path} cannot be read'; exit; }}"
+        sh(t"[ -n \"${_name(path)}\" ] || {{ echo '{path} cannot be read'; exit; }}")
         for path in dict.fromkeys(request.kubeconfig for request in requests)
     )
-    mode = " --parallel" if parallel else " --fail-early" * all(request.ends_batch for request in requests)
+    fails_early = all(request.ends_batch for request in requests)
+    mode = sh(t" --parallel") if parallel else sh(t" --fail-early") if fails_early else Script()
     longest = sum(request.seconds * (1 + request.repeats) for request in requests)
-    limit = f"timeout {scaled(seconds)} " if longest > seconds else ""
-    return "\n".join((*guards, 'echo "$api_time"', f"{config} | {limit}{CURL}{mode} --config - | gzip -1"))
+    limit = sh(t"timeout {scaled(seconds)} ") if longest > seconds else Script()
+    return joined((*guards, sh(t'echo "$api_time"'), sh(t"{config} | {limit}{CURL}{mode} --config - | gzip -1")))
 
 
 def _name(kubeconfig: PurePosixPath) -> str:
@@ -217,34 +220,34 @@ def _name(kubeconfig: PurePosixPath) -> str:
     return f"api_{kubeconfig.stem}"
 
 
-def _print_config(transfers: Iterable[tuple[ApiRequest, Sequence[str]]]) -> str:
+def _print_config(transfers: Iterable[tuple[ApiRequest, Sequence[str]]]) -> Script:
     """Return shell that prints curl's configuration, with more options for each request.
 
     Bodies may hold secrets, and be longer than a line of that may be. So a shell built-in writes them to files.
     """
-    files, words = [], list[str]()
+    files, words = [], list[Script]()
     for request, options in transfers:
-        words += ("next",) * bool(words)
+        words += (sh(t"next"),) * bool(words)
         words += (*_options(request), *map(quote, options))
         if request.body:
-            file = f"$api/{hashlib.sha256(repr((request, request.body)).encode()).hexdigest()[:16]}"
-            files.append(f'printf %s {quote(request.body)} >"{file}"\n')
-            words += (quote(f'header = "Content-Type: {request.content_type}"'), f'"data-binary = @{file}"')
-    return f"{''.join(files)}printf '%s\\n' {' '.join(words)}"
+            file = sh(t"$api/{hashlib.sha256(repr((request, request.body)).encode()).hexdigest()[:16]}")
+            files.append(sh(t'printf %s {request.body} >"{file}"\n'))
+            words += (quote(f'header = "Content-Type: {request.content_type}"'), sh(t'"data-binary = @{file}"'))
+    return sh(t"{joined(files, '')}printf '%s\\n' {joined(words, ' ')}")
 
 
-def _options(request: ApiRequest) -> Iterator[str]:
+def _options(request: ApiRequest) -> Iterator[Script]:
     """Yield a request's lines of curl's configuration, as shell words. `next` resets them all."""
     name, limit = _name(request.kubeconfig), scaled(request.seconds)
-    server = {"": f'"${name}"', OWN_SERVER: f'"${OWN_SERVER}"'}.get(request.server) or quote(request.server)
+    server = {"": sh(t'"${name}"'), OWN_SERVER: sh(t'"${OWN_SERVER}"')}.get(request.server) or quote(request.server)
     # The apiserver pretty-prints by default when the client is curl.
     path = json.dumps(with_parameter(request.path, "pretty=0"), ensure_ascii=False)[1:]
-    yield f"'url = \"'{server}{quote(path)}"
-    yield f"globoff 'noproxy = *' 'request = {request.method}' 'cacert = {CA_CERTIFICATE}' \"cert = $api/{name}\""
+    yield sh(t"'url = \"'{server}{path}")
+    yield sh(t"globoff 'noproxy = *' 'request = {request.method}' 'cacert = {CA_CERTIFICATE}' \"cert = $api/{name}\"")
     yield quote(f'header = "Accept: {request.accept}"')
-    yield f'"max-time = {limit}"'
+    yield sh(t'"max-time = {limit}"')
     if request.repeats:
-        yield f"'retry = {TRIES - 1}' retry-all-errors 'retry-delay = 1' \"retry-max-time = {limit}\""
+        yield sh(t"'retry = {TRIES - 1}' retry-all-errors 'retry-delay = 1' \"retry-max-time = {limit}\"")
 
 
 def parse_responses(requests: Sequence[ApiRequest], output: bytes) -> list[ApiResponse]:

@@ -11,6 +11,7 @@ from string import Template
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.layouts.kubeadm import MANIFESTS, find_manifest
 from kbootstrap.layouts.setup import Flags, Setup
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,15 +42,15 @@ class ConfiguredDaemon(CommandFact[DaemonConfig | None]):
     name: str
 
     @property
-    def command(self) -> str:
-        show = f"systemctl show --value {self.name}.service --property"
-        return f"""{find_manifest(self.name)}\
+    def command(self) -> Script:
+        show = sh(t"systemctl show --value {self.name}.service --property")
+        return sh(t"""{find_manifest(self.name)}\
 grep -lE 'name"?: "?{self.name}([^a-z0-9-]|$)' {MANIFESTS}/* | grep -vxF "$manifest"; printf '\\000'
 if cat "$manifest" || cat "$parked"; then exit; fi
 for name in ExecStart User Environment; do printf '\\000'; {show}=$name; done
 for file in $({show}=EnvironmentFiles | cut -d' ' -f1); do cat "$file"; echo; done; printf '\\000'
 binary=$({show}=ExecStart | sed -n 's/^{{ path=\\([^ ]*{self.name}\\) .*/\\1/p')
-! head -c 4 "$binary" | grep -q ELF || "$binary" --version # a script may start a container"""
+! head -c 4 "$binary" | grep -q ELF || "$binary" --version # a script may start a container""")
 
     def value(self, output: bytes) -> DaemonConfig | None:
         with suppress(AttributeError, LookupError, TypeError, ValueError):

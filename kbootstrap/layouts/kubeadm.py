@@ -4,7 +4,6 @@ Such hosts have no configured etcdctl, and their keys may be anywhere. Both are 
 """
 
 import base64
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -20,15 +19,16 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
-from kbootstrap.resources import source
+from kbootstrap.resources import script_file
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.transport.timeouts import scaled
 
-FUNCTIONS = source(__package__, "kubeadm.sh")
+FUNCTIONS = script_file(__package__, "kubeadm")
 MANIFESTS = STATIC_POD_DIRECTORY
 STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 HALT_SECONDS = 30
 KUBELET_PKI = PurePosixPath("/var/lib/kubelet/pki")
-ETCD_DATA = f"$(sh -c {shlex.quote(FUNCTIONS + 'option $(etcd_process) data-dir')})"
+ETCD_DATA = sh(t"$(sh -c {quote(FUNCTIONS + sh(t'option $(etcd_process) data-dir'))})")
 """A shell expression for the data directory of the running etcd member."""
 
 _KUBECONFIGS = ("admin", "super-admin", "controller-manager", "scheduler", "kubelet")
@@ -45,14 +45,14 @@ def _pod(unit: str) -> str:
     return unit.removesuffix(".service")
 
 
-def find_manifest(unit: str) -> str:
+def find_manifest(unit: str) -> Script:
     """Return shell code that defines FUNCTIONS, and sets `manifest` and `parked` for a daemon's static pod."""
-    return f"{FUNCTIONS}find_manifest {_pod(unit)}\n"
+    return sh(t"{FUNCTIONS}find_manifest {_pod(unit)}\n")
 
 
-def find_processes(name: str) -> str:
+def find_processes(name: str) -> Script:
     """Return the call of FUNCTIONS that prints the /proc directories of a control-plane daemon."""
-    return "etcd_process" if name == "etcd" else f"processes {name}"
+    return sh(t"etcd_process") if name == "etcd" else sh(t"processes {name}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,11 +62,13 @@ class DaemonProcess(Fact[UnitStatus]):
     name: str
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        return FUNCTIONS + "\n".join(
-            f'if [ -n "$({find_processes(fact.name)})" ]; then echo active;'
-            f' elif find_manifest {fact.name}; [ -e "$manifest" ] || systemctl cat {fact.name}.service >/dev/null;'
-            " then echo inactive; else echo absent; fi"
+    def script(cls, facts: Sequence[Self]) -> Script:
+        return FUNCTIONS + joined(
+            sh(
+                t'if [ -n "$({find_processes(fact.name)})" ]; then echo active;'
+                t' elif find_manifest {fact.name}; [ -e "$manifest" ] || systemctl cat {fact.name}.service >/dev/null;'
+                t" then echo inactive; else echo absent; fi"
+            )
             for fact in facts
         )
 
@@ -84,7 +86,7 @@ class _FileContent(CommandFact[bytes]):
     """The base of facts whose command calls FUNCTIONS and prints a file in base64. Empty if there is no such file."""
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         return FUNCTIONS + super().script(facts)
 
     def value(self, output: bytes) -> bytes:
@@ -98,8 +100,8 @@ class ClusterKey(_FileContent):
     path: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"cluster_key {self.path} | base64"
+    def command(self) -> Script:
+        return sh(t"cluster_key {self.path} | base64")
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,8 +111,8 @@ class ApiserverFile(_FileContent):
     flag: str
 
     @property
-    def command(self) -> str:
-        return f'base64 <"$(apiserver_file {self.flag})"'
+    def command(self) -> Script:
+        return sh(t'base64 <"$(apiserver_file {self.flag})"')
 
 
 @dataclass(frozen=True)
@@ -118,8 +120,8 @@ class KubeadmLayout(Layout):
     """A cluster that kubeadm manages."""
 
     tool: str = "kubeadm"
-    etcdctl: str = f"""sh -c {shlex.quote(FUNCTIONS + 'run_etcdctl "$@"')} etcdctl"""
-    kubectl: str = f"kubectl --kubeconfig={ADMIN_CONF} --cache-dir="
+    etcdctl: Script = sh(t"""sh -c {quote(FUNCTIONS + sh(t'run_etcdctl "$@"'))} etcdctl""")
+    kubectl: Script = sh(t"kubectl --kubeconfig={ADMIN_CONF} --cache-dir=")
     certificates: CertificateFiles = CertificateFiles(tuple(map(str, _CERTIFICATES)))  # noqa: RUF009 - it is frozen
     backup_installer: str = "kbootstrap backup run"
     backup_capabilities: str = "CAP_DAC_OVERRIDE CAP_SYS_PTRACE"
@@ -176,18 +178,18 @@ class KubeadmLayout(Layout):
     def state(self, unit: str) -> Fact[UnitStatus]:
         return DaemonProcess(_pod(unit)) if _pod(unit) in STATIC_PODS else UnitState(unit)
 
-    def stop(self, unit: str) -> str:
-        park = f'if [ -e "$manifest" ]; then mv "$manifest" "$parked"; else {super().stop(unit)}; fi'
+    def stop(self, unit: str) -> Script:
+        park = sh(t'if [ -e "$manifest" ]; then mv "$manifest" "$parked"; else {super().stop(unit)}; fi')
         return find_manifest(unit) + park
 
-    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> str:
+    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> Script:
         processes = find_processes(_pod(unit))
-        return f'{FUNCTIONS}for process in $({processes}); do kill -{signal} "${{process#/proc/}}"; done'
+        return sh(t'{FUNCTIONS}for process in $({processes}); do kill -{signal} "${{process#/proc/}}"; done')
 
-    def halt(self, unit: str) -> str:
+    def halt(self, unit: str) -> Script:
         """The kubelet may be restarting the container just now, so its process must stay away for a second."""
         processes = find_processes(_pod(unit))
-        return f"""{find_manifest(unit)}[ ! -e "$manifest" ] || mv "$manifest" "$parked"
+        return sh(t"""{find_manifest(unit)}[ ! -e "$manifest" ] || mv "$manifest" "$parked"
 {super().halt(unit)}
 quiet=0 deadline=$(($(date +%s) + {scaled(HALT_SECONDS)}))
 while quiet=$((quiet + 1)); [ $quiet -le 2 ]; do
@@ -197,15 +199,15 @@ while quiet=$((quiet + 1)); [ $quiet -le 2 ]; do
     quiet=0
   done
   [ $quiet = 2 ] || sleep 1
-done"""
+done""")
 
-    def start(self, unit: str) -> str:
-        unpark = 'if [ -e "$parked" ]; then mv "$parked" "$manifest"; fi'
-        return f'{find_manifest(unit)}{unpark}\n[ -e "$manifest" ] || {super().start(unit)}'
+    def start(self, unit: str) -> Script:
+        unpark = sh(t'if [ -e "$parked" ]; then mv "$parked" "$manifest"; fi')
+        return sh(t'{find_manifest(unit)}{unpark}\n[ -e "$manifest" ] || {super().start(unit)}')
 
-    def follow_logs(self, units: Sequence[str]) -> tuple[str, ...]:
-        logs = " ".join(f"/var/log/pods/kube-system_{pod}-*/{pod}/*.log" for pod in map(_pod, units))
-        return (*super().follow_logs(units), f"tail --quiet --lines=0 --follow {logs}")
+    def follow_logs(self, units: Sequence[str]) -> tuple[Script, ...]:
+        logs = joined((sh(t"/var/log/pods/kube-system_{pod}-*/{pod}/*.log") for pod in map(_pod, units)), " ")
+        return (*super().follow_logs(units), sh(t"tail --quiet --lines=0 --follow {logs}"))
 
 
 KUBEADM = KubeadmLayout()

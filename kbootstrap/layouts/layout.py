@@ -10,6 +10,7 @@ from kbootstrap.facts.installed.certificates import CertificateFiles
 from kbootstrap.facts.installed.etcd import EtcdMembers, EtcdStatus
 from kbootstrap.facts.system.units import UnitState, UnitStatus
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True)
@@ -18,9 +19,9 @@ class Layout:
 
     tool: str = ""
     """The other tool that manages the cluster; empty for kbootstrap."""
-    etcdctl: str = "/usr/local/bin/etcdctl"
+    etcdctl: Script = sh(t"/usr/local/bin/etcdctl")
     """The command that runs etcdctl against the host's member."""
-    kubectl: str = "/usr/local/bin/kubectl"
+    kubectl: Script = sh(t"/usr/local/bin/kubectl")
     """The command that runs kubectl as administrator on a control-plane host."""
     certificates: CertificateFiles = CertificateFiles()  # noqa: RUF009 - it is frozen
     backup_installer: str = "kbootstrap up"
@@ -65,26 +66,26 @@ class Layout:
         """Return the fact that tells whether a daemon is running."""
         return UnitState(unit)
 
-    def stop(self, unit: str) -> str:
+    def stop(self, unit: str) -> Script:
         """Return shell code that begins to stop a daemon gracefully, and keeps it stopped."""
-        return f"systemctl stop --no-block {unit}"
+        return sh(t"systemctl stop --no-block {unit}")
 
-    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> str:
+    def kill(self, unit: str, signal: str = "KILL", *, main_only: bool = False) -> Script:
         """Return shell code that signals the processes of a daemon. If they end, its supervisor restarts it."""
-        return f"systemctl kill --signal={signal}{' --kill-who=main' if main_only else ''} {unit}"
+        return sh(t"systemctl kill --signal={signal}{sh(t' --kill-who=main') if main_only else Script()} {unit}")
 
-    def halt(self, unit: str) -> str:
+    def halt(self, unit: str) -> Script:
         """Return shell code that kills a daemon, waits until it has exited, and keeps it stopped."""
-        return f"""\
+        return sh(t"""\
 systemctl stop --no-block {unit} 2>/dev/null || true
 systemctl kill --signal=KILL {unit} 2>/dev/null || true
 systemctl stop {unit} 2>/dev/null || true
-if systemctl is-active --quiet {unit}; then echo "{unit} does not stop" >&2; exit 1; fi"""
+if systemctl is-active --quiet {unit}; then echo "{unit} does not stop" >&2; exit 1; fi""")
 
-    def start(self, unit: str) -> str:
+    def start(self, unit: str) -> Script:
         """Return shell code that starts a daemon without waiting, unless it is running."""
-        return f"systemctl start --no-block {unit}"
+        return sh(t"systemctl start --no-block {unit}")
 
-    def follow_logs(self, units: Sequence[str]) -> tuple[str, ...]:
+    def follow_logs(self, units: Sequence[str]) -> tuple[Script, ...]:
         """Return commands that together print the new log lines of the daemons, until they are killed."""
-        return (f"journalctl --follow --lines=0 --output=cat {' '.join(f'--unit={unit}' for unit in units)}",)
+        return (sh(t"journalctl --follow --lines=0 --output=cat {[f'--unit={unit}' for unit in units]}"),)

@@ -1,7 +1,6 @@
 """How kubeadm or kubespray has configured a host: its static pods, its etcd, its kubelet and its containerd."""
 
 import base64
-import shlex
 import tomllib
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -15,7 +14,8 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.kube.requests import KUBELET_CONF
 from kbootstrap.layouts.kubeadm import MANIFESTS, STATIC_PODS
-from kbootstrap.resources import plain_script, source
+from kbootstrap.resources import plain_script, script_file
+from kbootstrap.shell import Script, sh
 
 ADOPTION = STATE_DIR / "adoption"
 """The host's former files. The directory exists from the host's turn in `adopt` until the last step."""
@@ -26,11 +26,13 @@ MASK = "# Written by kbootstrap: hides the file of this name"
 """The start of a drop-in with which the adoption hides a package's."""
 KUBEADM_FLAGS = "/var/lib/kubelet/kubeadm-flags.env"
 
-IN_ADOPTION = Succeeds(f"[ -d {ADOPTION} ]")
+IN_ADOPTION = Succeeds(sh(t"[ -d {ADOPTION} ]"))
 IS_FOREIGN = Succeeds(
-    f"[ -d {ADOPTION} ] || {{ ls {KUBEADM_FLAGS} /etc/etcd.env {MANIFESTS}/etcd*.yaml | grep -q . &&"
-    " ! grep -qs kbootstrap /etc/systemd/system/kubelet.service /etc/systemd/system/etcd.service &&"
-    " { systemctl is-enabled kubelet || systemctl is-enabled etcd || systemctl is-active kubelet etcd; }; }"
+    sh(
+        t"[ -d {ADOPTION} ] || {{ ls {KUBEADM_FLAGS} /etc/etcd.env {MANIFESTS}/etcd*.yaml | grep -q . &&"
+        t" ! grep -qs kbootstrap /etc/systemd/system/kubelet.service /etc/systemd/system/etcd.service &&"
+        t" {{ systemctl is-enabled kubelet || systemctl is-enabled etcd || systemctl is-active kubelet etcd; }}; }}"
+    )
 )
 """Whether the host belongs to kubeadm or kubespray, or to an unfinished adoption."""
 
@@ -155,7 +157,7 @@ def parse_flags(words: Iterable[str]) -> dict[str, list[str]]:
 class HostSetup(CommandFact[Setup]):
     """The host's configuration; during an adoption, the one from before."""
 
-    command = f"cat {SAVED_SETUP} || {{ {PRINT_SETUP}\n}}"
+    command = sh(t"cat {SAVED_SETUP} || {{ {PRINT_SETUP}\n}}")
 
     def value(self, output: bytes) -> Setup:
         rows = (line.rpartition(":") for line in output.decode(errors="replace").splitlines())
@@ -169,8 +171,8 @@ class ContainerdDump(CommandFact[dict[str, Any]]):
     config: str = field(repr=False)
 
     @property
-    def command(self) -> str:
-        return f"{source(__package__, 'containerd-dump.sh')}printf %s {shlex.quote(self.config)} | dump /dev/stdin"
+    def command(self) -> Script:
+        return sh(t"{script_file(__package__, 'containerd-dump')}printf %s {self.config} | dump /dev/stdin")
 
     def value(self, output: bytes) -> dict[str, Any]:
         return toml_mapping(output.decode(errors="replace"))

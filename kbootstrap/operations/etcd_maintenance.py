@@ -29,6 +29,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.records.maintenance import maintenance_error
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import Script, quote, sh
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 from kbootstrap.transport.log import log_as
@@ -155,8 +156,10 @@ def _require_defragmentable(cluster: Cluster, hosts: Mapping[str, Connection]) -
     """Run the job's checks on all members, so that none fails halfway through the run. Raises PreflightFailed."""
 
     def check(name: str, host: Connection) -> Result:
-        files, command = defrag.JOB.deliver(defrag.config_of(cluster, cluster.host(name)), "$work")
-        script = f"set -e\nwork=$(mktemp -d /run/kbootstrap.XXXXXXXX)\ntrap 'rm -r $work' EXIT\n{files}{command} check"
+        files, command = defrag.JOB.deliver(defrag.config_of(cluster, cluster.host(name)), sh(t"$work"))
+        script = sh(
+            t"set -e\nwork=$(mktemp -d /run/kbootstrap.XXXXXXXX)\ntrap 'rm -r $work' EXIT\n{files}{command} check"
+        )
         with log_as("check that the etcd member can be defragmented"):
             return host.run_script(script, timeout=COMMAND_TIMEOUT * cluster.settings.timeouts.scale)
 
@@ -198,16 +201,18 @@ def recorded(revision: int) -> Check:
     )
 
 
-def compaction(revision: int, etcdctl: str = OWN.etcdctl) -> Change:
+def compaction(revision: int, etcdctl: Script = OWN.etcdctl) -> Change:
     """The change that drops etcd's history before `revision`, and waits until the host's member has freed the space.
 
     The first request compacts all members. etcd rejects the others, but only once their member has finished.
     """
     return Change(
         title=f"compact etcd's history up to revision {revision}",
-        script=f"sleep {CATCH_UP_SECONDS}\n"
-        f"reply=$({etcdctl_command(etcdctl, 'compaction', '--physical', str(revision), seconds=600)} 2>&1) ||\n"
-        """  case $reply in *'has been compacted'*) ;; *) echo "$reply" >&2; exit 1 ;; esac""",
+        script=sh(
+            t"sleep {CATCH_UP_SECONDS}\n"
+            t"reply=$({etcdctl_command(etcdctl, 'compaction', '--physical', str(revision), seconds=600)} 2>&1) ||\n"
+            t"""  case $reply in *'has been compacted'*) ;; *) echo "$reply" >&2; exit 1 ;; esac"""
+        ),
         fingerprint=fingerprint("compact", str(revision)),
     )
 
@@ -218,15 +223,17 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
     stopped = () if status.has_alarm(AlarmKind.NOSPACE) else defrag.units_to_stop(cluster, host)
     moves = status.member == status.leader and len(cluster.etcd_members) > 1
     out, err = f"{_RUN_DIRECTORY}/out", f"{_RUN_DIRECTORY}/err"
-    files, command = defrag.JOB.deliver(defrag.config_of(cluster, host), _RUN_DIRECTORY)
+    files, command = defrag.JOB.deliver(defrag.config_of(cluster, host), quote(_RUN_DIRECTORY))
     return Change(
         title="defragment the etcd member",
-        script=f"mkdir -p {_RUN_DIRECTORY}\n{files}rm -f {out} {err}\n"
-        # Not --wait --pipe, which need D-Bus: a dedicated etcd host of another tool may lack it.
-        "systemd-run --quiet --collect --service-type=oneshot --unit=etcd-defrag-manual"
-        f" --property='ExecStopPost={command} resume'"
-        f" /bin/sh -c 'exec {command} run >{out} 2>{err}' || {{ cat {err} >&2; exit 1; }}\n"
-        f'tell "$(cat {out})"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :',
+        script=sh(
+            t"mkdir -p {_RUN_DIRECTORY}\n{files}rm -f {out} {err}\n"
+            # Not --wait --pipe, which need D-Bus: a dedicated etcd host of another tool may lack it.
+            t"systemd-run --quiet --collect --service-type=oneshot --unit=etcd-defrag-manual"
+            t" --property='ExecStopPost={command} resume'"
+            t" /bin/sh -c 'exec {command} run >{out} 2>{err}' || {{ cat {err} >&2; exit 1; }}\n"
+            t'tell "$(cat {out})"\nsystemctl reset-failed {defrag.SERVICE} 2>/dev/null || :'
+        ),
         fingerprint=fingerprint("defrag"),
         diff=f"{status.db_used_bytes / 2**20:.0f} of {status.db_bytes / 2**20:.0f} MiB are in use"
         + ("; another member becomes the leader" if moves else "")
@@ -237,7 +244,7 @@ def _defragmentation(cluster: Cluster, name: str, status: MemberStatus) -> Chang
     )
 
 
-def below_quota(quota: int, wanted: Maintenance, etcdctl: str = OWN.etcdctl) -> Check:
+def below_quota(quota: int, wanted: Maintenance, etcdctl: Script = OWN.etcdctl) -> Check:
     """Check that the host's etcd database is small enough for a NOSPACE alarm not to return at once."""
     fact = EtcdStatus(etcdctl)
 
@@ -254,8 +261,8 @@ def below_quota(quota: int, wanted: Maintenance, etcdctl: str = OWN.etcdctl) -> 
     return Check("below-quota", Condition((fact,), problem), deadline=2, hint=hint)
 
 
-def disarm_nospace(etcdctl: str = OWN.etcdctl) -> Change:
+def disarm_nospace(etcdctl: Script = OWN.etcdctl) -> Change:
     """The change that disarms the NOSPACE alarm. etcdctl disarms all alarms, so it fails if there is a CORRUPT one."""
-    refuse = 'case $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac'
-    script = f"alarms=$({etcdctl} alarm list)\n{refuse}\n{etcdctl_command(etcdctl, 'alarm', 'disarm', seconds=30)}"
+    refuse = sh(t'case $alarms in *CORRUPT*) echo "$alarms" >&2; exit 1 ;; esac')
+    script = sh(t"alarms=$({etcdctl} alarm list)\n{refuse}\n{etcdctl_command(etcdctl, 'alarm', 'disarm', seconds=30)}")
     return Change("disarm etcd's NOSPACE alarm", script, fingerprint("disarm"))

@@ -1,7 +1,6 @@
 """The machine that runs a scheduled command on an inventory: this one, or an operations host."""
 
 import re
-import shlex
 import sys
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -13,6 +12,7 @@ from kbootstrap.errors import InvalidInput
 from kbootstrap.hosts.passwords import sudo_passwords
 from kbootstrap.model.cluster import Cluster, Host, Sudo
 from kbootstrap.operations.timers import LocalSystemd, RemoteSystemd, Systemd, inherited_environment
+from kbootstrap.shell import sh
 from kbootstrap.transport.ssh import connect
 from kbootstrap.transport.timeouts import Timeouts
 
@@ -41,9 +41,13 @@ def find_installation(inventory: PurePath, systemd: Systemd | None = None) -> In
     if not isinstance(systemd, RemoteSystemd):
         return Installation((sys.executable, "-m", "kbootstrap.cli.main"), inventory, inherited_environment())
     host = systemd.connection
-    path = host.run("command -v kbootstrap").require("kbootstrap is not on the host's PATH", hint=_INSTALLED_HINT).text
+    path = (
+        host.run(sh(t"command -v kbootstrap"))
+        .require("kbootstrap is not on the host's PATH", hint=_INSTALLED_HINT)
+        .text
+    )
     installation = Installation((path,), inventory, {"HOME": "/root", "USER": "root"})
-    host.run(shlex.join(installation.command("validate"))).require(
+    host.run(sh(t"{installation.command('validate')}")).require(
         f"the inventory cannot be used on the host: `kbootstrap validate` fails for {inventory}", hint=_INSTALLED_HINT
     )
     return installation

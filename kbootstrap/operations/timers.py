@@ -13,6 +13,7 @@ from kbootstrap.model.values.calendar import to_calendar_event
 from kbootstrap.model.values.fields import InvalidValue
 from kbootstrap.render.renderer import render_in
 from kbootstrap.resources import directory
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 SECONDS = 30.0
@@ -106,16 +107,16 @@ class RemoteSystemd:
     directory: PurePosixPath = SYSTEM_UNITS
 
     def run(self, *argv: str) -> str:
-        return self.connection.run(shlex.join(argv), timeout=SECONDS).require().text
+        return self.connection.run(sh(t"{argv}"), timeout=SECONDS).require().text
 
     def write(self, name: str, content: bytes) -> None:
         self.connection.put(content, str(self.directory / name), mode=0o644)
 
     def remove(self, name: str) -> None:
-        self.connection.run(f"rm -f {shlex.quote(str(self.directory / name))}").require()
+        self.connection.run(sh(t"rm -f {self.directory / name}")).require()
 
     def has(self, name: str) -> bool:
-        return self.connection.run(f"test -e {shlex.quote(str(self.directory / name))}").ok
+        return self.connection.run(sh(t"test -e {self.directory / name}")).ok
 
 
 def units_dir(*, root: bool) -> Path:

@@ -21,8 +21,8 @@ from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes
 from kbootstrap.model.sections.addons import programs
 from kbootstrap.planning.installed import InstalledArtifacts
+from kbootstrap.shell import sh
 from kbootstrap.steps.delivery import EXECUTABLE
-from kbootstrap.steps.step import quote
 
 Files = Mapping[ArtifactRef, PurePosixPath]
 """Binaries, with their paths on a host."""
@@ -120,7 +120,7 @@ def _hint_to_keep_versions(hosts: InstalledArtifacts, arch: str, unavailable: Fi
     projects.pop("kubernetes", None)
     for name in hosts.trusted(arch)[:1]:
         for project, path in projects.items():
-            running = hosts.connections[name].run(f"readlink {quote(path.parent.with_name('current'))}").text
+            running = hosts.connections[name].run(sh(t"readlink {path.parent.with_name('current')}")).text
             if running not in ("", path.parent.name):
                 versions[project] = running
     listed = ", ".join(f"{project}: {version}" for project, version in versions.items())

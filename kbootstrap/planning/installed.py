@@ -19,7 +19,7 @@ from kbootstrap.facts.fact import Fact, Facts, read_missing
 from kbootstrap.hosts.download import download
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.artifacts import source_settings
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -78,13 +78,13 @@ class InstalledArtifacts:
         """Cache an image of a host's containerd, like `copy`."""
         connection = self.connections[host]
         with self._copying(host, ref):
-            file = PurePosixPath(connection.run("mktemp -p /var/tmp kbootstrap.XXXXXX").require().text)
+            file = PurePosixPath(connection.run(sh(t"mktemp -p /var/tmp kbootstrap.XXXXXX")).require().text)
             try:
-                command = f"{ctr} --namespace k8s.io images export --local {quote(file)} {quote(reference)}"
+                command = sh(t"{ctr} --namespace k8s.io images export --local {file} {reference}")
                 connection.run(command, timeout=_EXPORT_SECONDS * connection.scale).require()
                 return self.copy(host, file, ref, reference)
             finally:
-                connection.run(f"rm -f {quote(file)}")
+                connection.run(sh(t"rm -f {file}"))
         return None
 
     @contextmanager

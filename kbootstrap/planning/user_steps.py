@@ -7,6 +7,7 @@ from kbootstrap.engine.user_steps import FileStep, TemplateStep, UserStep
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.render.renderer import render_text
+from kbootstrap.shell import Script
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.package import Packages
@@ -32,7 +33,9 @@ def to_step(generic: UserStep, name: str, directory: Path, cluster: Cluster, hos
         return Sysctls(SYSCTL_DIR / f"91-{name}.conf", generic.sysctl)
     assert generic.command is not None  # noqa: S101 - the schema allows nothing else
     title = generic.command.title
-    return Command(title, generic.command.run, generic.command.unless, failure=f'the step "{title}" failed')
+    return Command(
+        title, Script(generic.command.run), Script(generic.command.unless), failure=f'the step "{title}" failed'
+    )
 
 
 def _file(wanted: FileStep | TemplateStep, content: bytes) -> File:

@@ -11,6 +11,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import ACCESS_JOURNAL, HOST_JOURNAL, OWNER_FILE, LastLines
 from kbootstrap.hosts.gather import query_hosts
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -96,7 +97,7 @@ def newest_drills(runs: Iterable[PastRun]) -> tuple[PastRun, ...]:
 
 def lock_owners(connections: Mapping[str, Connection]) -> dict[str, LockOwner]:
     """Return the lock owner on each host, read from the note file next to the lock."""
-    notes = on_all(connections, lambda _, connection: connection.run(f"cat {OWNER_FILE} 2>/dev/null || true").text)
+    notes = on_all(connections, lambda _, connection: connection.run(sh(t"cat {OWNER_FILE} 2>/dev/null || true")).text)
     return {name: parsed[1] for name, note in notes.items() if (parsed := parse_owner_file(note)) is not None}
 
 

@@ -15,6 +15,7 @@ from kbootstrap.facts.installed.maintenance import (
 from kbootstrap.formats import to_value
 from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -59,7 +60,7 @@ def _holders(cluster: Cluster, connections: Mapping[str, Connection]) -> dict[st
 def _write(cluster: Cluster, connections: Mapping[str, Connection], record: MaintenanceRecord) -> None:
     write = write_file(RECORD_FILE, f"{json.dumps(to_value(record))}\n".encode(), 0o644, "root", "root")
     # A freshly installed machine has no state directory, and creating it would mark the machine as kbootstrap's.
-    script = f"set -e\n[ -d {RECORD_FILE.parent} ] || exit 0\n{write}\nsync {RECORD_FILE} {RECORD_FILE.parent}"
+    script = sh(t"set -e\n[ -d {RECORD_FILE.parent} ] || exit 0\n{write}\nsync {RECORD_FILE} {RECORD_FILE.parent}")
     on_all(
         _holders(cluster, connections),
         lambda _name, host: host.run_script(script).require(f"could not write {RECORD_FILE}"),

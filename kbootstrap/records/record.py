@@ -16,6 +16,7 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
 from kbootstrap.model.cluster import Host
 from kbootstrap.records.request import Kind
+from kbootstrap.shell import Script, heredoc, sh
 
 RECORD = PathState(STATE_DIR / "operation.json")
 
@@ -83,10 +84,10 @@ def current_record(host_facts: Iterable[Facts]) -> OperationRecord | None:
     return max(filter(None, copies), key=lambda record: record.serial, default=unknown) if copies else None
 
 
-def write_record(path: PurePosixPath, content: bytes) -> str:
+def write_record(path: PurePosixPath, content: bytes) -> Script:
     """Return shell code that replaces a root-only file in an existing directory, atomically even in a power cut."""
     temporary = path.with_name(f".{path.name}.kbootstrap")
-    return (
-        f"umask 077\nbase64 -d >{temporary} <<'END_OF_FILE'\n{base64.encodebytes(content).decode()}END_OF_FILE\n"
-        f"sync {temporary}\nmv -fT {temporary} {path}\nsync {path.parent}\n"
+    return sh(
+        t"umask 077\nbase64 -d >{temporary} {heredoc('END_OF_FILE', base64.encodebytes(content).decode())}\n"
+        t"sync {temporary}\nmv -fT {temporary} {path}\nsync {path.parent}\n"
     )

@@ -17,6 +17,7 @@ from kbootstrap.model.cluster import Host
 from kbootstrap.rollouts.baselines import SmokeBaseline
 from kbootstrap.rollouts.subjects import Subject
 from kbootstrap.rollouts.terms import SmokeTestFailed, Terms
+from kbootstrap.shell import sh
 from kbootstrap.smoke import apiserver, controllers
 from kbootstrap.smoke.api import Tester
 from kbootstrap.smoke.etcd import check_member
@@ -116,7 +117,7 @@ class HostTest:
             results = (apiserver.check_apiserver(self.tester, other, patience, self.host) for other in others)
             units = (kube_apiserver.UNIT,) * any(failed <= working_items(of_peer) for of_peer in results)
         with suppress(KbootstrapError):
-            if units and self.connection.run(f"systemctl stop {' '.join(units)}").ok:
+            if units and self.connection.run(sh(t"systemctl stop {units}")).ok:
                 return units
         return ()
 
@@ -160,19 +161,19 @@ def leading(host: Connection, others: Mapping[str, Connection], units: Collectio
 
     If the run dies meanwhile, they start again, and `host` steps down until one of them leads.
     """
-    names, wait = " ".join(units), f"timeout --foreground {round(HOLD_SECONDS * host.scale)} cat >/dev/null"
-    start = f"systemctl start --no-block {names}"
-    step_down = f"systemctl stop {names}; sleep {round(ELECTION_SECONDS * host.scale)}; {start}"
+    names, wait = [*units], sh(t"timeout --foreground {round(HOLD_SECONDS * host.scale)} cat >/dev/null")
+    start = sh(t"systemctl start --no-block {names}")
+    step_down = sh(t"systemctl stop {names}; sleep {round(ELECTION_SECONDS * host.scale)}; {start}")
     with ExitStack() as holds:
         if others:
-            watch = f"touch {_UNTESTED}; echo; {wait}; if rm {_UNTESTED}; then {step_down}; fi"
-            holds.enter_context(host.hold(f"trap '' HUP PIPE; {watch} 2>/dev/null"))
+            watch = sh(t"touch {_UNTESTED}; echo; {wait}; if rm {_UNTESTED}; then {step_down}; fi")
+            holds.enter_context(host.hold(sh(t"trap '' HUP PIPE; {watch} 2>/dev/null")))
             holds.callback(_confirm, host)
         for other in others.values():
-            holds.enter_context(other.hold(f"trap '' HUP PIPE; systemctl stop {names}; echo; {wait}; {start}"))
+            holds.enter_context(other.hold(sh(t"trap '' HUP PIPE; systemctl stop {names}; echo; {wait}; {start}")))
         yield
 
 
 def _confirm(host: Connection) -> None:
     with suppress(KbootstrapError):
-        host.run(f"rm -f {_UNTESTED}")
+        host.run(sh(t"rm -f {_UNTESTED}"))

@@ -13,10 +13,11 @@ from kbootstrap.guards.turns import FINISH
 from kbootstrap.rollouts.baselines import OF_CLUSTER, key_of
 from kbootstrap.rollouts.subjects import dns_change
 from kbootstrap.rollouts.terms import moves_network
+from kbootstrap.shell import sh
 from kbootstrap.smoke.api import Tester
 from kbootstrap.steps.step import Change, fingerprint
 
-_REPEAT = Change("repeat the smoke test that an earlier run has not passed", ":", fingerprint("smoke-test"))
+_REPEAT = Change("repeat the smoke test that an earlier run has not passed", sh(t":"), fingerprint("smoke-test"))
 
 
 def with_open_tests(plan: Plan, memory: Mapping[str, str], keys: Collection[str]) -> Plan:

@@ -11,9 +11,9 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.kubernetes.node_reports import NodeReports
 from kbootstrap.facts.system.restarts import RecentRestarts
 from kbootstrap.facts.system.unit_runs import UnitRun, UnitRuns
+from kbootstrap.shell import sh
 from kbootstrap.smoke.api import Tester
 from kbootstrap.steps.effects import Restarts, Starts
-from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import poll, poll_until_empty
 
@@ -110,7 +110,7 @@ class RestartedUnits:
     def _failure(self, unit: str, what: str) -> CheckFailed:
         fact = RecentRestarts((unit,))
         restarts = read_facts(self.host, (fact,))[fact].get(unit)
-        journal = f"journalctl --quiet --no-pager --output=cat --lines={_JOURNAL_LINES} --unit={quote(unit)}"
+        journal = sh(t"journalctl --quiet --no-pager --output=cat --lines={_JOURNAL_LINES} --unit={unit}")
         return CheckFailed(
             f"{unit} {what} after its restart",
             host=self.host.name,

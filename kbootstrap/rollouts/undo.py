@@ -8,7 +8,8 @@ from kbootstrap.engine.plan import Task
 from kbootstrap.engine.runner import TASK_TIMEOUT
 from kbootstrap.engine.script import task_script
 from kbootstrap.errors import KbootstrapError
-from kbootstrap.steps.step import Change, Undo, quote
+from kbootstrap.shell import Script, joined, sh
+from kbootstrap.steps.step import Change, Undo
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 
@@ -32,15 +33,15 @@ def _copies(task: Task) -> list[tuple[PurePosixPath, PurePosixPath]]:
     return [(path, DIRECTORY / str(number)) for number, path in enumerate(paths)]
 
 
-def _if_present(path: PurePosixPath) -> str:
-    return f"if [ -e {quote(path)} ] || [ -L {quote(path)} ]; then"
+def _if_present(path: PurePosixPath) -> Script:
+    return sh(t"if [ -e {path} ] || [ -L {path} ]; then")
 
 
 def save(host: Connection, task: Task) -> None:
     """Copy what the task is about to replace. Raises CommandFailed."""
-    lines = [f"rm -rf {DIRECTORY}; mkdir -p {DIRECTORY.parent}; mkdir -m 700 {DIRECTORY}; : >{_LIVE}"]
-    lines += (f"{_if_present(path)} cp -aT {quote(path)} {copy}; fi" for path, copy in _copies(task))
-    lines += (f"{{ {undo.save}\n}} >>{_LIVE}" for undo in _undos(task) if undo.save)
+    lines = [sh(t"rm -rf {DIRECTORY}; mkdir -p {DIRECTORY.parent}; mkdir -m 700 {DIRECTORY}; : >{_LIVE}")]
+    lines += (sh(t"{_if_present(path)} cp -aT {path} {copy}; fi") for path, copy in _copies(task))
+    lines += (sh(t"{{ {undo.save}\n}} >>{_LIVE}") for undo in _undos(task) if undo.save)
     _run(host, "copy the files that the change replaces", lines)
 
 
@@ -48,20 +49,20 @@ def restore(host: Connection, task: Task) -> None:
     """Restore the copies, and repeat the task's restarts. Raises CommandFailed."""
     lines = []
     for path, copy in _copies(task):
-        file, temporary = quote(path), quote(path.with_name(f".{path.name}.kbootstrap"))
-        put_back = f"mkdir -p {quote(path.parent)}; cp -aT {copy} {temporary}; mv -fT {temporary} {file}"
-        lines.append(f"{_if_present(copy)} {put_back}; else rm -f {file}; fi")
+        file, temporary = path, path.with_name(f".{path.name}.kbootstrap")
+        put_back = sh(t"mkdir -p {path.parent}; cp -aT {copy} {temporary}; mv -fT {temporary} {file}")
+        lines.append(sh(t"{_if_present(copy)} {put_back}; else rm -f {file}; fi"))
     scripts = (undo.script for undo in _undos(task) if undo.script)
-    _run(host, "put the host back", [f"[ -f {_LIVE} ]", *lines, f". {_LIVE}", *scripts])
+    _run(host, "put the host back", [sh(t"[ -f {_LIVE} ]"), *lines, sh(t". {_LIVE}"), *scripts])
 
 
 def discard(host: Connection) -> None:
     """Delete the copies, if the host is reachable."""
     with suppress(KbootstrapError):
-        host.run(f"rm -rf {DIRECTORY}")
+        host.run(sh(t"rm -rf {DIRECTORY}"))
 
 
-def _run(host: Connection, title: str, lines: Sequence[str]) -> None:
-    script = task_script([Change(title, "\n".join(lines), "")], "", "done", scale=host.scale)
+def _run(host: Connection, title: str, lines: Sequence[Script]) -> None:
+    script = task_script([Change(title, joined(lines), "")], Script(), "done", scale=host.scale)
     with log_as(title):
         host.run_script(script.text, timeout=TASK_TIMEOUT * host.scale).require(f"could not {title}")

@@ -16,6 +16,7 @@ from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
 from kbootstrap.facts.network.pod_network import CNI_RESULTS
 from kbootstrap.hosts.connected import Hosts
 from kbootstrap.kube.requests import ApiRequest, ApiResponse, send
+from kbootstrap.shell import sh
 from kbootstrap.smoke.results import Item, Result, Verdict
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -124,7 +125,7 @@ def _await_teardown(node: Connection, prefix: str) -> None:
     """Wait until deleted pods have left the pod network. A restart of the kubelet would leave that half done."""
     attached = f"grep -qsF {prefix} {CNI_RESULTS}/*"
     with suppress(KbootstrapError):
-        node.run(f"timeout {round(TEARDOWN_SECONDS * node.scale)} sh -c 'while {attached}; do sleep 0.1; done'")
+        node.run(sh(t"timeout {round(TEARDOWN_SECONDS * node.scale)} sh -c 'while {attached}; do sleep 0.1; done'"))
 
 
 @dataclass(frozen=True, slots=True)

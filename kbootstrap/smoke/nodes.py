@@ -12,6 +12,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.restarts import LastError
 from kbootstrap.kube.requests import TEXT
 from kbootstrap.model.sections.runtimes import RUNC_SHIM
+from kbootstrap.shell import sh
 from kbootstrap.smoke.api import NAMESPACE, NO_RESPONSE, TEST_ID, Tester, TestObjects, get, path_of, untested
 from kbootstrap.smoke.controllers import ENDPOINT_SLICE
 from kbootstrap.smoke.in_pod import PORT
@@ -37,7 +38,7 @@ _POLICIES = (
     "/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies",
     "/apis/crd.projectcalico.org/v1/globalnetworkpolicies",
 )
-_CRI_RESPONDS = Succeeds(f"{CRICTL.path()} --timeout={scaled(5)}s info")
+_CRI_RESPONDS = Succeeds(sh(t"{CRICTL.path()} --timeout={scaled(5)}s info"))
 
 
 def check_runtime(tester: Tester, node: str, patience: Patience) -> list[Result]:

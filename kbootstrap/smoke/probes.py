@@ -1,7 +1,6 @@
 """Make requests from a pod's network namespace. The pod needs no program for that, and the API no access to it."""
 
 import json
-import shlex
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -12,6 +11,7 @@ from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import CommandFact, read_facts
 from kbootstrap.facts.system.containers import find_container
 from kbootstrap.facts.system.python import PYTHON
+from kbootstrap.shell import Script, heredoc, sh
 from kbootstrap.smoke.api import Tester
 from kbootstrap.smoke.pods import RunningPod
 from kbootstrap.transport.timeouts import scaled
@@ -40,10 +40,10 @@ class PodProbes(CommandFact[Sequence[str] | None]):
     token: str = ""
 
     @property
-    def command(self) -> str:
-        arguments = f'"$process" {scaled(self.seconds)} {shlex.join((self.token, json.dumps(self.probes)))}'
-        enter = f'nsenter --net="$process/ns/net" {" ".join(PYTHON)} - {arguments}'
-        return f"{find_container(self.container)}{enter} <<'END_OF_PROGRAM'\n{_program()}END_OF_PROGRAM"
+    def command(self) -> Script:
+        arguments = sh(t'"$process" {scaled(self.seconds)} {(self.token, json.dumps(self.probes))}')
+        enter = sh(t'nsenter --net="$process/ns/net" {PYTHON} - {arguments}')
+        return sh(t"{find_container(self.container)}{enter} {heredoc('END_OF_PROGRAM', _program())}")
 
     def value(self, output: bytes) -> Sequence[str] | None:
         with suppress(ValueError):

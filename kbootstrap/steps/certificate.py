@@ -19,8 +19,9 @@ from kbootstrap.pki.certificate import (
 )
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.spec import CertificateSpec
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.effects import Effect, SwitchesCa
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote, write_file
+from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 
 CERTIFICATE_MODE = 0o644
 KEY_MODE = 0o600
@@ -72,7 +73,7 @@ class Certificate(CertificateStep):
         write_certificate = write_file(self.cert_path, new_certificate, CERTIFICATE_MODE, self.owner, self.group)
         return Change(
             title=f"issue certificate {self.cert_path}",
-            script=f"{write_key}\n{write_certificate}",
+            script=sh(t"{write_key}\n{write_certificate}"),
             fingerprint=self._fingerprint("issue"),
             diff=describe_issuance(reasons, new_certificate),
             paths=frozenset({self.cert_path, self.key_path}),
@@ -89,9 +90,7 @@ class Certificate(CertificateStep):
         owner = f"{self.owner}:{self.group}"
         return Change(
             title=f"set permissions of certificate {self.cert_path}",
-            script="\n".join(
-                f"chown {quote(owner)} {quote(path)}\nchmod {mode:04o} {quote(path)}" for path, _, mode in wrong
-            ),
+            script=joined(sh(t"chown {owner} {path}\nchmod {mode:04o} {path}") for path, _, mode in wrong),
             fingerprint=self._fingerprint("permissions"),
             diff="\n".join(
                 f"{path}: {stat.owner}:{stat.group} {stat.mode:04o} -> {owner} {mode:04o}" for path, stat, mode in wrong

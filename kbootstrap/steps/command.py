@@ -8,6 +8,7 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.masking.text import mask
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import FIX_THE_CAUSE, Change, Paths, fingerprint
 
@@ -17,8 +18,8 @@ class Command:
     """A `script` that runs if the `unless` command fails, or if one of `inputs` changes in the same plan."""
 
     title: str
-    script: str
-    unless: str
+    script: Script
+    unless: Script
     inputs: tuple[PurePosixPath, ...] = ()
     shown: bool = True
     """Whether a plan shows the script."""
@@ -39,7 +40,7 @@ class Command:
         )
 
 
-def after_change(title: str, script: str, file: PurePosixPath, stamp: PurePosixPath) -> Command:
+def after_change(title: str, script: Script, file: PurePosixPath, stamp: PurePosixPath) -> Command:
     """Return a command that runs whenever `file` differs from `stamp`, the copy that its last run made."""
-    copy = f"mkdir -p {stamp.parent}\ncp {file} {stamp}"
-    return Command(title, f"{script}\n{copy}", unless=f"cmp -s {file} {stamp}", inputs=(file,))
+    copy = sh(t"mkdir -p {stamp.parent}\ncp {file} {stamp}")
+    return Command(title, sh(t"{script}\n{copy}"), unless=sh(t"cmp -s {file} {stamp}"), inputs=(file,))

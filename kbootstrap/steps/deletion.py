@@ -13,8 +13,9 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.directories import LIST_MOUNTS
 from kbootstrap.resources import plain_script
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.steps.effects import Deletes, Keeps
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, fingerprint
 
 FUNCTIONS = LIST_MOUNTS + plain_script(__package__, "deletion")
 """Defines the shell functions `require_unmounted`, `delete_paths` and `keep_paths`."""
@@ -23,24 +24,24 @@ EXTRA_SECONDS = 3600
 """The extra time for deleting or copying data: 180 GB at 50 MB/s."""
 
 
-class Pattern(str):
+class Pattern(Script):
     """Paths as a shell pattern, such as `/var/log/pods/*_*`. It must not come from a user or a host."""
 
     __slots__ = ()
 
 
-def words(paths: Sequence[PurePosixPath | Pattern]) -> str:
+def words(paths: Sequence[PurePosixPath | Pattern]) -> Script:
     """Return paths as the arguments of a shell command, which expands only the patterns."""
-    return " ".join(path if isinstance(path, Pattern) else quote(path) for path in paths)
+    return joined((path if isinstance(path, Pattern) else quote(path) for path in paths), " ")
 
 
-def delete_replaceable(*paths: PurePosixPath | Pattern) -> str:
+def delete_replaceable(*paths: PurePosixPath | Pattern) -> Script:
     """Return shell code that deletes paths which kbootstrap has created, and can create again."""
-    return f"{FUNCTIONS}delete_paths {words(paths)}"
+    return sh(t"{FUNCTIONS}delete_paths {words(paths)}")
 
 
 def _exists(paths: Sequence[PurePosixPath | Pattern]) -> Succeeds:
-    return Succeeds(f'[ -n "$(ls -d {words(paths)})" ]')
+    return Succeeds(sh(t'[ -n "$(ls -d {words(paths)})" ]'))
 
 
 def deletion_loss(paths: Sequence[PurePosixPath | Pattern], holds: str) -> str:
@@ -67,7 +68,7 @@ class Deleted:
         named = (self.named_as,) if self.named_as else self.paths
         return Change(
             self.title,
-            f"{FUNCTIONS}delete_paths {words(self.paths)}",
+            sh(t"{FUNCTIONS}delete_paths {words(self.paths)}"),
             fingerprint("deleted", *self.paths),
             diff="\n".join(map(str, self.paths)),
             effects=frozenset(() if self.holds is None else {Deletes(self.holds)}),
@@ -89,9 +90,9 @@ class MovedAside:
         return Keeps(self.paths, self.holds, self.directory)
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """The shell command, which needs FUNCTIONS."""
-        return f"keep_paths {words((self.directory, *self.paths))}"
+        return sh(t"keep_paths {words((self.directory, *self.paths))}")
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (_exists(self.paths),)

@@ -8,7 +8,8 @@ from typing import Any
 from kbootstrap.artifacts.artifact import Artifact
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import DeliveredFile, DeliveredState, checksum_path
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.shell import sh
+from kbootstrap.steps.step import Change, Paths, fingerprint
 
 EXECUTABLE = 0o755
 
@@ -27,14 +28,14 @@ class ArtifactFile:
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if self.path in touched or facts[DeliveredState(self.path)] == DeliveredFile(self.artifact.sha256, self.mode):
             return None
-        temporary, path = quote(self.path.with_name(f".{self.path.name}.kbootstrap")), quote(self.path)
-        note = quote(checksum_path(self.path))
-        script = f"""\
-mkdir -p {quote(self.path.parent)}; rm -f {note}
+        temporary, path = self.path.with_name(f".{self.path.name}.kbootstrap"), self.path
+        note = checksum_path(self.path)
+        script = sh(t"""\
+mkdir -p {self.path.parent}; rm -f {note}
 fetch {self.artifact.sha256} {temporary}
 chmod {self.mode:04o} {temporary}
 mv -fT {temporary} {path}
-printf "%s %s\\n" {self.artifact.sha256} "$(stat -c "%s %Y" {path})" >{note}"""
+printf "%s %s\\n" {self.artifact.sha256} "$(stat -c "%s %Y" {path})" >{note}""")
         return Change(
             title=f"deliver {self.artifact.ref.name} {self.artifact.ref.version} to {self.path}",
             script=script,

@@ -6,6 +6,7 @@ from typing import Any
 
 from kbootstrap.errors import Advice, Problem
 from kbootstrap.facts.fact import Fact, Facts
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 from kbootstrap.steps.unit import Unit
 
@@ -19,7 +20,7 @@ class Repair:
     """
 
     title: str
-    script: str
+    script: Script
     before: str
 
 

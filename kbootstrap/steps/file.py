@@ -9,6 +9,7 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import MARK, PathStat, PathState
 from kbootstrap.masking.data import mask_versions
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.originals import BACKUP_SUFFIX, save_original
 from kbootstrap.steps.step import (
     MASKED,
@@ -18,7 +19,6 @@ from kbootstrap.steps.step import (
     Undo,
     fingerprint,
     has_key_material,
-    quote,
     restoring,
     write_file,
 )
@@ -72,8 +72,8 @@ class File(PathStep):
             if now.content and has_key_material(self.path, self.content):
                 lines.append(f"the previous content is kept in {self.path.parent / REPLACED}")
         if same:  # not rewritten: systemd would need a reload after a unit file gets a new modification time
-            script = f"chown {quote(f'{self.owner}:{self.group}')} {quote(self.path)}\n"
-            script += f"chmod {self.mode:04o} {quote(self.path)}"
+            script = sh(t"chown {f'{self.owner}:{self.group}'} {self.path}\n")
+            script += sh(t"chmod {self.mode:04o} {self.path}")
         else:
             script = _remove_directory(now, self.path) + write_file(self.path, self.content, *wanted)
         change = Change(
@@ -107,9 +107,9 @@ def _permission_text(mode: int, owner: str, group: str) -> str:
     return f"{owner}:{group} {mode:04o}"
 
 
-def _remove_directory(now: PathStat, path: PurePosixPath) -> str:
+def _remove_directory(now: PathStat, path: PurePosixPath) -> Script:
     """Return shell code that removes a directory at the path, but only if empty: it may hold user data."""
-    return f"rmdir {quote(path)}\n" if now.kind == "directory" else ""
+    return sh(t"rmdir {path}\n") if now.kind == "directory" else Script()
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,10 +125,10 @@ class Directory(PathStep):
         wanted = (self.mode, self.owner, self.group)
         if now.kind == "directory" and now.permissions == wanted:
             return None
-        path = quote(self.path)
+        path = self.path
         return Change(
             title=f"{'update' if now.kind == 'directory' else 'create'} directory {self.path}",
-            script=f"mkdir -p {path}\nchown {self.owner}:{self.group} {path}\nchmod {self.mode:04o} {path}",
+            script=sh(t"mkdir -p {path}\nchown {self.owner}:{self.group} {path}\nchmod {self.mode:04o} {path}"),
             fingerprint=fingerprint("directory", self.path, *wanted),
             diff=_permission_text(*wanted),
             undo=Undo(),
@@ -147,12 +147,11 @@ class Link(PathStep):
         now = facts[PathState(self.path)]
         if now.kind == "link" and now.target == self.target:
             return None
-        temporary = quote(self.path.with_name(f".{self.path.name}.kbootstrap"))
+        temporary = self.path.with_name(f".{self.path.name}.kbootstrap")
         change = Change(
             title=f"link {self.path} -> {self.target}",
             script=_remove_directory(now, self.path)
-            + f"mkdir -p {quote(self.path.parent)}\nln -sfT {quote(self.target)} {temporary}\n"
-            f"mv -fT {temporary} {quote(self.path)}",
+            + sh(t"mkdir -p {self.path.parent}\nln -sfT {self.target} {temporary}\nmv -fT {temporary} {self.path}"),
             fingerprint=fingerprint("link", self.path, self.target),
             diff=f"{now.target or now.kind} -> {self.target}",
             paths=frozenset({self.path}),
@@ -170,10 +169,10 @@ class Absent(PathStep):
         now = facts[PathState(self.path)]
         if not now.exists:
             return None
-        path, copies = quote(self.path), quote(self.path.parent / REPLACED / self.path.name)
+        path, copies = self.path, self.path.parent / REPLACED / self.path.name
         return Change(
             title=f"remove {self.path}",
-            script=f"rmdir {path}" if now.kind == "directory" else f"rm -f {copies}.[0-9]*Z.* {path}",
+            script=sh(t"rmdir {path}") if now.kind == "directory" else sh(t"rm -f {copies}.[0-9]*Z.* {path}"),
             fingerprint=fingerprint("absent", self.path),
             paths=frozenset({self.path}),
             undo=restoring(self.path, now.content),

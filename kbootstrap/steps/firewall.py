@@ -12,6 +12,7 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.model.reference.openings import Opening, parse_openings
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps import firewalld, ufw
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
@@ -24,8 +25,8 @@ REMOVE_RULES: tuple[Step, ...] = (
     *ufw.NO_BLOCKS,
     Command(
         "remove kbootstrap's firewall rules",
-        f"{ufw.UNLOAD}\n{firewalld.REMOVE}\nrm -f {RECORD.path}",
-        unless=f"[ ! -e {RECORD.path} ]",
+        sh(t"{ufw.UNLOAD}\n{firewalld.REMOVE}\nrm -f {RECORD.path}"),
+        unless=sh(t"[ ! -e {RECORD.path} ]"),
     ),
 )
 
@@ -85,7 +86,7 @@ def _combine(title: str, parts: list[Change | None], wanted: AbstractSet[Opening
         return None
     return Change(
         title,
-        "\n".join(part.script for part in due),
+        joined(part.script for part in due),
         fingerprint("firewall", *sorted(wanted), *(part.title for part in due)),
         diff="\n".join((*lines, *(part.title for part in due))),
     )

@@ -12,8 +12,9 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.firewalld import IS_RUNNING, POLICIES, RICH_RULES
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.reference.openings import ANYWHERE, INPUT, PODS, Opening
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, quote
+from kbootstrap.steps.step import Change
 
 DIRECTORY = PurePosixPath("/etc/firewalld/policies")
 PRIORITY = 30000
@@ -24,7 +25,7 @@ _FILES = {name: DIRECTORY / f"{name}.xml" for name in _EGRESS}
 _CONFIG = PathState(DIRECTORY.with_name("firewalld.conf"))
 FACTS: tuple[Fact[Any], ...] = (_CONFIG, *map(PathState, _FILES.values()), POLICIES)
 
-_RELOAD = f"""\
+_RELOAD = sh(t"""\
 bound=$(firewall-cmd --get-active-zones)
 before=$(iptables-save 2>/dev/null) || before=
 before6=$(ip6tables-save 2>/dev/null) || before6=
@@ -42,11 +43,11 @@ echo "$bound" | awk '/^[^ ]/ {{ zone = $1 }} $1 == "interfaces:" {{ for (i = 2; 
     [ "$(firewall-cmd --get-zone-of-interface="$name" 2>/dev/null)" = "$zone" ] ||
       firewall-cmd --zone="$zone" --change-interface="$name" >/dev/null
   done
-set +f"""
+set +f""")
 """Reloads firewalld, and restores what that drops: the zones of interfaces that were bound at runtime and, before
 version 2.0, all iptables rules, such as those of hostPorts."""
 
-REMOVE = f"""\
+REMOVE = sh(t"""\
 if {IS_RUNNING}; then
   for policy in $(firewall-cmd --get-policies); do
     case $policy in {INPUT} | {PODS}) ;; *) continue ;; esac
@@ -55,7 +56,7 @@ if {IS_RUNNING}; then
     firewall-cmd --policy="$policy" --remove-ingress-zone=ANY >/dev/null 2>&1
   done
 fi
-rm -f {" ".join(f"{path} {path}.old" for path in _FILES.values())}"""
+rm -f {joined((sh(t"{path} {path}.old") for path in _FILES.values()), " ")}""")
 """Shell that deletes the policies. firewalld lists them until its next reload, empty and inactive."""
 
 
@@ -90,9 +91,9 @@ def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Openin
         rules = _rich_rules(name, wanted)
         for verb, differing in (("add", rules - now), ("remove", now - rules)):
             if differing:
-                options = " ".join(f"--{verb}-rich-rule={quote(rule)}" for rule in sorted(differing))
+                options = joined((sh(t"--{verb}-rich-rule={rule}") for rule in sorted(differing)), " ")
                 title = f"{verb} {len(differing)} of the running rules of firewalld's policy {name}"
-                yield Change(title, f"firewall-cmd --policy={name} {options} >/dev/null", "")
+                yield Change(title, sh(t"firewall-cmd --policy={name} {options} >/dev/null"), "")
 
 
 def _policy(name: str, openings: Collection[Opening]) -> str:

@@ -10,9 +10,10 @@ from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import REPLACED, Change, Paths, fingerprint, quote
+from kbootstrap.steps.step import REPLACED, Change, Paths, fingerprint
 
 DIRECTORY = STATE_DIR / "host-files"
 
@@ -36,9 +37,11 @@ class AcquiredFile:
         path, change = self.file.path, self.file.diff(facts, touched)
         if change is None and str(path) in _recorded(facts, self.directory):
             return None
-        change = change or Change(f"manage {path}", "", fingerprint("manage", path), diff="it has this content already")
-        file, saved, record = quote(path), quote(f"{self.directory}/originals{path}"), self.directory / "paths"
-        script = f"""\
+        change = change or Change(
+            f"manage {path}", Script(), fingerprint("manage", path), diff="it has this content already"
+        )
+        file, saved, record = path, f"{self.directory}/originals{path}", self.directory / "paths"
+        script = sh(t"""\
 if ! grep -qsxF {file} {record}; then
   (umask 077; mkdir -p {self.directory}/originals)
   rm -f {saved}
@@ -47,8 +50,8 @@ if ! grep -qsxF {file} {record}; then
   fi
   echo {file} >>{record}; sync {record}
 fi
-(umask 022; mkdir -p {quote(path.parent)})
-"""
+(umask 022; mkdir -p {path.parent})
+""")
         return replace(change, script=script + change.script)
 
 
@@ -66,8 +69,8 @@ class ReleasedFiles:
         if not (stale := [path for path in _recorded(facts, self.directory) if path not in self.kept]):
             return None
         record = self.directory / "paths"
-        script = f"""\
-for file in {" ".join(map(quote, stale))}; do
+        script = sh(t"""\
+for file in {stale}; do
   grep -qxF "$file" {record} || continue
   saved={self.directory}/originals$file parent=$(dirname "$file") name=$(basename "$file")
   if [ -f "$saved" ] || [ -L "$saved" ]; then
@@ -78,7 +81,7 @@ for file in {" ".join(map(quote, stale))}; do
   rm -f "$parent/.$name.kbootstrap" "$parent/.$name.sha256" "$parent/{REPLACED}/$name".[0-9]*Z.*
   grep -vxF "$file" {record} >{record}.new || [ $? = 1 ]
   mv {record}.new {record}; rm -f "$saved"
-done"""
+done""")
         return Change(
             f"remove {' '.join(stale)}",
             script,

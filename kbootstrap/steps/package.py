@@ -11,7 +11,8 @@ from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.updates import Update, Updates
-from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote
+from kbootstrap.shell import Script, joined, sh
+from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint
 
 DIRECTORY = "/var/cache/kbootstrap/packages"
 INSTALLED = "/var/log/kbootstrap/packages"
@@ -26,7 +27,7 @@ _REPOSITORY_HINT = (
     " machine)"
 )
 
-_UNSAFE = "-o DPkg::Options::=--force-unsafe-io"
+_UNSAFE = sh(t"-o DPkg::Options::=--force-unsafe-io")
 """Sync once at the end instead of after every file."""
 
 
@@ -55,9 +56,9 @@ class Packages:
         if not missing:
             return None
         dependencies = (deb.ref.name for deb in self.debs or () if deb.ref.name not in installed)
-        names = " ".join(map(quote, dict.fromkeys((*missing, *dependencies))))
+        names = [*dict.fromkeys((*missing, *dependencies))]
         # Record the packages first, so that an interrupted run does not lose them.
-        record = f"mkdir -p {INSTALLED.rpartition('/')[0]}\nprintf '%s\\n' {names} >>{INSTALLED}\n"
+        record = sh(t"mkdir -p {INSTALLED.rpartition('/')[0]}\nprintf '%s\\n' {names} >>{INSTALLED}\n")
         if self.debs is None:
             installation = self.distro.install_script(missing)
         else:
@@ -70,23 +71,23 @@ class Packages:
         )
         return replace(change, hint=_REPOSITORY_HINT) if self.debs is None else change
 
-    def _without_services(self, missing: Sequence[str], installation: str) -> str:
+    def _without_services(self, missing: Sequence[str], installation: Script) -> Script:
         """Wrap the `installation` script to mask the `missing` packages' units. The masks do not survive a reboot."""
-        units = " ".join(quote(unit) for name, unit in self.services.items() if name in missing)
+        units = [unit for name, unit in self.services.items() if name in missing]
         if not units:
             return installation
-        return (
-            f"off() {{ {disable_units(units)}; }}\ntrap off EXIT; trap 'exit 1' HUP INT TERM\n"
-            f"systemctl mask --no-reload --runtime --quiet {units}\n{installation}"
+        return sh(
+            t"off() {{ {disable_units(units)}; }}\ntrap off EXIT; trap 'exit 1' HUP INT TERM\n"
+            t"systemctl mask --no-reload --runtime --quiet {units}\n{installation}"
         )
 
-    def _from_artifact_server(self, missing: Sequence[str], debs: Sequence[Artifact]) -> str:
-        lines = [f"rm -rf {DIRECTORY}; mkdir -p {DIRECTORY}; cd {DIRECTORY}"]
+    def _from_artifact_server(self, missing: Sequence[str], debs: Sequence[Artifact]) -> Script:
+        lines = [sh(t"rm -rf {DIRECTORY}; mkdir -p {DIRECTORY}; cd {DIRECTORY}")]
         if debs:
-            lines.append(f"fetch {' '.join(f'{deb.sha256} {quote(deb.path.name)}.deb' for deb in debs)}")
-        lines.append(install_script(missing, "./*.deb", (*NO_SOURCES, _UNSAFE)))
-        lines.append(f"cd /; rm -rf {DIRECTORY}; sync --file-system /usr")
-        return "\n".join(lines)
+            lines.append(sh(t"fetch {joined((sh(t'{deb.sha256} {deb.path.name}.deb') for deb in debs), ' ')}"))
+        lines.append(install_script(missing, sh(t"./*.deb"), (*NO_SOURCES, _UNSAFE)))
+        lines.append(sh(t"cd /; rm -rf {DIRECTORY}; sync --file-system /usr"))
+        return joined(lines)
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,12 +95,12 @@ class InstallModules:
     """Runs a distribution's `script` that installs kernel modules, if the running kernel lacks one of `names`."""
 
     names: tuple[str, ...]
-    script: str
+    script: Script
     environment: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @property
     def _present(self) -> Succeeds:
-        return Succeeds(f"systemd-detect-virt --quiet --container || modprobe --dry-run --all {' '.join(self.names)}")
+        return Succeeds(sh(t"systemd-detect-virt --quiet --container || modprobe --dry-run --all {self.names}"))
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (self._present,)
@@ -139,22 +140,22 @@ class InstallUpdates(ServingStep):
         )
 
 
-def export_script(environment: Mapping[str, str]) -> str:
+def export_script(environment: Mapping[str, str]) -> Script:
     """Return shell code that exports variables, such as `http_proxy`."""
-    return "".join(f"export {name}={quote(value)}\n" for name, value in environment.items())
+    return joined((sh(t"export {name}={value}\n") for name, value in environment.items()), "")
 
 
 def _describe(update: Update) -> str:
     return f"{update.name} {update.installed or '(new)'} -> {update.version}{' (security)' if update.security else ''}"
 
 
-def disable_units(units: str) -> str:
+def disable_units(units: Sequence[str]) -> Script:
     """Return shell code that leaves the units of packages stopped and disabled, as an administrator would.
 
     It disables them offline, because update-rc.d would otherwise reload systemd twice per init script.
     """
-    return (
-        f"systemctl unmask --no-reload --runtime --quiet {units}; systemctl unmask --no-reload --quiet {units}; "
-        f"{{ SYSTEMD_OFFLINE=1 systemctl disable --quiet {units} && systemctl stop {units}; }} 2>/dev/null || true; "
-        "systemctl daemon-reload"
+    return sh(
+        t"systemctl unmask --no-reload --runtime --quiet {units}; systemctl unmask --no-reload --quiet {units}; "
+        t"{{ SYSTEMD_OFFLINE=1 systemctl disable --quiet {units} && systemctl stop {units}; }} 2>/dev/null || true; "
+        t"systemctl daemon-reload"
     )

@@ -6,6 +6,7 @@ from typing import Any
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.boot import RebootDue, reboot_reasons_script
+from kbootstrap.shell import sh
 from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint
 
 DELAY_SECONDS = 1
@@ -14,9 +15,9 @@ DELAY_SECONDS = 1
 _ACCURACY = "AccuracySec=100ms"
 """By default a timer may be a minute late (man systemd.timer)."""
 
-_REBOOT = f"systemd-run --quiet --on-active={DELAY_SECONDS} --timer-property={_ACCURACY} systemctl reboot"
+_REBOOT = sh(t"systemd-run --quiet --on-active={DELAY_SECONDS} --timer-property={_ACCURACY} systemctl reboot")
 
-NO_REBOOT = "needs no reboot"
+NO_REBOOT = sh(t"needs no reboot")
 """The message with which a change that may reboot its host says that it does not."""
 
 
@@ -62,11 +63,11 @@ class RebootIfNeeded(Reboot):
             return None
         return Change(
             title="reboot the host" if reasons else "reboot the host if the updates require it",
-            script=f"""\
+            script=sh(t"""\
 reasons=$({reboot_reasons_script()})
 [ -n "$reasons" ] || {{ tell {NO_REBOOT}; exit 0; }}
 printf '%s\\n' "$reasons" | while read -r reason; do tell "rebooting: $reason"; done
-{_REBOOT}""",
+{_REBOOT}"""),
             fingerprint=fingerprint("reboot if needed"),
             diff="\n".join(reasons),
             disrupts=True,

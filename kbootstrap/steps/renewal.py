@@ -15,8 +15,9 @@ from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import is_out_of_date, parse_certificates, reissue_reasons, served_chain
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.certificate import describe_issuance
-from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, quote, write_file
+from kbootstrap.steps.step import Change, Paths, ServingStep, fingerprint, write_file
 from kbootstrap.steps.unit import Unit
 
 
@@ -90,7 +91,7 @@ class ReloadedCredentials:
     """A step that gives a running unit its renewed certificates with the command `reload`, instead of a restart."""
 
     unit: Unit
-    reload: str
+    reload: Script
 
     def needs(self) -> Sequence[Fact[Any]]:
         return self.unit.needs()
@@ -101,9 +102,9 @@ class ReloadedCredentials:
         is_current = state.stamp == state.inputs  # false also after a run that was killed before this step
         if not state.running or (is_current and touched.isdisjoint(inputs)):
             return None
-        stamp = f'\nstamp=$({inputs_digest(inputs)})\nprintf "%s\\n" "$stamp" >{quote(STAMPS / name)}'
+        stamp = sh(t'\nstamp=$({inputs_digest(inputs)})\nprintf "%s\\n" "$stamp" >{STAMPS / name}')
         return Change(
             title=f"reload the certificates of {name}",
-            script=self.reload + (stamp if is_current else ""),
+            script=self.reload + (stamp if is_current else Script()),
             fingerprint=fingerprint("reload certificates", name, *inputs),
         )

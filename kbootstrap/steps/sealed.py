@@ -12,6 +12,7 @@ import pyrage  # type: ignore[import-untyped]
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.shell import joined
 from kbootstrap.steps.step import Change, Paths, fingerprint, write_file
 
 
@@ -32,7 +33,7 @@ class SealedArchive:
             return None
         content = seal(self.members, self.recipients)
         files = {self.path: content, self.stamp: self._digests(content)}
-        script = "\n".join(write_file(path, text, 0o600, "root", "root") for path, text in files.items())
+        script = joined(write_file(path, text, 0o600, "root", "root") for path, text in files.items())
         return Change(f"write {self.path}", script, fingerprint("sealed", str(self.path), *self.recipients))
 
     def _digests(self, encrypted: bytes) -> bytes:

@@ -8,7 +8,6 @@ round trip applies many changes, and tests need no host.
 import base64
 import hashlib
 import re
-import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from collections.abc import Set as AbstractSet
@@ -18,6 +17,7 @@ from typing import Any, Protocol
 
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.pki.paths import PKI
+from kbootstrap.shell import Script, heredoc, sh
 from kbootstrap.steps.effects import Deletes, Effect
 
 Paths = AbstractSet[PurePosixPath]
@@ -35,8 +35,8 @@ class Undo:
     """How to take a change back: `paths` are copied before it and restored, and then `script` runs."""
 
     paths: Paths = frozenset()
-    script: str = field(default="", repr=False)
-    save: str = field(default="", repr=False)
+    script: Script = field(default=Script(), repr=False)
+    save: Script = field(default=Script(), repr=False)
     """Shell code that runs before the change, and prints the commands that restore state outside of files."""
 
 
@@ -51,7 +51,7 @@ class Change:
     """
 
     title: str
-    script: str = field(repr=False)
+    script: Script = field(repr=False)
     fingerprint: str
     diff: str = ""
     paths: Paths = frozenset()
@@ -134,25 +134,20 @@ def fingerprint(*parts: object) -> str:
     return digest.hexdigest()
 
 
-def quote(value: object) -> str:
-    """Quote `value` as one shell word."""
-    return shlex.quote(str(value))
-
-
-def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group: str) -> str:
+def write_file(path: PurePosixPath, content: bytes, mode: int, owner: str, group: str) -> Script:
     """Return shell code that writes a file atomically, without ever exposing it with wider permissions.
 
     A file with key material is never overwritten without a copy.
     """
     encoded = base64.encodebytes(content).decode()
-    temporary = quote(path.with_name(f".{path.name}.kbootstrap"))
-    return (
-        f"umask 077; [ -d {quote(path.parent)} ] || mkdir -p {quote(path.parent)}\n"
-        f"base64 -d >{temporary} <<'END_OF_FILE'\n{encoded}END_OF_FILE\n"
-        f"chown {quote(f'{owner}:{group}')} {temporary}\n"
-        f"chmod {mode:04o} {temporary}\n"
-        f"{_keep_copy(path, temporary) if has_key_material(path, content) else ''}"
-        f"mv -fT {temporary} {quote(path)}"
+    temporary = path.with_name(f".{path.name}.kbootstrap")
+    return sh(
+        t"umask 077; [ -d {path.parent} ] || mkdir -p {path.parent}\n"
+        t"base64 -d >{temporary} {heredoc('END_OF_FILE', encoded)}\n"
+        t"chown {f'{owner}:{group}'} {temporary}\n"
+        t"chmod {mode:04o} {temporary}\n"
+        t"{_keep_copy(path, temporary) if has_key_material(path, content) else Script()}"
+        t"mv -fT {temporary} {path}"
     )
 
 
@@ -166,14 +161,14 @@ def restoring(path: PurePosixPath, *contents: bytes) -> Undo | None:
     return None if has_key_material(path, b"".join(contents)) else Undo(frozenset({path}))
 
 
-def _keep_copy(path: PurePosixPath, new: str) -> str:
+def _keep_copy(path: PurePosixPath, new: PurePosixPath) -> Script:
     """Shell that backs up `path` in a root-only `.replaced` directory beside it, unless empty or the same as `new`."""
-    file, directory = quote(path), quote(path.parent / REPLACED)
-    return (
-        f"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"
-        f"  mkdir -p {directory}\n"
-        f'  copy=$(mktemp {directory}/{quote(path.name)}."$(date -u +%Y%m%dT%H%M%SZ)".XXXX)\n'
-        f'  cat {file} >"$copy"\n'
-        f'  sync "$copy" {directory} {new}\n'
-        "fi\n"
+    file, directory = path, path.parent / REPLACED
+    return sh(
+        t"if [ -s {file} ] && ! cmp -s {file} {new}; then\n"
+        t"  mkdir -p {directory}\n"
+        t'  copy=$(mktemp {directory}/{path.name}."$(date -u +%Y%m%dT%H%M%SZ)".XXXX)\n'
+        t'  cat {file} >"$copy"\n'
+        t'  sync "$copy" {directory} {new}\n'
+        t"fi\n"
     )

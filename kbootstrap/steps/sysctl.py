@@ -8,9 +8,10 @@ from typing import Any
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR, PathState
 from kbootstrap.facts.system.sysctls import SysctlSettings, SysctlValue, normalize_value, proc_path
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.steps.effects import SetsSysctls
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, Paths, Undo, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, Undo, fingerprint
 
 ORIGINALS = STATE_DIR / "sysctls"
 """Directory of the original parameter values: one file per managed file, with the same name and `KEY VALUE` lines."""
@@ -58,7 +59,7 @@ class Sysctls:
         if written:
             script.append(written.script)
             diff.append(written.diff)
-        script += (f"{_set(key, value)}\n{self._forget_original(key)}" for key, value in removed.items())
+        script += (sh(t"{_set(key, value)}\n{self._forget_original(key)}") for key, value in removed.items())
         # Include parameters that were missing: a module loaded since then may have added them.
         script += (_set(key, value) for key, value in self.values.items() if key in wrong or now[key] is None)
         diff += (f"{key}: {now[key]} -> {wanted}" for key, wanted in wrong.items())
@@ -67,12 +68,12 @@ class Sysctls:
         changed = (*(key for key in sorted(self.configured) if lines_now[key] not in ours), *removed)
         return Change(
             title="set kernel parameters",
-            script="\n".join(script),
+            script=joined(script),
             fingerprint=fingerprint("sysctls", self.path, *sorted(self.values.items())),
             diff="\n".join(diff),
             paths=written.paths if written else frozenset(),
             effects=frozenset({SetsSysctls(changed)} if changed and ours else ()),
-            undo=Undo(frozenset({self.path, self.originals_path}), save="\n".join(map(_save, (*wrong, *removed)))),
+            undo=Undo(frozenset({self.path, self.originals_path}), save=joined(map(_save, (*wrong, *removed)))),
         )
 
     def _boot_values(self, facts: Facts) -> dict[str, str]:
@@ -94,16 +95,16 @@ class Sysctls:
         """The file on the host that stores the values that sysctls had before kbootstrap changed them."""
         return ORIGINALS / self.path.name
 
-    def _save_original(self, key: str) -> str:
-        path = quote(proc_path(key))
-        return (
-            f"mkdir -p {quote(self.originals_path.parent)}\n"
-            f"[ ! -w {path} ] || printf '%s %s\\n' {quote(key)} \"$(head -n 1 {path})\" >>{quote(self.originals_path)}"
+    def _save_original(self, key: str) -> Script:
+        path = proc_path(key)
+        return sh(
+            t"mkdir -p {self.originals_path.parent}\n"
+            t"[ ! -w {path} ] || printf '%s %s\\n' {key} \"$(head -n 1 {path})\" >>{self.originals_path}"
         )
 
-    def _forget_original(self, key: str) -> str:
-        file, rest = quote(self.originals_path), quote(f"{self.originals_path}.new")
-        return f"awk -v key={quote(key)} '$1 != key' {file} >{rest}\nmv {rest} {file}"
+    def _forget_original(self, key: str) -> Script:
+        file, rest = self.originals_path, f"{self.originals_path}.new"
+        return sh(t"awk -v key={key} '$1 != key' {file} >{rest}\nmv {rest} {file}")
 
     @property
     def file(self) -> File:
@@ -112,11 +113,11 @@ class Sysctls:
         return File(self.path, "".join((_HEADER, *lines)).encode())
 
 
-def _save(key: str) -> str:
+def _save(key: str) -> Script:
     """Return shell code that prints the command that restores a parameter's present value."""
-    path, command = quote(proc_path(key)), quote(f"sysctl --quiet --write {quote(key)}='%s'\\n")
-    return f'[ ! -w {path} ] || printf {command} "$(head -n 1 {path})"'
+    path, command = proc_path(key), f"sysctl --quiet --write {quote(key)}='%s'\\n"
+    return sh(t'[ ! -w {path} ] || printf {command} "$(head -n 1 {path})"')
 
 
-def _set(key: str, value: str) -> str:
-    return f"[ ! -w {quote(proc_path(key))} ] || sysctl --quiet --write {quote(f'{key}={value}')}"
+def _set(key: str, value: str) -> Script:
+    return sh(t"[ ! -w {proc_path(key)} ] || sysctl --quiet --write {f'{key}={value}'}")

@@ -13,6 +13,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.ufw import UfwLoaded
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.reference.openings import ANYWHERE, INPUT, PODS, Opening
+from kbootstrap.shell import Script, heredoc, joined, sh
 from kbootstrap.steps.block import Block
 from kbootstrap.steps.step import Change
 
@@ -33,15 +34,19 @@ class Family:
         return f"ip{self.infix}tables"
 
     @property
-    def jumps(self) -> tuple[str, str]:
-        return f"ufw{self.infix}-after-input -j {INPUT}", f"ufw{self.infix}-after-forward -j {PODS}"
+    def jumps(self) -> tuple[Script, Script]:
+        ufw = f"ufw{self.infix}"
+        return sh(t"{ufw}-after-input -j {INPUT}"), sh(t"{ufw}-after-forward -j {PODS}")
 
     @property
-    def unload(self) -> str:
+    def unload(self) -> Script:
         """Shell that removes the chains from the kernel."""
-        run = f"{self.iptables} -w"
-        return "\n".join(
-            f"while {run} -D {jump} 2>/dev/null; do :; done\nif {run} -F {chain} 2>/dev/null; then {run} -X {chain}; fi"
+        run = (self.iptables, "-w")
+        return joined(
+            sh(
+                t"while {run} -D {jump} 2>/dev/null; do :; done\n"
+                t"if {run} -F {chain} 2>/dev/null; then {run} -X {chain}; fi"
+            )
             for jump, chain in zip(self.jumps, (INPUT, PODS), strict=True)
         )
 
@@ -53,7 +58,7 @@ FACTS: tuple[Fact[Any], ...] = tuple(
     fact for family in _FAMILIES for fact in (PathState(family.file), UfwLoaded(family.infix))
 )
 NO_BLOCKS = tuple(Block(family.file, _MARKER, "") for family in _FAMILIES)
-UNLOAD = "\n".join(family.unload for family in _FAMILIES)
+UNLOAD = joined(family.unload for family in _FAMILIES)
 
 
 def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Opening] | None) -> Iterator[Change | None]:
@@ -72,9 +77,9 @@ def changes(facts: Facts, wanted: Collection[Opening], loaded: Collection[Openin
                 yield Change(f"remove the IPv{family.version} rules from ufw", family.unload, "")
         elif now is not None and (loaded is not None or now != {*rules, *jumps}):
             run = family.iptables
-            link = "\n".join(f"{run} -w -C {jump} 2>/dev/null || {run} -w -A {jump}" for jump in family.jumps)
+            link = joined(sh(t"{run} -w -C {jump} 2>/dev/null || {run} -w -A {jump}") for jump in family.jumps)
             # One transaction replaces the content of both chains.
-            script = f"{run}-restore -w --noflush <<'END'\n{_table(rules)}END\n{link}"
+            script = sh(t"{run}-restore -w --noflush {heredoc('END', _table(rules))}\n{link}")
             yield Change(f"load the IPv{family.version} rules into ufw", script, "")
 
 

@@ -12,9 +12,10 @@ from typing import Any, Literal
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.paths import MARK, PathState
 from kbootstrap.facts.system.units import STAMPS, UnitState, UnitStatus, inputs_digest
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Restarts, Starts
-from kbootstrap.steps.step import Change, Paths, ServingStep, Undo, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, ServingStep, Undo, fingerprint
 
 STARTS_AT_BOOT = ("enabled", "alias", "static", "indirect", "generated")
 """The systemd states of a unit that is enabled, or that other units pull in."""
@@ -62,7 +63,7 @@ class Unit(ServingStep):
         action = "start" if not now.running else self.on_change if outdated else "enable"
         return Change(
             title=f"{action} {self.name}",
-            script=f"systemctl enable --quiet {quote(self.name)}" if action == "enable" else self._script(now, action),
+            script=sh(t"systemctl enable --quiet {self.name}") if action == "enable" else self._script(now, action),
             fingerprint=fingerprint("unit", self.name, *self.inputs),
             diff=", ".join(reasons),
             disrupts=action == "restart",
@@ -72,9 +73,7 @@ class Unit(ServingStep):
 
     def _undo(self, now: UnitStatus, action: str) -> Undo | None:
         """The stamp is restored last: until the unit has restarted, the next run must take it for outdated."""
-        script = (
-            f"systemctl daemon-reload\n{self._restart(action)}\necho {quote(now.stamp)} >{quote(STAMPS / self.name)}"
-        )
+        script = sh(t"systemctl daemon-reload\n{self._restart(action)}\necho {now.stamp} >{STAMPS / self.name}")
         return Undo(script=script) if now.running else None
 
     def _outdated(self, now: UnitStatus, touched: Paths) -> Sequence[str]:
@@ -86,7 +85,7 @@ class Unit(ServingStep):
             return ("its files have changed since it was started",)
         return self.faults if now.running else ()
 
-    def _load_and_enable(self, now: UnitStatus) -> str:
+    def _load_and_enable(self, now: UnitStatus) -> Script:
         """Return shell code that makes systemd load the unit from disk and enables it.
 
         A daemon-reload takes 0.1 s or more. Since systemd 246, a new unit is loaded on demand, unless it is running
@@ -94,35 +93,37 @@ class Unit(ServingStep):
         the same clock tick as a concurrent scan. The unit is enabled offline, because systemd 255 and later would
         otherwise mark all units as needing a reload.
         """
-        name = quote(self.name)
+        name = self.name
         if now.active == "inactive" and not (now.loaded or now.enabled):
-            return f"""\
+            return sh(t"""\
 systemctl --root=/ enable --quiet {name}
 case "$(systemctl show --property=LoadState,NeedDaemonReload --value {name})" in
   loaded?no) ;;
   *) systemctl daemon-reload ;;
-esac"""
+esac""")
         # Enabling triggers a daemon-reload, so only an already enabled unit needs an explicit one.
-        return "systemctl daemon-reload" if now.enabled in STARTS_AT_BOOT else f"systemctl enable --quiet {name}"
+        return (
+            sh(t"systemctl daemon-reload") if now.enabled in STARTS_AT_BOOT else sh(t"systemctl enable --quiet {name}")
+        )
 
-    def _script(self, now: UnitStatus, action: str) -> str:
+    def _script(self, now: UnitStatus, action: str) -> Script:
         # Restart even if it was stopped: systemd may have started it with the old files in the meantime.
-        return f"""\
-[ -d {quote(STAMPS)} ] || mkdir -p {quote(STAMPS)}
+        return sh(t"""\
+[ -d {STAMPS} ] || mkdir -p {STAMPS}
 stamp=$({inputs_digest(self.inputs)})
 {self._load_and_enable(now)}
 {self._restart(action)}
-printf "%s\\n" "$stamp" >{quote(STAMPS / self.name)}"""
+printf "%s\\n" "$stamp" >{STAMPS / self.name}""")
 
-    def _restart(self, action: str) -> str:
-        name, block = quote(self.name), "" if self.wait or action == "reload" else "--no-block "
-        return f"""\
+    def _restart(self, action: str) -> Script:
+        name, block = self.name, Script() if self.wait or action == "reload" else sh(t"--no-block ")
+        return sh(t"""\
 systemctl reset-failed {name} 2>/dev/null || true
 if ! systemctl {block}{"reload" if action == "reload" else "restart"} {name}; then
   systemctl status --no-pager --lines=0 {name} >&2 || true
   journalctl --no-pager --output=cat --lines=20 --unit={name} >&2 || true
   exit 1
-fi"""
+fi""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +141,7 @@ class UnitAbsent:
             return None
         return Change(
             title=f"stop {self.name}",
-            script=f"systemctl disable --now --quiet {quote(self.name)}\nrm -f {quote(STAMPS / self.name)}",
+            script=sh(t"systemctl disable --now --quiet {self.name}\nrm -f {STAMPS / self.name}"),
             fingerprint=fingerprint("unit-absent", self.name),
         )
 
@@ -165,10 +166,12 @@ class RetiredUnit:
         name, files = self.file.name, (STAMPS / self.file.name, *self.others)
         return Change(
             title=f"remove {name}",
-            script=f"systemctl disable --now --quiet {quote(name)}\n{delete_replaceable(*files)}\n"
-            # A unit that had to be killed would be listed as failed until the next boot.
-            f"rm -f {quote(self.file)}\nsystemctl daemon-reload\n"
-            f"systemctl reset-failed {quote(name)} 2>/dev/null || true",
+            script=sh(
+                t"systemctl disable --now --quiet {name}\n{delete_replaceable(*files)}\n"
+                # A unit that had to be killed would be listed as failed until the next boot.
+                t"rm -f {self.file}\nsystemctl daemon-reload\n"
+                t"systemctl reset-failed {name} 2>/dev/null || true"
+            ),
             fingerprint=fingerprint("retired", self.file, *self.others),
             diff="\n".join(map(str, (self.file, *self.others))),
             paths=frozenset((self.file, *self.others)),

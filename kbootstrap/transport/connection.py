@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from kbootstrap.errors import CheckFailed, CommandFailed, Unreachable
+from kbootstrap.shell import Script
 
 COMMAND_TIMEOUT = 120.0
 """Default command timeout in seconds."""
@@ -90,7 +91,7 @@ class Connection(Protocol):
 
     def run(
         self,
-        command: str,
+        command: Script,
         *,
         stdin: bytes | None = None,
         timeout: float = COMMAND_TIMEOUT,
@@ -105,7 +106,7 @@ class Connection(Protocol):
 
     def run_script(
         self,
-        script: str,
+        script: Script,
         *,
         timeout: float = COMMAND_TIMEOUT,
         on_line: Callable[[str], None] | None = None,
@@ -113,7 +114,7 @@ class Connection(Protocol):
         """Run a POSIX shell script. It is sent through stdin, so its text never appears in a process list."""
         ...
 
-    def hold(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> AbstractContextManager[str]:
+    def hold(self, command: Script, *, timeout: float = COMMAND_TIMEOUT) -> AbstractContextManager[str]:
         """Start a command as root, yield its first line of output, and keep it running while the context is open.
 
         The command's stdin stays open until the context exits. The host closes it if this machine or the connection

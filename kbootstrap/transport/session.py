@@ -1,6 +1,5 @@
 """The real Connection: commands, files and tunnels over one SSH connection. Opened by `ssh.connect`."""
 
-import shlex
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,6 +14,7 @@ from paramiko import Transport
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.masking.text import register_secrets
 from kbootstrap.model.cluster import Host
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, CommandNotStarted, Result, Stream
 from kbootstrap.transport.dial import Dialer, Link
 from kbootstrap.transport.forward import ReverseTunnels, open_stream, tunnel
@@ -107,7 +107,7 @@ class SshConnection:
 
     def run(
         self,
-        command: str,
+        command: Script,
         *,
         stdin: bytes | None = None,
         timeout: float = COMMAND_TIMEOUT,
@@ -121,7 +121,7 @@ class SshConnection:
 
     def run_script(
         self,
-        script: str,
+        script: Script,
         *,
         timeout: float = COMMAND_TIMEOUT,
         on_line: Callable[[str], None] | None = None,
@@ -130,7 +130,7 @@ class SshConnection:
         return self._run(title, self._shell.command(script), (), timeout, on_line)
 
     @contextmanager
-    def hold(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Iterator[str]:
+    def hold(self, command: Script, *, timeout: float = COMMAND_TIMEOUT) -> Iterator[str]:
         link = self._require_link()
         with self._sessions, ExitStack() as stack:
             with self._with_host_name(), logged_command(self.name, command, stdout=True) as entry:
@@ -156,7 +156,7 @@ class SshConnection:
             raise CommandFailed(f"{source} cannot be read: {error.strerror}", host=self.name) from error
 
     def get(self, path: str) -> bytes:
-        result = self.run(f"cat -- {shlex.quote(path)}", timeout=TRANSFER_TIMEOUT)
+        result = self.run(sh(t"cat -- {path}"), timeout=TRANSFER_TIMEOUT)
         result.require(f"{path} cannot be read")
         if result.truncated:
             raise CommandFailed(f"{path} is too large to read into memory", host=self.name)

@@ -18,11 +18,11 @@ that all of them parse the same way. It has no newline, backslash, single quote 
 interpret these even inside single quotes), and it survives being split into words and rejoined.
 """
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.mark import Marker
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -115,15 +115,15 @@ class Shell:
     direct: Sequence[str] = ()
     """Addresses, names and CIDRs to add to the login's no_proxy list."""
 
-    def command(self, command: str) -> Invocation:
+    def command(self, command: Script) -> Invocation:
         """Build an invocation that runs a command line or script with empty stdin."""
         return self._invoke(_COMMAND, command)
 
-    def command_with_input(self, command: str, size: int) -> Invocation:
+    def command_with_input(self, command: Script, size: int) -> Invocation:
         """Build an invocation that runs a command line with the next `size` bytes as stdin."""
         return self._invoke(_COMMAND_WITH_INPUT, command, size)
 
-    def held(self, command: str) -> Invocation:
+    def held(self, command: Script) -> Invocation:
         """Build an invocation whose stdin stays open until the client closes it or the connection ends."""
         return self._invoke(_HELD, command)
 
@@ -137,7 +137,7 @@ class Shell:
         line = f"{mark.begin}\n".encode()
         arguments = (mark.begin, ",".join((*LOOPBACK, *self.direct)), str(len(content)), *map(str, payload))
         return Invocation(
-            line=shlex.join(("exec", *self._sudo_prefix(), "/bin/sh", "-c", wrapper, "sh", *arguments)),
+            line=sh(t"exec {(*self._sudo_prefix(), '/bin/sh', '-c', wrapper, 'sh', *arguments)}"),
             mark=mark,
             before=line + content + line,
             after=line if payload else b"",

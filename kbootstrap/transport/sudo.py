@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 
 from kbootstrap.errors import Unreachable
 from kbootstrap.model.cluster import Sudo
+from kbootstrap.shell import sh
 from kbootstrap.transport.process import ProcessOutcome
 from kbootstrap.transport.shell import Become, Invocation, Shell
 
@@ -21,7 +22,7 @@ def root_shell(
     if user == "root":
         return Shell()
     shell = _shell(host, sudo, password)
-    outcome = execute(shell.command("id -u"))
+    outcome = execute(shell.command(sh(t"id -u")))
     if outcome.stdout.strip() == b"0":
         return shell
     output = outcome.output.replace(password, "***") if password else outcome.output

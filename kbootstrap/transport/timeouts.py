@@ -4,18 +4,19 @@ from dataclasses import dataclass
 from typing import Self
 
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import Script, sh
 
 _SCALE = "KBOOTSTRAP_SCALE"
 
 
-def scaled(seconds: int) -> str:
+def scaled(seconds: int) -> Script:
     """Return a shell expression for `seconds` multiplied by the host's timeout scale (set by `scale_assignment`)."""
-    return f"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))"
+    return sh(t"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))")
 
 
-def scale_assignment(scale: float) -> str:
+def scale_assignment(scale: float) -> Script:
     """Return the shell line that sets the timeout scale. It must precede any `scaled` expression."""
-    return f"{_SCALE}={round(scale * 100)}\n"
+    return sh(t"{_SCALE}={round(scale * 100)}\n")
 
 
 @dataclass(frozen=True, slots=True)

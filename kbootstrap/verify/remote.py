@@ -12,6 +12,7 @@ from queue import SimpleQueue
 from typing import Protocol
 
 from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection, Result
 
 MAX_CONCURRENT = 32
@@ -24,15 +25,15 @@ class Remote(Protocol):
     @property
     def name(self) -> str: ...
 
-    def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result: ...
+    def run(self, command: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result: ...
 
-    def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result: ...
+    def run_script(self, script: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result: ...
 
 
 @dataclass(frozen=True, slots=True)
 class _Call:
     host: str
-    text: str
+    text: Script
     script: bool
     timeout: float
 
@@ -80,10 +81,10 @@ class _BorrowedConnection:
     name: str
     free: SimpleQueue[Pipe]
 
-    def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+    def run(self, command: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         return self._send(_Call(self.name, command, False, timeout))
 
-    def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+    def run_script(self, script: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         return self._send(_Call(self.name, script, True, timeout))
 
     def _send(self, call: _Call) -> Result:

@@ -26,12 +26,12 @@ from kbootstrap.facts.system.paths import KEPT_DATA
 from kbootstrap.hosts.connect import connect_reachable
 from kbootstrap.hosts.download import CHUNK, CHUNK_SECONDS, download
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 LATEST = "latest"
-RECORDS = "*Z-*.json"
+RECORDS = sh(t"*Z-*.json")
 
 
 class Source(Protocol):
@@ -153,10 +153,10 @@ class HostDirectory:
         return replace(self, fork=fork)
 
     def names(self) -> Sequence[str]:
-        return _in_line(self.fork, self.connection.run(f"ls -1 {quote(self.path)} 2>/dev/null || true").text.split())
+        return _in_line(self.fork, self.connection.run(sh(t"ls -1 {self.path} 2>/dev/null || true")).text.split())
 
     def records(self) -> Mapping[str, str]:
-        lines = self.connection.run(f"cd {quote(self.path)} && grep -HEs '^[{{]' -- {RECORDS}").text.splitlines()
+        lines = self.connection.run(sh(t"cd {self.path} && grep -HEs '^[{{]' -- {RECORDS}")).text.splitlines()
         records = dict(line.partition(":")[::2] for line in lines)
         return {name: records[name] for name in _in_line(self.fork, records)}
 
@@ -166,12 +166,12 @@ class HostDirectory:
     def write(self, name: str, content: bytes) -> None:
         """Store a record, `ID.KIND.json`. The host's backup script, if installed, puts it beside every copy of `ID`."""
         backup_id, _, kind = name.removesuffix(".json").rpartition(".")
-        note = f"[ -x {SCRIPT} ] && {SCRIPT} note {quote(backup_id)} {quote(kind)}"
+        note = sh(t"[ -x {SCRIPT} ] && {SCRIPT} note {backup_id} {kind}")
         if not self.connection.run(note, stdin=content, timeout=CHUNK_SECONDS).ok:
             self.connection.put(content, str(self.path / name))
 
     def segments(self) -> Mapping[str, int]:
-        find = f"find -H {quote(self.path / CHANGES)} -maxdepth 1 -name '*.age' -printf '%s %f\\n' 2>/dev/null || true"
+        find = sh(t"find -H {self.path / CHANGES} -maxdepth 1 -name '*.age' -printf '%s %f\\n' 2>/dev/null || true")
         lines = (line.partition(" ") for line in self.connection.run(find).text.splitlines())
         sizes = {name: int(size) for size, _, name in lines if size.isdecimal()}
         return {name: sizes[name] for name in _in_line(self.fork, sizes)}
@@ -186,7 +186,7 @@ class HostDirectory:
             else:
                 total += size + 4 * tarfile.BLOCKSIZE
                 batches.setdefault(total // CHUNK, []).append(name)
-        command = f"tar --create --ignore-failed-read --directory={quote(self.path / CHANGES)} --files-from=-"
+        command = sh(t"tar --create --ignore-failed-read --directory={self.path / CHANGES} --files-from=-")
         for names in batches.values():
             done = self.connection.run(command, stdin="\n".join(names).encode(), timeout=CHUNK_SECONDS)
             with tarfile.open(fileobj=BytesIO(done.require("the recorded changes cannot be read").stdout)) as tar:

@@ -23,6 +23,7 @@ from kbootstrap.facts.installed.binaries import DeliveredState
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.artifacts import fetch_local_binaries, source_settings, with_artifact_settings
 from kbootstrap.private import private_dir
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 Equipped = tuple[ScratchEnvironment, Mapping[str, Path]]
@@ -65,7 +66,7 @@ def scratch_on(
 
 def binaries_for_host(cluster: Cluster, host: Connection, wanted: Sequence[ArtifactRef], emit: Sink) -> dict[str, Path]:
     """Fetch binaries for a host's architecture, and return their local files by name. Raises ArtifactError."""
-    machine = host.run("uname -m").require().text
+    machine = host.run(sh(t"uname -m")).require().text
     settings = replace(source_settings(cluster), arch=ARCHITECTURES.get(machine, machine))
     return {ref.name: artifact.path for ref, artifact in get_artifacts(wanted, settings, default_cache(), emit).items()}
 

@@ -18,7 +18,7 @@ from kbootstrap.components.etcd.backup import remote_path
 from kbootstrap.errors import CommandFailed, InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.forks import line_of, shared_past
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 _SAME_RUN = timedelta(hours=1)
@@ -161,9 +161,9 @@ class BackupFinder:
             return self.remotes[target].of_cluster(name).volumes_of(fork).concatenate("", pattern)
         if settings.type != "local" or host is None:
             raise CommandFailed(f"backup target {target} cannot be read from this machine", hint="install rclone")
-        directory = quote(volume_directory(remote_path(target, settings, name).partition(":")[2], fork))
-        find = f"find {directory} -maxdepth 1 -name {quote(pattern)} -exec awk 1 {{}} +"
-        command = f"ls {quote(settings.path)} >/dev/null && {{ [ ! -e {directory} ] || {find}; }}"
+        directory = volume_directory(remote_path(target, settings, name).partition(":")[2], fork)
+        find = sh(t"find {directory} -maxdepth 1 -name {pattern} -exec awk 1 {{}} +")
+        command = sh(t"ls {settings.path} >/dev/null && {{ [ ! -e {directory} ] || {find}; }}")
         return host.run(command).require(f"backup target {target} cannot be read").text
 
 

@@ -1,6 +1,5 @@
 """The volumes in `backup rehearse`: read the backups that a restore would choose, with only the private key."""
 
-import shlex
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
@@ -30,6 +29,7 @@ from kbootstrap.model.sections.backup import Backup
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.local_commands import local_binary
 from kbootstrap.private import private_dir
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 State = Literal["proven", "readable", "excluded", "unchecked", "missing", "damaged"]
@@ -134,8 +134,8 @@ def _read_on(node: Connection, cluster: Cluster, backup: VolumeBackup, identity:
     """Read a snapshot at a `local` target. Raises BackupUnusable, CommandFailed or Unreachable."""
     top = remote_path(backup.target, cluster.settings.backup.targets[backup.target], backup.cluster).partition(":")[2]
     repository = f"--repo={volume_directory(top, backup.fork)}/{backup.repository.name}"
-    dump = shlex.join(("restic", repository, *_DUMP, backup.snapshot.id, "/"))
-    command = f"PATH={RESTIC.current}:$PATH nice {dump} >/dev/null"
+    dump = ("restic", repository, *_DUMP, backup.snapshot.id, "/")
+    command = sh(t"PATH={RESTIC.current}:$PATH nice {dump} >/dev/null")
     result = node.run(command, stdin=backup.repository.password(identity), timeout=COPY_SECONDS)
     if result.exit_code == _NOT_FOUND:
         raise CommandFailed("restic is not installed; `kbootstrap up` installs it", host=node.name)

@@ -16,7 +16,7 @@ from kbootstrap.events import Note, Sink, reported_phase
 from kbootstrap.facts.kubernetes.volumes import LocalVolume, parse_volume
 from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection, Result
 from kbootstrap.transport.parallel import on_all
 
@@ -117,8 +117,8 @@ def _locate(cluster: Cluster, connections: Mapping[str, Connection], volume: Loc
             " which is unreachable or not in the inventory",
             hint="restore it onto another node with --node",
         )
-    path = quote(volume.path)
-    result = connections[host].run(f"if [ -e {path} ] || [ -L {path} ]; then echo exists; fi")
+    path = volume.path
+    result = connections[host].run(sh(t"if [ -e {path} ] || [ -L {path} ]; then echo exists; fi"))
     return VolumeRestore(volume, host, exists=bool(result.require(f"{volume.path} cannot be examined").text))
 
 
@@ -159,13 +159,13 @@ def restore_volumes(
 
 def is_set_up(host: Connection) -> bool:
     """Whether a host has the script and the credentials to restore volumes."""
-    return host.run(f"test -x {SCRIPT} && test -s {RCLONE}").ok
+    return host.run(sh(t"test -x {SCRIPT} && test -s {RCLONE}")).ok
 
 
 def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore, identity: Path) -> Result:
     volume, backup = restore.volume, restore.backup
     if backup is None:
-        return host.run(f"mkdir -p -m 0777 {quote(volume.path)}")  # the provisioner's mode
+        return host.run(sh(t"mkdir -p -m 0777 {volume.path}"))  # the provisioner's mode
     if not is_set_up(host):
         message = "volumes were not restored: the host is not set up for volume backups"
         raise CommandFailed(message, host=host.name, hint=Advice("{} sets it up", "up"))
@@ -173,4 +173,4 @@ def _create_directory(cluster: Cluster, host: Connection, restore: VolumeRestore
     repository = "/".join(filter(None, (backup.fork, backup.repository.name)))
     words = (SCRIPT, "restore", backup.target, repository, backup.snapshot.id, volume.path, *former_name)
     timeout = cluster.settings.timeouts.scaled(COPY_SECONDS)
-    return host.run(" ".join(map(quote, words)), stdin=backup.repository.password(identity), timeout=timeout)
+    return host.run(sh(t"{words}"), stdin=backup.repository.password(identity), timeout=timeout)

@@ -11,6 +11,7 @@ from kbootstrap.facts.installed.volume_backups import LastVolumeRun, VolumeRun
 from kbootstrap.hosts.connect import connect_reachable, require_all
 from kbootstrap.hosts.connected import Hosts
 from kbootstrap.model.cluster import Cluster, backs_up_volumes
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection, Result
 from kbootstrap.transport.parallel import on_all
 
@@ -29,7 +30,7 @@ def back_up_volumes(hosts: Hosts, names: Sequence[str], emit: Sink) -> None:
 
 def _back_up(connection: Connection, emit: Sink) -> None:
     with reported_phase(emit, "volumes", connection.name):
-        result = connection.run(f"{SCRIPT} run", timeout=RUN_SECONDS)
+        result = connection.run(sh(t"{SCRIPT} run"), timeout=RUN_SECONDS)
         if result.exit_code == _NOT_FOUND:
             raise CommandFailed(
                 "the volume backup script is not installed yet", host=result.host, hint=Advice("{} installs it", "up")
@@ -49,12 +50,12 @@ def _report(result: Result, failure: str, emit: Sink) -> None:
         emit(Note(line.removeprefix(_WARNING), result.host, "warning" if line.startswith(_WARNING) else "info"))
 
 
-def run_on_nodes(cluster: Cluster, arguments: str, emit: Sink) -> list[tuple[str, str, str]]:
+def run_on_nodes(cluster: Cluster, arguments: Script, emit: Sink) -> list[tuple[str, str, str]]:
     """Run the script on the reachable nodes. Return their distinct lines, as target, repository and the rest."""
 
     def run(connection: Connection) -> list[str]:
         with reported_phase(emit, "volumes", connection.name):
-            result = connection.run(f"{SCRIPT} {arguments}", timeout=RUN_SECONDS)
+            result = connection.run(sh(t"{SCRIPT} {arguments}"), timeout=RUN_SECONDS)
             if result.exit_code in (_NOT_FOUND, _UNKNOWN_COMMAND):
                 emit(Note(Advice("its volumes are skipped until {} updates it", "up"), result.host, "warning"))
                 return []

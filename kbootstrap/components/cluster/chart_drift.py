@@ -19,7 +19,8 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.discovery import Resources
 from kbootstrap.facts.kubernetes.releases import ReleaseKey, Revision, StoredRevisions, decode_release
 from kbootstrap.model.objects.manifests import Object, ObjectKey, rendered_objects
-from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote
+from kbootstrap.shell import joined, sh
+from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint
 
 MANAGER = "helm"
 """Helm's field manager, which is the name of its binary."""
@@ -44,7 +45,7 @@ class ReleaseDrift(FollowUpStep):
         key, objects = self.revision.key, self._objects(facts)
         if objects is None:
             problem = f"the drift of {key} is unknown: the Secret {self.revision.secret} cannot be read"
-            return Change(f"check the release {key}", f"tell {quote(problem)}", fingerprint(problem), problem)
+            return Change(f"check the release {key}", sh(t"tell {problem}"), fingerprint(problem), problem)
         lookup = Lookup(facts, key.namespace)
         repairs = [repair for item in objects if (repair := self._repair(lookup, item))]
         live = [current for item in objects if (current := lookup.live(item))]
@@ -88,7 +89,7 @@ class ReleaseDrift(FollowUpStep):
         apply = apply_with_webhooks([repair.body for repair in repairs if repair.body], MANAGER)
         return Change(
             title=f"repair the drift of the release {self.revision.key}",
-            script="\n".join((*(restart.script for restart in restarts), *apply, *report_unrepairable(repairs))),
+            script=joined((*(restart.script for restart in restarts), *apply, *report_unrepairable(repairs))),
             fingerprint=fingerprint("release-drift", self.revision.secret, diff),
             diff=diff,
             extra_seconds=WEBHOOK_SECONDS,

@@ -44,30 +44,18 @@ from kbootstrap.grouping import grouped
 from kbootstrap.kube.requests import ADMIN_CONF
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey, in_namespace
 from kbootstrap.model.validation.chart_files import Archive
-from kbootstrap.steps.step import Change, FollowUpStep, Paths, Step, fingerprint, quote
+from kbootstrap.shell import Script, heredoc, joined, quote, sh
+from kbootstrap.steps.step import Change, FollowUpStep, Paths, Step, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
 DIRECTORY = PurePosixPath("/run/kbootstrap/helm")
 """Helm's working directory on the host. It may hold passwords, so it is in memory and exists only while Helm runs."""
 
-_PREAMBLE = f"""\
+_PREAMBLE = sh(t"""\
 umask 077; rm -rf {DIRECTORY}; mkdir -p {DIRECTORY}
 trap 'rm -rf {DIRECTORY}' EXIT; trap 'exit 1' HUP INT TERM
-helm() {{ HOME={DIRECTORY} {HELM.path()} --kubeconfig={ADMIN_CONF} "$@" >/dev/null; }}"""
+helm() {{ HOME={DIRECTORY} {HELM.path()} --kubeconfig={ADMIN_CONF} "$@" >/dev/null; }}""")
 
-_REFUSE_FOREIGN_RELEASE = """\
-if [ -n "$({secrets})" ]; then
-  echo '{release} was not installed by kbootstrap: run `kbootstrap plan` for details' >&2; exit 1
-fi"""
-
-_SKIP_UNPLANNED_UPGRADE = """\
-installed=$({revisions})
-case $installed in
-  '') ;;
-  '{deployed} {content}.'*[0-9]) exit 0 ;;
-  *) tell '{release} is not upgraded, as the API was down when the plan was made: run `kbootstrap up` again'; exit 0 ;;
-esac"""
-"""Skips the upgrade of a release that the plan did not know about: the user has not seen what it would delete."""
 
 POLICY, KEEP = "helm.sh/resource-policy", "keep"
 """The annotation of an object that Helm does not delete."""
@@ -177,7 +165,7 @@ class Release(FollowUpStep):
         verb, source = ("upgrade", "to") if self.newest and self.newest.is_installed else ("install", "from")
         return Change(
             title="; ".join((f"{verb} {packed.key} {source} {chart.name} {chart.version}", *losses)),
-            script="\n".join((_PREAMBLE, *self._script(self._protected(lookup)))),
+            script=joined((_PREAMBLE, *self._script(self._protected(lookup)))),
             fingerprint=fingerprint("release", packed.key, packed.digest),
             diff="\n".join((*self._differences(), *map(describe_deletion, deleted))) or "its objects are unchanged",
             extra_seconds=WEBHOOK_SECONDS + packed.seconds,
@@ -212,38 +200,45 @@ class Release(FollowUpStep):
             if item != self.before.get(key):
                 yield describe_change(key, self.before[key], item) if key in self.before else f"create {key}"
 
-    def _script(self, protected: Sequence[ObjectKey]) -> Iterator[str]:
-        packed = self.packed
-        namespace = f"--namespace={packed.key.namespace}"
+    def _script(self, protected: Sequence[ObjectKey]) -> Iterator[Script]:
+        packed, release = self.packed, self.packed.key
+        namespace = f"--namespace={release.namespace}"
         if not self.is_known:
-            secrets = f"get secrets {namespace} --selector=owner=helm,name={packed.key.name}"
-            yield _REFUSE_FOREIGN_RELEASE.format(
-                secrets=kubectl(f"{secrets},'!{CHART_LABEL}' --output=name"), release=packed.key
-            )
+            secrets = sh(t"get secrets {namespace} --selector=owner=helm,name={release.name}")
+            foreign = kubectl(sh(t"{secrets},'!{CHART_LABEL}' --output=name"))
+            yield sh(t"""\
+if [ -n "$({foreign})" ]; then
+  echo '{release} was not installed by kbootstrap: run `kbootstrap plan` for details' >&2; exit 1
+fi""")
             labels = (f"{{.metadata.labels.{name}}}" for name in ("status", CONTENT_LABEL.replace(".", "\\.")))
-            output = quote(f"--output=jsonpath={{range .items[*]}}{' '.join(labels)}{{end}}")
-            revisions = kubectl(f"{secrets},'status notin (superseded,uninstalled)' {output}")
-            yield _SKIP_UNPLANNED_UPGRADE.format(
-                revisions=revisions, deployed=DEPLOYED, content=packed.digest, release=packed.key
-            )
+            output = f"--output=jsonpath={{range .items[*]}}{' '.join(labels)}{{end}}"
+            revisions = kubectl(sh(t"{secrets},'status notin (superseded,uninstalled)' {output}"))
+            # The user has not seen what the upgrade of a release that the plan did not know about would delete.
+            yield sh(t"""\
+installed=$({revisions})
+case $installed in
+  '') ;;
+  '{DEPLOYED} {packed.digest}.'*[0-9]) exit 0 ;;
+  *) tell '{release} is not upgraded, as the API was down when the plan was made: run `kbootstrap up` again'; exit 0 ;;
+esac""")
         changed = (item for key, item in self.after.items() if item != self.before.get(key) and key[:2] != CRD)
         yield from await_webhooks([in_namespace(item, packed.key.namespace) for item in changed], MANAGER)
         if self.stuck is not None:
             yield _write_file("stuck.json", json.dumps(self.stuck).encode())
-            yield kubectl(f"replace --filename={DIRECTORY}/stuck.json >/dev/null")
+            yield kubectl(sh(t"replace --filename={DIRECTORY}/stuck.json >/dev/null"))
         yield from (_write_file(name, content) for name, content in packed.files.items())
         number = self.newest.number + 1 if self.newest else 1
         options = (
-            "--install --create-namespace --reset-values --hide-notes",
-            "--server-side=true --force-conflicts",  # else a field that an autoscaler has set fails the upgrade
-            f"--labels={CHART_LABEL}={packed.key.name},{CONTENT_LABEL}={packed.label(number)}",
-            f"--timeout={scaled(packed.seconds)}s {'--wait' if packed.wait else ''}",
+            sh(t"--install --create-namespace --reset-values --hide-notes"),
+            sh(t"--server-side=true --force-conflicts"),  # else a field that an autoscaler has set fails the upgrade
+            sh(t"--labels={CHART_LABEL}={packed.key.name},{CONTENT_LABEL}={packed.label(number)}"),
+            sh(t"--timeout={scaled(packed.seconds)}s {sh(t'--wait') if packed.wait else Script()}"),
         )
-        command = " ".join((*map(quote, packed.arguments(DIRECTORY)), *options))
+        command = joined((*map(quote, packed.arguments(DIRECTORY)), *options), " ")
         yield from _annotate(protected, f"{POLICY}={KEEP}")
-        yield f"failed=0; helm upgrade {command} || failed=1"
+        yield sh(t"failed=0; helm upgrade {command} || failed=1")
         yield from _annotate(protected, f"{POLICY}-")
-        yield "exit $failed"
+        yield sh(t"exit $failed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -273,7 +268,7 @@ class Uninstall(FollowUpStep):
 
     def _change(self, lookup: Lookup) -> Change:
         # Helm's default watcher stops as soon as the first object is gone, if it has not seen the others yet.
-        options = f"--ignore-not-found --wait=legacy --timeout={scaled(REMOVAL_SECONDS)}s"
+        options = sh(t"--ignore-not-found --wait=legacy --timeout={scaled(REMOVAL_SECONDS)}s")
         deleted = {key: item for key, item in (self.before or {}).items() if not _is_kept(item)}
         deletions = Deletions(lookup)
         losses = [*filter(None, (deletions.loss(item) or _orphaned_claims_loss(item) for item in deleted.values()))]
@@ -287,7 +282,7 @@ class Uninstall(FollowUpStep):
         }
         return Change(
             title="; ".join((f"uninstall {self.key}", *losses)),
-            script=f"{_PREAMBLE}\nhelm uninstall {self.key.name} --namespace={self.key.namespace} {options}",
+            script=sh(t"{_PREAMBLE}\nhelm uninstall {self.key.name} --namespace={self.key.namespace} {options}"),
             fingerprint=fingerprint("departure", self.key),
             diff="\n".join(map(describe_deletion, deleted)),
             extra_seconds=REMOVAL_SECONDS,
@@ -307,13 +302,13 @@ def _is_kept(item: Object) -> bool:
     return (item["metadata"].get("annotations") or {}).get(POLICY) == KEEP
 
 
-def _annotate(keys: Sequence[ObjectKey], annotation: str) -> Iterator[str]:
+def _annotate(keys: Sequence[ObjectKey], annotation: str) -> Iterator[Script]:
     """Shell that sets or removes an annotation of objects that exist."""
     for namespace, group in grouped(keys, lambda key: key.namespace or DEFAULT_NAMESPACE).items():
-        names = " ".join(quote(f"{key.kind}/{key.name}") for key in group)
-        yield with_retries(kubectl(f"--namespace={quote(namespace)} annotate --overwrite {names} {annotation}"))
+        names = [f"{key.kind}/{key.name}" for key in group]
+        yield with_retries(kubectl(sh(t"--namespace={namespace} annotate --overwrite {names} {annotation}")))
 
 
-def _write_file(name: str, content: bytes) -> str:
+def _write_file(name: str, content: bytes) -> Script:
     """Shell that writes a file to Helm's working directory."""
-    return f"base64 -d >{DIRECTORY}/{name} <<'END_OF_FILE'\n{base64.encodebytes(content).decode()}END_OF_FILE"
+    return sh(t"base64 -d >{DIRECTORY}/{name} {heredoc('END_OF_FILE', base64.encodebytes(content).decode())}")

@@ -11,15 +11,16 @@ from kbootstrap.components.cluster.node_labels import ClusterNodes
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.nodes import CORDONED
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.shell import Script, sh
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 
-def cordon(node: str, run: str) -> str:
+def cordon(node: str, run: str) -> Script:
     """Shell that cordons a node and records in an annotation which kbootstrap run did so."""
     return _patch(node, run, unschedulable=True)
 
 
-def uncordon(node: str) -> str:
+def uncordon(node: str) -> Script:
     """Shell that uncordons a node and removes the annotation that names the kbootstrap run that cordoned it."""
     return _patch(node, None, unschedulable=None)
 
@@ -29,9 +30,9 @@ def uncordoned(node: str) -> str:
     return fingerprint("uncordoned", node)
 
 
-def _patch(node: str, run: str | None, *, unschedulable: bool | None) -> str:
+def _patch(node: str, run: str | None, *, unschedulable: bool | None) -> Script:
     patch = {"metadata": {"annotations": {CORDONED: run}}, "spec": {"unschedulable": unschedulable}}
-    return kubectl(f"patch node {quote(node)} --type=merge --patch={quote(json.dumps(patch))} >/dev/null")
+    return kubectl(sh(t"patch node {node} --type=merge --patch={json.dumps(patch)} >/dev/null"))
 
 
 @dataclass(frozen=True, slots=True)

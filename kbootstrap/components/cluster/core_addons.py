@@ -30,11 +30,12 @@ from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.model.sections.dns import FORMER_PORT, PORT
 from kbootstrap.pki.ca import Pki
 from kbootstrap.render.renderer import render, render_file
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.effects import DnsSetup, ReconfiguresDns
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 DNS_REPLICAS = 2
-DNS_WORKLOADS = "deployment,daemonset --selector=k8s-app=kube-dns"
+DNS_WORKLOADS = sh(t"deployment,daemonset --selector=k8s-app=kube-dns")
 """kubectl's arguments for all of CoreDNS in kube-system."""
 CORE_MANIFESTS = (DIRECTORY / "rbac.yaml", DIRECTORY / "coredns.yaml")
 """Where the first control-plane host keeps the core objects as they were last applied."""
@@ -205,10 +206,10 @@ class RetiredCas:
         if response.status == HTTPStatus.OK and not self.pki.rotation.is_retired(bundle.encode()):
             return None
         patch = json.dumps({"data": {key: ca.certificate.decode(errors="replace") for key, ca in cas.items()}})
-        target = f"--namespace=kube-system configmap/{_NAME}"
-        commands = (f"wait --for=create {target}", f"patch {target} --type=merge --patch={quote(patch)}")
+        target = sh(t"--namespace=kube-system configmap/{_NAME}")
+        commands = (sh(t"wait --for=create {target}"), sh(t"patch {target} --type=merge --patch={patch}"))
         return Change(
             title=f"remove retired CAs from ConfigMap kube-system/{_NAME}",
-            script="\n".join(with_retries(kubectl(command)) for command in commands),
+            script=joined(with_retries(kubectl(command)) for command in commands),
             fingerprint=fingerprint("retired-cas"),
         )

@@ -13,7 +13,7 @@ from kbootstrap.components.cluster.ownership import is_intact, without_foreign_f
 from kbootstrap.components.cluster.secret_values import overwrite_loss, secret_data
 from kbootstrap.kube.requests import ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 
 _REJECTED = (HTTPStatus.BAD_REQUEST, HTTPStatus.FORBIDDEN, HTTPStatus.UNPROCESSABLE_ENTITY)
 _IMMUTABLE = ("immutable", "Forbidden: updates to", "may not change", "cannot change")
@@ -64,9 +64,9 @@ def immutable_fields(response: ApiResponse) -> list[str]:
     return [*dict.fromkeys(cause["field"] for cause in refused if cause.get("field"))]
 
 
-def report_unrepairable(repairs: Sequence[DriftRepair]) -> Iterator[str]:
+def report_unrepairable(repairs: Sequence[DriftRepair]) -> Iterator[Script]:
     """Shell that reports the drift that cannot be repaired."""
-    return (f"tell {quote(repair.diff)}" for repair in repairs if repair.body is None)
+    return (sh(t"tell {repair.diff}") for repair in repairs if repair.body is None)
 
 
 def is_expiring_job(item: Object) -> bool:

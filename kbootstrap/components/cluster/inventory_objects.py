@@ -47,7 +47,8 @@ from kbootstrap.grouping import grouped
 from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.masking.data import register_data
 from kbootstrap.model.objects.manifests import Object, ObjectKey
-from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote
+from kbootstrap.shell import Script, joined, quote, sh
+from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
 OWNER = "kbootstrap.io/objects-of"
@@ -329,7 +330,7 @@ class InventoryObjects(FollowUpStep):
         diffs = (*(action.diff for action in updates), *(action.diff for action in restarts))
         return Change(
             title=_title(updates, removals, kept),
-            script="\n".join((*(restart.script for restart in restarts), *_script(new, updates, deletions, old))),
+            script=joined((*(restart.script for restart in restarts), *_script(new, updates, deletions, old))),
             fingerprint=fingerprint("inventory-objects", *originals, *sorted(deletions), *drifted),
             diff="\n".join((*diffs, *map(describe_deletion, deletions), *map(_retention_line, kept))),
             extra_seconds=WEBHOOK_SECONDS,
@@ -398,7 +399,7 @@ def _immutable_error(key: ObjectKey, fields: Sequence[str]) -> str:
 
 def _script(
     records: Sequence[LastApplied], updates: Sequence[_Update], deletions: Sequence[ObjectKey], old: Sequence[str]
-) -> Iterator[str]:
+) -> Iterator[Script]:
     """Shell that applies and deletes objects. Deletions go first to free ports, but namespaces, CRDs, volumes last."""
     yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in deletions if not _is_deleted_last(key))
     due = {change.key: change.body for change in updates if change.body and not change.record}
@@ -407,32 +408,31 @@ def _script(
     )
     kinds = [f"crd/{key.name}" for key in due if key[:2] == CRD]
     if kinds:
-        limit = f"--timeout={scaled(ESTABLISHED_SECONDS)}s"
-        yield with_retries(kubectl(f"wait --for=condition=Established {' '.join(map(quote, kinds))} {limit}"))
+        limit = sh(t"--timeout={scaled(ESTABLISHED_SECONDS)}s")
+        yield with_retries(kubectl(sh(t"wait --for=condition=Established {kinds} {limit}")))
     unread = {update.key for update in updates if update.is_unread}
     yield from apply_unless_in_use([item for key, item in due.items() if key[:2] not in _PREREQUISITES], unread)
     for update in updates:
         if update.body and update.record:
             yield from _start_job_once(update.body, update.record)
         elif update.body is None and update.is_drift:
-            yield f"tell {quote(update.diff)}"
+            yield sh(t"tell {update.diff}")
     if failures := [change.diff for change in updates if change.body is None and not change.is_drift]:
-        yield f"printf '%s\\n' {' '.join(map(quote, failures))} >&2; exit 1"
+        yield sh(t"printf '%s\\n' {failures} >&2; exit 1")
     # Delete a claim before its volume, whose deletion waits for it.
     last = sorted(filter(_is_deleted_last, deletions), key=lambda key: key[:2] != CLAIM)
     yield from (delete_command(key, OWNER, DELETION_SECONDS) for key in last)
     if old:
-        names = " ".join(map(quote, old))
-        yield with_retries(kubectl(f"--namespace={RECORD_NAMESPACE} delete secret {names} --ignore-not-found"))
+        yield with_retries(kubectl(sh(t"--namespace={RECORD_NAMESPACE} delete secret {old} --ignore-not-found")))
 
 
-def _start_job_once(job: Object, record: LastApplied) -> Iterator[str]:
+def _start_job_once(job: Object, record: LastApplied) -> Iterator[Script]:
     """Shell that starts a Job unless its `record` Secret exists. Checked here, as the API may be down when planning."""
-    find = kubectl(f"--namespace={RECORD_NAMESPACE} get secret {record.name} --ignore-not-found --output=name")
-    yield f'started=$({find})\nif [ -z "$started" ]; then'
+    find = kubectl(sh(t"--namespace={RECORD_NAMESPACE} get secret {record.name} --ignore-not-found --output=name"))
+    yield sh(t'started=$({find})\nif [ -z "$started" ]; then')
     yield from apply_with_webhooks([job])
     yield from apply_objects([record.secret()])
-    yield "fi"
+    yield sh(t"fi")
 
 
 def _title(updates: Sequence[_Update], removals: Sequence[_Removal], kept: Sequence[ObjectKey]) -> str:

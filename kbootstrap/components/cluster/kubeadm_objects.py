@@ -12,13 +12,14 @@ from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.step import Change, Paths, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
 _SECONDS = 120
 _NOT_OURS = MANAGED_SELECTOR.replace("=", "!=")
 _NAMES = {"DaemonSet": "kube-proxy", "Deployment": "coredns"}
-_HAS_KEYS = Succeeds(f"[ -e {paths.CA_KEY} ]")
+_HAS_KEYS = Succeeds(sh(t"[ -e {paths.CA_KEY} ]"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +43,7 @@ class _Removal:
     """A step that deletes one of the two. A restore may plan before the API is up: then the script looks for it."""
 
     kind: str
-    script: str
+    script: Script
 
     def needs(self) -> Sequence[Fact[Any]]:
         return (KubeadmWorkloads(), _HAS_KEYS)
@@ -55,20 +56,20 @@ class _Removal:
         return Change(title, self.script, fingerprint("kubeadm", self.kind))
 
 
-def _delete(arguments: str) -> str:
-    command = f"--namespace=kube-system delete --ignore-not-found --timeout={scaled(_SECONDS)}s {arguments}"
+def _delete(arguments: Script) -> Script:
+    command = sh(t"--namespace=kube-system delete --ignore-not-found --timeout={scaled(_SECONDS)}s {arguments}")
     return with_retries(kubectl(command, timeout=_SECONDS))
 
 
-def _selected(kind: str) -> str:
-    return f"{kind.lower()}s --field-selector=metadata.name={_NAMES[kind]} --selector={_NOT_OURS}"
+def _selected(kind: str) -> Script:
+    return sh(t"{kind.lower()}s --field-selector=metadata.name={_NAMES[kind]} --selector={_NOT_OURS}")
 
 
 def remove_kube_proxy(*, wait: bool) -> _Removal:
     """Its rules stay in the kernel, so Services keep working. `wait` for its pods only if all kubelets run."""
-    pods = f"pods --selector=k8s-app=kube-proxy --wait={str(wait).lower()}"
-    return _Removal("DaemonSet", f"{_delete(_selected('DaemonSet'))}\n{_delete(pods)}")
+    pods = sh(t"pods --selector=k8s-app=kube-proxy --wait={str(wait).lower()}")
+    return _Removal("DaemonSet", sh(t"{_delete(_selected('DaemonSet'))}\n{_delete(pods)}"))
 
 
-RELEASE_COREDNS = _Removal("Deployment", _delete(f"{_selected('Deployment')} --cascade=orphan"))
+RELEASE_COREDNS = _Removal("Deployment", _delete(sh(t"{_selected('Deployment')} --cascade=orphan")))
 """kbootstrap's Deployment then takes over the pods. Applied over kubeadm's, it would be merged with that one."""

@@ -20,8 +20,9 @@ from kbootstrap.facts.kubernetes.api import ApiFact, is_builtin, list_path
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.kube.requests import ApiRequest, ApiResponse
 from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.shell import Script, heredoc, joined, quote, sh
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint, quote
+from kbootstrap.steps.step import Change, FollowUpStep, Paths, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
 DIRECTORY = PurePosixPath("/etc/kubernetes/addons")
@@ -32,14 +33,6 @@ MANAGED_SELECTOR = f"{MANAGED_BY}={FIELD_MANAGER}"
 
 APPLY_SECONDS = 60
 """Timeout of one request, before scaling. Apiservers abort longer requests (the default of --request-timeout)."""
-
-_DELETE = """\
-reply=$({delete} 2>&1 >/dev/null) || case $reply in
-  *"doesn't have a resource type"*) ;;
-  *'timed out waiting'*) echo {stuck} >&2; exit 1 ;;
-  *) printf '%s\\n' "$reply" >&2; exit 1 ;;
-esac"""
-"""Deletes an object. A missing CRD counts as success, because its objects are gone too."""
 
 
 class ObjectKind(NamedTuple):
@@ -133,7 +126,7 @@ class Manifests(FollowUpStep):
         return Change(
             title=f"apply {self.name}" if outdated or written else f"repair the drift of {self.name}",
             # The file is written after the deletions: it tells the next run what an interrupted one left.
-            script="\n".join(
+            script=joined(
                 [
                     *map(delete_command, stale),
                     *([written.script] if written else []),
@@ -183,38 +176,44 @@ def _saved_keys(content: bytes) -> list[ObjectKey]:
         return []
 
 
-def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[str]:
+def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> Iterator[Script]:
     """Shell that applies Kubernetes objects server-side in the given order, retrying on transient API errors."""
     if objects:
         yield define_objects(objects)
         yield with_retries(f"objects | {apply_command('-', manager)}")
 
 
-def define_objects(objects: Sequence[Object]) -> str:
+def define_objects(objects: Sequence[Object]) -> Script:
     """Shell that defines a function named `objects`, which prints the given Kubernetes objects as JSON."""
     encoded = base64.encodebytes("\n".join(map(json.dumps, objects)).encode()).decode()
-    return f"objects() {{ base64 -d <<'END_OF_OBJECTS'\n{encoded}END_OF_OBJECTS\n}}"
+    return sh(t"objects() {{ base64 -d {heredoc('END_OF_OBJECTS', encoded)}\n}}")
 
 
-def apply_command(file: PurePosixPath | str, manager: str = FIELD_MANAGER) -> str:
+def apply_command(file: PurePosixPath | str, manager: str = FIELD_MANAGER) -> Script:
     """Shell that applies the objects in a file, or in what is piped in (`-`)."""
     # A server-side apply rejects unknown fields itself. kubectl's validation would make a new apiserver generate the
     # schemas of all its groups first, which takes minutes on an emulated host.
-    options = f"--server-side --force-conflicts --validate=ignore --field-manager={manager}"
-    return kubectl(f"apply {options} --filename={file}", timeout=APPLY_SECONDS)
+    options = sh(t"--server-side --force-conflicts --validate=ignore --field-manager={manager}")
+    return kubectl(sh(t"apply {options} --filename={file}"), timeout=APPLY_SECONDS)
 
 
-def delete_command(key: ObjectKey, selector: str = MANAGED_SELECTOR, seconds: int = APPLY_SECONDS) -> str:
+def delete_command(key: ObjectKey, selector: str = MANAGED_SELECTOR, seconds: int = APPLY_SECONDS) -> Script:
     """Shell that deletes an object if it exists and still has kbootstrap's label, and waits until it is gone."""
     kind = f"{key.kind}.{key.group}" if key.group else key.kind
-    where = f" --namespace={quote(key.namespace)}" if key.namespace else ""
-    selectors = f"--selector={selector} --field-selector=metadata.name={quote(key.name)}"
-    command = f"delete {quote(kind)}{where} {selectors} --timeout={scaled(seconds)}s"
+    where = sh(t" --namespace={key.namespace}") if key.namespace else Script()
+    selectors = sh(t"--selector={selector} --field-selector=metadata.name={key.name}")
+    command = sh(t"delete {kind}{where} {selectors} --timeout={scaled(seconds)}s")
     stuck = (
         f"{key} is still terminating: `kubectl get {quote(kind)} {quote(key.name)}{where} --output=yaml` shows the"
         " finalizers that it waits for, whose controller must run"
     )
-    return _DELETE.format(delete=kubectl(command, timeout=APPLY_SECONDS), stuck=quote(stuck))
+    # A missing CRD counts as success, because its objects are gone too.
+    return sh(t"""\
+reply=$({kubectl(command, timeout=APPLY_SECONDS)} 2>&1 >/dev/null) || case $reply in
+  *"doesn't have a resource type"*) ;;
+  *'timed out waiting'*) echo {stuck} >&2; exit 1 ;;
+  *) printf '%s\\n' "$reply" >&2; exit 1 ;;
+esac""")
 
 
 def with_ownership(item: Object, label: str = MANAGED_BY, value: str = FIELD_MANAGER) -> Object:

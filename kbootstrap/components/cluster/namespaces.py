@@ -17,7 +17,8 @@ from kbootstrap.facts.kubernetes.api import ResponseTo
 from kbootstrap.kube.requests import ApiRequest
 from kbootstrap.model.objects.manifests import Object, ObjectKey
 from kbootstrap.model.sections.addons import enabled_addons
-from kbootstrap.steps.step import Change, Paths, fingerprint, quote
+from kbootstrap.shell import Script, joined, sh
+from kbootstrap.steps.step import Change, Paths, fingerprint
 
 
 def named_namespaces(ctx: HostContext) -> frozenset[str]:
@@ -60,7 +61,7 @@ class Namespaces:
             return None
         return Change(
             title=f"create the namespace{'s' if len(missing) > 1 else ''} {', '.join(missing)}",
-            script="\n".join(line for name, item in missing.items() for line in _create(name, item)),
+            script=joined(line for name, item in missing.items() for line in _create(name, item)),
             fingerprint=fingerprint("namespaces", *missing),
             diff="\n".join(f"create {ObjectKey.of(item)}" for item in missing.values()),
         )
@@ -70,9 +71,9 @@ def _request(name: str) -> ResponseTo:
     return ResponseTo(ApiRequest(f"/api/v1/namespaces/{quote_url(name, safe='')}"))
 
 
-def _create(name: str, item: Object) -> Iterator[str]:
+def _create(name: str, item: Object) -> Iterator[Script]:
     """Shell that creates a namespace unless it exists. It checks again: the API may have been down for the plan."""
-    find = kubectl(f"get namespace {quote(name)} --ignore-not-found --output=name")
-    yield f'found=$({find})\nif [ -z "$found" ]; then'
+    find = kubectl(sh(t"get namespace {name} --ignore-not-found --output=name"))
+    yield sh(t'found=$({find})\nif [ -z "$found" ]; then')
     yield from apply_objects([item], MANAGER)  # Helm may go on to manage its fields
-    yield "fi"
+    yield sh(t"fi")

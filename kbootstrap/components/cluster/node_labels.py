@@ -22,7 +22,8 @@ from kbootstrap.facts.kubernetes.api import NODES, ApiList
 from kbootstrap.facts.kubernetes.nodes import pod_cidr_of
 from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, Items
 from kbootstrap.model.cluster import Cluster, Host, Role, Taint
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.shell import Script, joined, sh
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 ROLE_LABEL = "node-role.kubernetes.io/"
 
@@ -136,38 +137,40 @@ class NodeLabels:
 
     def _script(
         self, labels: Mapping[str, str | None], taints: Sequence[Taint], left: Sequence[str], *, is_known: bool
-    ) -> str:
+    ) -> Script:
         """Shell that patches a node's labels, adds `taints` and removes the taints in `left`.
 
         A node annotation records each taint from before it is set until it is removed. Unless the node's state
         `is_known`, existing annotations stay: the next run needs them to find what has left the inventory.
         """
-        node, record = quote(self.node), {"annotations": self._annotations()}
+        node, record = self.node, {"annotations": self._annotations()}
 
-        def patch(metadata: Mapping[str, object], options: str = "") -> str:
-            text = quote(json.dumps({"metadata": metadata}))
-            return kubectl(f"patch node {node} --type=merge --patch={text}{options}")
+        def patch(metadata: Mapping[str, object], options: Script = Script()) -> Script:
+            text = json.dumps({"metadata": metadata})
+            return kubectl(sh(t"patch node {node} --type=merge --patch={text}{options}"))
 
         lines = []
         for taint in left:
             # kubectl fails to remove a missing taint, and an interrupted script may have removed it already.
-            there = kubectl(f"get node {node} --output=jsonpath={quote(_TAINTS)}")
-            gone = kubectl(f"taint node {node} {quote(f'{taint}-')} >/dev/null")
-            lines.append(f'there=$({there})\ncase " $there" in *{quote(f" {taint} ")}*) {gone} ;; esac')
+            there = kubectl(sh(t"get node {node} --output=jsonpath={_TAINTS}"))
+            gone = kubectl(sh(t"taint node {node} {f'{taint}-'} >/dev/null"))
+            lines.append(sh(t'there=$({there})\ncase " $there" in *{f" {taint} "}*) {gone} ;; esac'))
         marked = patch({"labels": labels, **record})
         if not is_known:
-            labeled = patch({"labels": labels}, f" --output=jsonpath={quote(_RECORDED_LABELS)}")
-            marked = f'{{ recorded=$({labeled}) && {{ [ -n "$recorded" ] || {patch(record)}; }}; }}'
+            labeled = patch({"labels": labels}, sh(t" --output=jsonpath={_RECORDED_LABELS}"))
+            marked = sh(t'{{ recorded=$({labeled}) && {{ [ -n "$recorded" ] || {patch(record)}; }}; }}')
         # A run that was planned without the API, such as a restore, could not see that the node is refused.
-        admit = "" if is_known else f"{admit_script(self.node)}\n"
+        admit = Script() if is_known else sh(t"{admit_script(self.node)}\n")
         # Patch first: most nodes exist by now, and each kubectl call costs 0.1 s, one node after another.
         lines.append(
-            f"if ! {marked} >/dev/null 2>&1; then\n"
-            f"{admit}{wait_for_registration(self.node, self.seconds)}\n{with_retries(marked)}\nfi"
+            sh(
+                t"if ! {marked} >/dev/null 2>&1; then\n"
+                t"{admit}{wait_for_registration(self.node, self.seconds)}\n{with_retries(marked)}\nfi"
+            )
         )
         if taints:
-            lines.append(with_retries(kubectl(f"taint node {node} --overwrite {' '.join(map(quote, taints))}")))
-        return "\n".join(lines)
+            lines.append(with_retries(kubectl(sh(t"taint node {node} --overwrite {taints}"))))
+        return joined(lines)
 
     def _annotations(self) -> dict[str, str]:
         return {
@@ -176,11 +179,11 @@ class NodeLabels:
         }
 
 
-def wait_for_registration(node: str, seconds: int) -> str:
+def wait_for_registration(node: str, seconds: int) -> Script:
     """Shell that waits until the node is registered."""
-    wait = kubectl(f"wait --for=create node/{quote(node)} --timeout={seconds}s")
+    wait = kubectl(sh(t"wait --for=create node/{node} --timeout={seconds}s"))
     # Retried: kubectl also gives up when one request times out, which happens while a host starts everything.
-    return f"(\n{polling_script(wait, seconds, interval=1)}) >&2"
+    return sh(t"(\n{polling_script(wait, seconds, interval=1)}) >&2")
 
 
 _TAINTS = '{range .spec.taints[*]}{.key}:{.effect}{" "}{end}'

@@ -17,7 +17,8 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.api import ApiList
 from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.model.values.cidrs import free_subnets
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.shell import Script, heredoc, joined, sh
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 SAVED_NODE_LABEL = "kbootstrap.io/node"
 """Label of a ConfigMap that saves a Node object while it is being recreated. The value is the node's name."""
@@ -51,7 +52,7 @@ def _pod_cidr_spec(subnet: IPv4Network) -> dict[str, Any]:
     return {"podCIDR": str(subnet), "podCIDRs": [str(subnet)]}
 
 
-def replace_node(node: Mapping[str, Any], *, keep_routes: bool) -> str:
+def replace_node(node: Mapping[str, Any], *, keep_routes: bool) -> Script:
     """Shell that replaces the Node object of the same name with `node`. If interrupted, the next run recreates it.
 
     With vxlan, replies to traffic through the node use its old subnet until flannel has the new one. `keep_routes`
@@ -64,17 +65,15 @@ def replace_node(node: Mapping[str, Any], *, keep_routes: bool) -> str:
         "metadata": {"name": _copy_name(name), "namespace": NAMESPACE, "labels": {SAVED_NODE_LABEL: name}},
         "data": {"node": json.dumps(node)},
     }
-    return f"""\
+    return sh(t"""\
 set -eu
-{_RECREATE} <<'END_OF_COPY'
-{json.dumps(saved)}
-END_OF_COPY
-{kubectl(f"annotate node {quote(name)} {_MANAGED}- >/dev/null") if keep_routes else ":"}
-{kubectl(f"delete node {quote(name)} >/dev/null")}
-{_register_again(name)}"""
+{_RECREATE} {heredoc("END_OF_COPY", json.dumps(saved) + "\n")}
+{kubectl(sh(t"annotate node {name} {_MANAGED}- >/dev/null")) if keep_routes else sh(t":")}
+{kubectl(sh(t"delete node {name} >/dev/null"))}
+{_register_again(name)}""")
 
 
-_RECREATE = kubectl("replace --force --validate=ignore --filename=- >/dev/null")
+_RECREATE = kubectl(sh(t"replace --force --validate=ignore --filename=- >/dev/null"))
 """Creates the object from stdin, deleting an existing one first."""
 
 
@@ -82,21 +81,21 @@ def _copy_name(name: str) -> str:
     return f"kbootstrap-node-{name}"
 
 
-def _register_again(name: str) -> str:
+def _register_again(name: str) -> Script:
     """Shell that recreates a Node from its copy in a ConfigMap, unless it exists with a pod CIDR.
 
     A Node without a pod CIDR was registered by its kubelet, and is replaced.
 
     The CSINode is deleted here: garbage collection would do it later, and leave a restarted kubelet without one.
     """
-    node, copy = quote(name), f"configmap {quote(_copy_name(name))} --namespace={NAMESPACE}"
-    return f"""\
-part=$({kubectl(f"get node {node} --ignore-not-found --output=jsonpath={{.spec.podCIDR}}")})
+    node, copy = name, sh(t"configmap {_copy_name(name)} --namespace={NAMESPACE}")
+    return sh(t"""\
+part=$({kubectl(sh(t"get node {node} --ignore-not-found --output=jsonpath={{.spec.podCIDR}}"))})
 if [ -z "$part" ]; then
-  {kubectl(f"delete csinode {node} --ignore-not-found >/dev/null")}
-  {kubectl(f"get {copy} --output=jsonpath={{.data.node}}")} | {_RECREATE}
+  {kubectl(sh(t"delete csinode {node} --ignore-not-found >/dev/null"))}
+  {kubectl(sh(t"get {copy} --output=jsonpath={{.data.node}}"))} | {_RECREATE}
 fi
-{kubectl(f"delete {copy} >/dev/null")}"""
+{kubectl(sh(t"delete {copy} >/dev/null"))}""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,7 +128,7 @@ class RecreateNode:
         return Change(title, _register_again(self.node), fingerprint(title), diff="a run was interrupted")
 
 
-_LIST_POD_CIDRS = "get nodes --output='jsonpath={.items[*].spec.podCIDR}'"
+_LIST_POD_CIDRS = Script("get nodes --output='jsonpath={.items[*].spec.podCIDR}'")
 _PLANNED_WITHOUT_NODES = (
     "has no pod CIDR yet: the API did not list the subnets in use when this run was planned; run `kbootstrap up` again"
 )
@@ -157,23 +156,23 @@ class AssignPodCidrs:
         due = dict(zip((name for name in self.nodes if name not in subnets), free, strict=False))
         if not due:
             return None
-        unseen = f"$({kubectl(_LIST_POD_CIDRS)})" if known is None else ""
+        unseen = sh(t"$({kubectl(_LIST_POD_CIDRS)})") if known is None else Script()
         return Change(
             title=f"assign {', '.join(due)} a subnet of {self.cluster_cidr}",
-            script="\n".join((f"unseen={unseen}", *(self._script(name, subnet) for name, subnet in due.items()))),
+            script=joined((sh(t"unseen={unseen}"), *(self._script(name, subnet) for name, subnet in due.items()))),
             fingerprint=fingerprint("parts", *due.items()),
             diff="\n".join(f"{name}: {subnet}" for name, subnet in due.items()),
         )
 
-    def _script(self, name: str, subnet: IPv4Network) -> str:
-        node, patch = quote(name), quote(json.dumps({"spec": _pod_cidr_spec(subnet)}))
-        return f"""\
+    def _script(self, name: str, subnet: IPv4Network) -> Script:
+        node, patch = name, json.dumps({"spec": _pod_cidr_spec(subnet)})
+        return sh(t"""\
 {wait_for_registration(name, self.seconds)}
-part=$({kubectl(f"get node {node} --output=jsonpath={{.spec.podCIDR}}")})
-[ -n "$part" ] || [ -z "$unseen" ] || {{ echo {node} {quote(_PLANNED_WITHOUT_NODES)} >&2; exit 1; }}
+part=$({kubectl(sh(t"get node {node} --output=jsonpath={{.spec.podCIDR}}"))})
+[ -n "$part" ] || [ -z "$unseen" ] || {{ echo {node} {_PLANNED_WITHOUT_NODES} >&2; exit 1; }}
 if [ -z "$part" ]; then
-{with_retries(kubectl(f"patch node {node} --type=merge --patch={patch}"))}
-fi"""
+{with_retries(kubectl(sh(t"patch node {node} --type=merge --patch={patch}")))}
+fi""")
 
 
 def registrations(ctx: HostContext) -> list[Step]:

@@ -14,7 +14,7 @@ from kbootstrap.components.cluster.tenant_admission import binding
 from kbootstrap.facts.kubernetes.api import ApiList
 from kbootstrap.kube.requests import ApiRequest, Items
 from kbootstrap.model.objects.manifests import Object
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, joined, sh
 
 PREFIX = "kbootstrap-removed-"
 _API = "admissionregistration.k8s.io/v1"
@@ -33,15 +33,15 @@ class RefusedNodes(ApiList[frozenset[str]]):
         return frozenset(name.removeprefix(PREFIX) for name in names if name.startswith(PREFIX))
 
 
-def refuse_script(names: Collection[str]) -> str:
+def refuse_script(names: Collection[str]) -> Script:
     """Return shell code that denies these hosts' kubelets a Node and a new certificate."""
-    return "\n".join(apply_objects([item for policy in map(_policy, names) for item in (policy, binding(policy))]))
+    return joined(apply_objects([item for policy in map(_policy, names) for item in (policy, binding(policy))]))
 
 
-def admit_script(name: str) -> str:
+def admit_script(name: str) -> Script:
     """Return shell code that lets a host register, whether or not it was refused."""
     kinds = "validatingadmissionpolicybinding,validatingadmissionpolicy"
-    return with_retries(kubectl(f"delete {kinds} {quote(PREFIX + name)} --ignore-not-found"))
+    return with_retries(kubectl(sh(t"delete {kinds} {PREFIX + name} --ignore-not-found")))
 
 
 def _policy(name: str) -> Object:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from kbootstrap.components.cluster.kubectl import kubectl, with_retries
 from kbootstrap.model.objects.manifests import Object, ObjectKey
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 
 WORKLOADS = {("apps", kind) for kind in ("Deployment", "DaemonSet", "StatefulSet")}
 
@@ -19,7 +19,7 @@ class Restart(NamedTuple):
     cannot skip the restart: the controllers create the new pods as soon as they can.
     """
 
-    script: str
+    script: Script
     diff: str
 
 
@@ -32,8 +32,8 @@ def token_refreshes(missing: Collection[ObjectKey], live: Iterable[Object]) -> l
             continue
         account = item["spec"]["template"]["spec"].get("serviceAccountName", "")
         if ObjectKey("", "ServiceAccount", key.namespace, account) in missing:
-            workload = quote(f"{key.kind.lower()}/{key.name}")
-            script = with_retries(kubectl(f"--namespace={quote(key.namespace)} rollout restart {workload}"))
+            workload = f"{key.kind.lower()}/{key.name}"
+            script = with_retries(kubectl(sh(t"--namespace={key.namespace} rollout restart {workload}")))
             diff = f"restart {key}: its ServiceAccount is recreated, and its pods need new tokens"
             restarts.append(Restart(script, diff))
     return restarts

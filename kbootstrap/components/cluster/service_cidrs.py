@@ -16,6 +16,7 @@ from kbootstrap.facts.kubernetes.service_cidrs import (
 )
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -45,7 +46,7 @@ def service_cidrs(ctx: HostContext) -> list[Step]:
         return []
     scaled, functions = (
         cluster.settings.timeouts.scaled,
-        f"""run_kubectl() {{ {kubectl('"$@"', timeout=APPLY_SECONDS)}; }}\n""",
+        sh(t"""run_kubectl() {{ {kubectl(sh(t'"$@"'), timeout=APPLY_SECONDS)}; }}\n"""),
     )
     common = {
         "range": cidr,
@@ -55,7 +56,7 @@ def service_cidrs(ctx: HostContext) -> list[Step]:
     }
     if not former:
         script = inline_script("former-services", **common, tries=scaled(DELETION_SECONDS))
-        return [Command("remove the former Service CIDR", functions + script, unless="false")]
+        return [Command("remove the former Service CIDR", functions + script, unless=sh(t"false"))]
     api, dns = cluster.service_addresses, cluster.dns_addresses
 
     def manifest(name: str) -> str:
@@ -78,8 +79,8 @@ def service_cidrs(ctx: HostContext) -> list[Step]:
         known_seconds=scaled(PROXY_SYNC_SECONDS),
         ready_seconds=scaled(READY_SECONDS),
     )
-    functions += f'apply() {{ printf %s "$1" | {apply_command("-")} >/dev/null; }}\n'
-    return [Command(f"assign Service addresses from {cidr}", functions + script, unless="false")]
+    functions += sh(t'apply() {{ printf %s "$1" | {apply_command("-")} >/dev/null; }}\n')
+    return [Command(f"assign Service addresses from {cidr}", functions + script, unless=sh(t"false"))]
 
 
 def is_migrated(cluster: Cluster, state: ServiceCidrs) -> bool:

@@ -10,12 +10,12 @@ from kbootstrap.components.cluster.kubectl import FIELD_MANAGER, kubectl
 from kbootstrap.components.cluster.secret_values import secret_data
 from kbootstrap.components.cluster.webhooks import apply_with_webhooks
 from kbootstrap.model.objects.manifests import DEFAULT_NAMESPACE, Object, ObjectKey
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 
 _KIND_AND_MANAGERS = "--output=jsonpath={.kind}{.metadata.managedFields[*].manager}"
 
 
-def apply_unless_in_use(objects: Sequence[Object], unread: Collection[ObjectKey]) -> Iterator[str]:
+def apply_unless_in_use(objects: Sequence[Object], unread: Collection[ObjectKey]) -> Iterator[Script]:
     """Shell that applies objects in this order. If one of the `unread` could lose data, none of that sort is applied.
 
     That is a Secret that others have written to, or an existing object whose update can delete volumes.
@@ -25,20 +25,18 @@ def apply_unless_in_use(objects: Sequence[Object], unread: Collection[ObjectKey]
     if not risky:
         yield from apply_with_webhooks(objects)
         return
-    yield "in_use="
+    yield sh(t"in_use=")
     for key in risky:
-        where = f"--namespace={quote(key.namespace or DEFAULT_NAMESPACE)}"
-        find = kubectl(
-            f"{where} get {key.kind.lower()} {quote(key.name)} --ignore-not-found {quote(_KIND_AND_MANAGERS)}"
-        )
-        yield f"found=$({find})\ncase $found in '' | {SECRET[1]}{FIELD_MANAGER}) ;; *) in_use=yes ;; esac"
+        where = sh(t"--namespace={key.namespace or DEFAULT_NAMESPACE}")
+        find = kubectl(sh(t"{where} get {key.kind.lower()} {key.name} --ignore-not-found {_KIND_AND_MANAGERS}"))
+        yield sh(t"found=$({find})\ncase $found in '' | {SECRET[1]}{FIELD_MANAGER}) ;; *) in_use=yes ;; esac")
     names = ", ".join(map(str, risky))
     note = f"left out, as they could not be read when the plan was made: {names}; run `kbootstrap up` again"
-    yield f'if [ -n "$in_use" ]; then\ntell {quote(note)}'
+    yield sh(t'if [ -n "$in_use" ]; then\ntell {note}')
     yield from apply_with_webhooks([item for key, item in by_key.items() if key not in risky])
-    yield "else"
+    yield sh(t"else")
     yield from apply_with_webhooks(objects)
-    yield "fi"
+    yield sh(t"fi")
 
 
 def _may_lose_data(item: Object) -> bool:

@@ -1,7 +1,5 @@
 """Backups of the local-path add-on's volumes: a job of the agent and its timer on the nodes that hold them."""
 
-import shlex
-
 from kbootstrap.agent.batch import BUSY_EXIT_CODE
 from kbootstrap.agent.storage.lines import volume_directory
 from kbootstrap.agent.volumes.config import METRICS, Config
@@ -28,6 +26,7 @@ from kbootstrap.model.forks import line_of
 from kbootstrap.model.sections.backup import Backup, Keep
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory
 from kbootstrap.steps.step import Step
@@ -125,11 +124,11 @@ def _schedule(wanted: Backup) -> list[Step]:
 
 def _back_up_for_new_recipients(wanted: Backup) -> Step:
     """Start a backup after a change of recipients: only a run gives the new keys the repositories' passwords."""
-    record, recipients = STATE / "recipients", shlex.quote(" ".join(sorted(wanted.recipients)))
+    record, recipients = STATE / "recipients", " ".join(sorted(wanted.recipients))
     return Command(
         "record the recipients, and back up the volumes if they have changed",
-        f"[ ! -e {record} ] || systemctl restart --no-block {SERVICE}\necho {recipients} >{record}",
-        unless=f"grep -qsxF {recipients} {record}",
+        sh(t"[ ! -e {record} ] || systemctl restart --no-block {SERVICE}\necho {recipients} >{record}"),
+        unless=sh(t"grep -qsxF {recipients} {record}"),
     )
 
 
@@ -141,6 +140,6 @@ def _remove_script() -> Step:
     """Remove the script, the credentials and the last result. The passwords stay, to continue the same repositories."""
     return Command(
         "remove the volume backup script",
-        f"{remove_metrics(SCRIPT, METRICS)}\nrm -f {LAST_RESULT} {RCLONE} {JOB.config} {SCRIPT}",
-        unless=f"[ ! -e {SCRIPT} ]",
+        sh(t"{remove_metrics(SCRIPT, METRICS)}\nrm -f {LAST_RESULT} {RCLONE} {JOB.config} {SCRIPT}"),
+        unless=sh(t"[ ! -e {SCRIPT} ]"),
     )

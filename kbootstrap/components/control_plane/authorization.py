@@ -22,6 +22,7 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.model.reference import ports
 from kbootstrap.pki import paths
 from kbootstrap.render.renderer import render
+from kbootstrap.shell import sh
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -100,12 +101,12 @@ def modes(extra_args: Mapping[str, str]) -> list[str]:
 
 def ignores_revocations(apiserver: str) -> Succeeds:
     """The fact whether the unit `apiserver` runs or would start without the webhook, or that admits an unknown ID."""
-    show = f"systemctl show --value {apiserver} --property"
+    show = sh(t"systemctl show --value {apiserver} --property")
     return Succeeds(
-        f"""command=$({show}=ExecStart) && pid=$({show}=MainPID) || exit 0
+        sh(t"""command=$({show}=ExecStart) && pid=$({show}=MainPID) || exit 0
 case $command in "") exit 1 ;; *--{FLAG}={CONFIG}*) ;; *) exit 0 ;; esac
 [ "$pid" = 0 ] || grep -q -e --{FLAG}={CONFIG} "/proc/$pid/cmdline" || exit 0
-{CURL} --max-time 5 --cacert {paths.CA_CERTIFICATE} --data '{{}}' https://{_LISTEN} | grep -q '"denied": false'"""
+{CURL} --max-time 5 --cacert {paths.CA_CERTIFICATE} --data '{{}}' https://{_LISTEN} | grep -q '"denied": false'""")
     )
 
 

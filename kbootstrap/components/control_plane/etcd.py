@@ -18,6 +18,7 @@ from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.effects import Stops
 from kbootstrap.steps.file import Directory, File, Link
 from kbootstrap.steps.step import Step
@@ -49,10 +50,9 @@ HEALTH_CLIENT = paths.ETCD_CA_CERTIFICATE.with_name("healthcheck-client")
 CREDENTIALS = PurePosixPath("/run/etcd")
 """etcd's copies of its certificates and keys: the CIS benchmark wants root to own the PKI, and etcd not to run as root.
 Unlike systemd's credentials, they can be replaced while etcd runs. It reads them at every handshake."""
-COPY_CREDENTIALS = (
-    f"/usr/bin/install --owner={USER} --group={USER} --mode=0400 --target-directory={CREDENTIALS} "
-    + " ".join(str(path) for stem in (SERVER, PEER) for path in key_pair(stem))
-)
+COPY_CREDENTIALS = sh(
+    t"/usr/bin/install --owner={USER} --group={USER} --mode=0400 --target-directory={CREDENTIALS} "
+) + sh(t"{[path for stem in (SERVER, PEER) for path in key_pair(stem)]}")
 
 _GUARD = r"""#!/bin/sh
 # Written by kbootstrap: refuses to start a member that has lost its data.

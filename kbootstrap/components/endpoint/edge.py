@@ -18,6 +18,7 @@ from kbootstrap.model.cluster import Cluster, has_application_proxy
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
 from kbootstrap.render.renderer import render, render_file
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import REPLACED, Step
@@ -225,17 +226,17 @@ def _create_log(user: str) -> Step:
     """
     return Command(
         f"let nginx and the group adm use {LOG}",
-        f"touch {LOG}\nchown {user}:adm {LOG}\nchmod 0640 {LOG}",
-        unless=f'[ "$(stat --format=%U:%G:%a {LOG} 2>/dev/null)" = {user}:adm:640 ]',
+        sh(t"touch {LOG}\nchown {user}:adm {LOG}\nchmod 0640 {LOG}"),
+        unless=sh(t'[ "$(stat --format=%U:%G:%a {LOG} 2>/dev/null)" = {user}:adm:640 ]'),
     )
 
 
 def _remove_unused(paths: tuple[PurePosixPath, ...]) -> Step:
     """Delete the certificates and keys of removed applications, including their earlier versions."""
-    kept = "".join(f" ! -name {path.name} ! -name '{path.name}.[0-9]*Z.*'" for path in paths)
-    find = f"find {DIRECTORY} -type f \\( -name '*.crt' -o -name '*.key' -o -path '*/{REPLACED}/*' \\){kept}"
-    unless = f'[ ! -d {DIRECTORY} ] || [ -z "$({find})" ]'
-    return Command("remove unused certificates", f"{find} -delete", unless=unless)
+    kept = joined((sh(t" ! -name {path.name} ! -name '{path.name}.[0-9]*Z.*'") for path in paths), "")
+    find = sh(t"find {DIRECTORY} -type f \\( -name '*.crt' -o -name '*.key' -o -path '*/{REPLACED}/*' \\){kept}")
+    unless = sh(t'[ ! -d {DIRECTORY} ] || [ -z "$({find})" ]')
+    return Command("remove unused certificates", sh(t"{find} -delete"), unless=unless)
 
 
 def _path(name: str, suffix: str) -> PurePosixPath:

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from kbootstrap.grouping import grouped
 from kbootstrap.model.values.families import IpAddress
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.urls import url_host
 
 TABLE = "kbootstrap-handover"
@@ -25,7 +25,7 @@ RULE_TTL_SECONDS = 3
 """The drop rules expire this long after the drain begins, even if nothing removes them."""
 
 
-def drain_vips(vips: Iterable[IpAddress]) -> str:
+def drain_vips(vips: Iterable[IpAddress]) -> Script:
     """Shell that drains `vips`: it drops new connections, to be retried at the next holder, and lets requests finish.
 
     The drain ends as soon as the recent connections have closed, because no new client is served until then.
@@ -41,46 +41,50 @@ def drain_vips(vips: Iterable[IpAddress]) -> str:
     leaving = sorted(vips, key=lambda vip: (vip.version, vip))
     families = grouped(leaving, lambda vip: "ip6" if vip.version == 6 else "ip")
     tables = (_table(ip, addresses) for ip, addresses in families.items())
-    device = f"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')"
-    connections = f"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'"
-    return (
-        f'{device} && nft "{"; ".join(tables)}" && sleep {TRACKING_SECONDS}'
-        f" && {{ timeout {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g} sh -c {quote(_wait_until_drained(families))} || :;"
-        f" ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
+    device = sh(t"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')")
+    connections = sh(t"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'")
+    return sh(
+        t'{device} && nft "{joined(tables, "; ")}" && sleep {TRACKING_SECONDS}'
+        t" && {{ timeout {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g} sh -c {quote(_wait_until_drained(families))} || :;"
+        t" ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
     )
 
 
-def _wait_until_drained(families: Collection[str]) -> str:
+def _wait_until_drained(families: Collection[str]) -> Script:
     """Shell that waits until no tracked connection is open, then drops further requests and lets the last finish."""
-    listed = " && ".join(f"nft list set {ip} {TABLE} recent" for ip in families)
+    listed = joined((sh(t"nft list set {ip} {TABLE} recent") for ip in families), " && ")
     flush = "; ".join(f"flush set {ip} {TABLE} draining" for ip in families)
-    return (
-        f'until open=$({listed}) && [ "${{open#*elements}}" = "$open" ] && nft "{flush}"; do sleep 0.01; done;'
-        f" sleep {LAST_REQUEST_SECONDS}"
+    return sh(
+        t'until open=$({listed}) && [ "${{open#*elements}}" = "$open" ] && nft "{flush}"; do sleep 0.01; done;'
+        t" sleep {LAST_REQUEST_SECONDS}"
     )
 
 
-def _table(ip: str, vips: Sequence[IpAddress]) -> str:
+def _table(ip: str, vips: Sequence[IpAddress]) -> Script:
     """Return the nft commands for one IP family. They track new connections, then drop them, then also drop requests.
 
     Expiring sets start each stage on time, however long nft takes to start on a busy host.
     """
-    kind, addresses, client = f"ipv{vips[0].version}_addr", ", ".join(map(str, vips)), f"{ip} saddr . tcp sport"
+    kind, addresses, client = (
+        f"ipv{vips[0].version}_addr",
+        joined(map(quote, vips), ", "),
+        sh(t"{ip} saddr . tcp sport"),
+    )
 
-    def expiring(name: str, seconds: float) -> str:
-        timeout = f"flags timeout; timeout {(TRACKING_SECONDS + seconds) * 1000:.0f}ms"
-        return f"set {name} {{ type {kind}; {timeout}; elements = {{ {addresses} }}; }};"
+    def expiring(name: str, seconds: float) -> Script:
+        timeout = sh(t"flags timeout; timeout {(TRACKING_SECONDS + seconds) * 1000:.0f}ms")
+        return sh(t"set {name} {{ type {kind}; {timeout}; elements = {{ {addresses} }}; }};")
 
-    return (
-        f"table {ip} {TABLE}; delete table {ip} {TABLE}; table {ip} {TABLE} {{"
-        f" {expiring('accepting', 0)} {expiring('draining', DRAIN_SECONDS)} {expiring('leaving', RULE_TTL_SECONDS)}"
-        f" set recent {{ type {kind} . inet_service; flags dynamic; }};"
-        " chain prerouting { type filter hook prerouting priority -300;"
-        f" {ip} daddr @draining tcp flags & (fin | rst) != 0 delete @recent {{ {client} }};"
-        f" {ip} daddr @accepting fib daddr type local tcp flags & (syn | ack) == syn add @recent {{ {client} }};"
-        f" {ip} daddr @accepting accept;"
-        f" {ip} daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
-        f" {ip} daddr @leaving {ip} daddr != @draining fib daddr type local tcp flags & psh == psh drop; }};"
-        " chain forward { type filter hook forward priority -10;"
-        f" iifname $device oifname $device {ip} daddr @leaving drop; }}; }}"
+    return sh(
+        t"table {ip} {TABLE}; delete table {ip} {TABLE}; table {ip} {TABLE} {{"
+        t" {expiring('accepting', 0)} {expiring('draining', DRAIN_SECONDS)} {expiring('leaving', RULE_TTL_SECONDS)}"
+        t" set recent {{ type {kind} . inet_service; flags dynamic; }};"
+        t" chain prerouting {{ type filter hook prerouting priority -300;"
+        t" {ip} daddr @draining tcp flags & (fin | rst) != 0 delete @recent {{ {client} }};"
+        t" {ip} daddr @accepting fib daddr type local tcp flags & (syn | ack) == syn add @recent {{ {client} }};"
+        t" {ip} daddr @accepting accept;"
+        t" {ip} daddr @leaving fib daddr type local tcp flags & (syn | ack) == syn drop;"
+        t" {ip} daddr @leaving {ip} daddr != @draining fib daddr type local tcp flags & psh == psh drop; }};"
+        t" chain forward {{ type filter hook forward priority -10;"
+        t" iifname $device oifname $device {ip} daddr @leaving drop; }}; }}"
     )

@@ -19,6 +19,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.render.renderer import render, render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
@@ -177,7 +178,10 @@ def _unit_steps(ctx: HostContext, inputs: tuple[PurePosixPath, ...]) -> list[Ste
     former = ctx.facts.get(ENDPOINT_VIP, None)
     if former is None or former == ctx.cluster.settings.endpoint.vip:
         return [Unit(UNIT, inputs, on_change="reload")]
-    return [Command(f"hand {former} over", f"{drain_vips([former])} || true", unless="false"), Unit(UNIT, inputs)]
+    return [
+        Command(f"hand {former} over", sh(t"{drain_vips([former])} || true"), unless=sh(t"false")),
+        Unit(UNIT, inputs),
+    ]
 
 
 def _masquerade(cluster: Cluster, lvs: Lvs | None) -> list[File]:

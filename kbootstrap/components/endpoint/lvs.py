@@ -19,6 +19,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.load_balancer import Lvs
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, File
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
@@ -26,7 +27,7 @@ from kbootstrap.steps.unit import Unit, UnitAbsent
 
 ADDRESS_UNIT = "kube-endpoint-address.service"
 FULL_WEIGHT = keepalived.FULL_WEIGHT
-_RULES_EXIST = f"nft list table ip {keepalived.MASQUERADE_TABLE} >/dev/null 2>&1"
+_RULES_EXIST = sh(t"nft list table ip {keepalived.MASQUERADE_TABLE} >/dev/null 2>&1")
 _FLAGS = {"dr": "-g", "nat": "-m", "tunnel": "-i"}
 
 
@@ -52,7 +53,7 @@ class IpvsTable:
             shown = "nothing" if now is None else f"{now.scheduler}, persistence {now.persistence} s"
             return Change(
                 title=f"restart {keepalived.UNIT}",
-                script=f"systemctl restart {keepalived.UNIT}",
+                script=sh(t"systemctl restart {keepalived.UNIT}"),
                 fingerprint=fingerprint("ipvs", self.wanted),
                 diff=f"IPVS forwards {shown} for {self.wanted.address}",
                 disrupts=True,
@@ -61,11 +62,11 @@ class IpvsTable:
 
     def _restart_if_missing(self) -> Change:
         """Restart keepalived if a reload adds no virtual server, as happens if it was started with only VRRP."""
-        exists = f"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '"
-        wait = f"for try in 1 2 3 4 5; do ! {exists} || exit 0; sleep 0.2; done"
+        exists = sh(t"ipvsadm --save --numeric | grep -q -- '-A -t {self.wanted.address} '")
+        wait = sh(t"for try in 1 2 3 4 5; do ! {exists} || exit 0; sleep 0.2; done")
         return Change(
             title=f"ensure that IPVS forwards {self.wanted.address}",
-            script=f"{wait}\nsystemctl restart {keepalived.UNIT}",
+            script=sh(t"{wait}\nsystemctl restart {keepalived.UNIT}"),
             fingerprint=fingerprint("ipvs", self.wanted),
             diff="keepalived's configuration changes",
             disrupts=True,
@@ -78,11 +79,11 @@ class IpvsTable:
         if not unknown and not reweighted:
             return None
         service = self.wanted.address
-        lines = [f"ipvsadm -d -t {service} -r {server.address}" for server in unknown]
+        lines = [sh(t"ipvsadm -d -t {service} -r {server.address}") for server in unknown]
         lines += [set_weight(service, replace(server, weight=FULL_WEIGHT)) for server in reweighted]
         return Change(
             title=f"repair the real servers of {self.wanted.address}",
-            script="\n".join(lines),
+            script=joined(lines),
             fingerprint=fingerprint("ipvs", self.wanted),
             diff="\n".join(
                 [
@@ -93,9 +94,9 @@ class IpvsTable:
         )
 
 
-def set_weight(service: str, server: RealServer) -> str:
+def set_weight(service: str, server: RealServer) -> Script:
     """Shell that sets the weight of a real server."""
-    return f"ipvsadm -e -t {service} -r {server.address} {_FLAGS[server.method]} -w {server.weight}"
+    return sh(t"ipvsadm -e -t {service} -r {server.address} {_FLAGS[server.method]} -w {server.weight}")
 
 
 def lvs(ctx: HostContext) -> list[Step]:
@@ -115,7 +116,7 @@ def _director(cluster: Cluster, lvs: Lvs | None) -> list[Step]:
     if lvs is None:
         return _remove_rules()
     # keepalived's unit has loaded the rules, but they may have been flushed since.
-    load = Command("load the IPVS masquerade rules", f"nft --file {keepalived.MASQUERADE}", unless=_RULES_EXIST)
+    load = Command("load the IPVS masquerade rules", sh(t"nft --file {keepalived.MASQUERADE}"), unless=_RULES_EXIST)
     rules = [load] if lvs.method == "nat" else _remove_rules()
     # Nginx is removed last: it serves the VIP until keepalived has created the table.
     return [*rules, IpvsTable(virtual_server(cluster, lvs)), UnitAbsent(endpoint.UNIT), UnitAbsent(nginx.UNIT)]
@@ -125,8 +126,8 @@ def _remove_rules() -> list[Step]:
     """Remove the nftables masquerade rules left over from LVS's NAT forwarding method."""
     remove = Command(
         "remove the IPVS masquerade rules",
-        f"nft delete table ip {keepalived.MASQUERADE_TABLE}",
-        unless=f"! {_RULES_EXIST}",
+        sh(t"nft delete table ip {keepalived.MASQUERADE_TABLE}"),
+        unless=sh(t"! {_RULES_EXIST}"),
     )
     return [Absent(keepalived.MASQUERADE), remove]
 

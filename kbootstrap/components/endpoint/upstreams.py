@@ -9,7 +9,8 @@ from kbootstrap.components.endpoint.health import SCRIPT
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.network.proxies import ProxyUpstreams
 from kbootstrap.model.cluster import has_proxy
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.shell import joined, sh
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 READY_SECONDS = 30
 """Timeout for a ready apiserver to pass three checks in a row and rejoin the list, before scaling."""
@@ -34,7 +35,7 @@ class RestoreApiservers:
         return Change(
             title="put apiservers back into the proxy's list",
             # The marker is removed at once, even if the wait fails: another component repairs an unready apiserver.
-            script="\n".join(f"{SCRIPT} in {quote(address)} {seconds} || :" for address, seconds in waits.items()),
+            script=joined(sh(t"{SCRIPT} in {address} {seconds} || :") for address, seconds in waits.items()),
             fingerprint=fingerprint("returned", *(server.address for server in out)),
             diff="\n".join(f"{server.address} is out since {server.since}: {server.reason}" for server in out),
         )

@@ -12,6 +12,7 @@ from kbootstrap.facts.installed.etcd import AlarmKind, MemberStatus, diverged_ho
 from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
@@ -37,7 +38,7 @@ def disarm_alarms(ctx: HostContext) -> list[Step]:
     """
     status = ctx.facts.get(STATUS, None)
     kinds = sorted({alarm.kind for alarm in status.active_alarms}) if status else []
-    return [Command(f"disarm etcd's {' and '.join(kinds)} alarm", DISARM, unless="false")] if kinds else []
+    return [Command(f"disarm etcd's {' and '.join(kinds)} alarm", DISARM, unless=sh(t"false"))] if kinds else []
 
 
 def require_clearable_alarms(

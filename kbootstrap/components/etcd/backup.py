@@ -1,7 +1,6 @@
 """Backups of etcd and the cluster's keys: a command, a timer and a recorder of changes on every etcd host."""
 
 import hashlib
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -37,6 +36,7 @@ from kbootstrap.pki import paths
 from kbootstrap.pki.files import pki_files
 from kbootstrap.pki.recover import KEY_FILES
 from kbootstrap.render.renderer import render, render_file
+from kbootstrap.shell import Script, quote, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.file import Absent, Directory, File
@@ -249,12 +249,12 @@ def target_configs(
 
 def backup_command(of: Job, path: PurePosixPath, wanted: Backup) -> File:
     """Write a backup job's command. Like the scripts of earlier releases, it has a line for `remove_metrics`."""
-    return of.script(path, preamble=f"readonly METRICS={shlex.quote(str(wanted.metrics))}\n")
+    return of.script(path, preamble=sh(t"readonly METRICS={wanted.metrics}\n"))
 
 
-def remove_metrics(command: PurePosixPath, name: str) -> str:
+def remove_metrics(command: PurePosixPath, name: str) -> Script:
     """Return shell code that removes a file from the metrics' directory of an installed command."""
-    return f"""eval "$(sed -n 's/^readonly METRICS=/METRICS=/p' {command})"\nrm -f "${{METRICS:-}}/{name}\""""
+    return sh(t"""eval "$(sed -n 's/^readonly METRICS=/METRICS=/p' {command})"\nrm -f "${{METRICS:-}}/{name}\"""")
 
 
 def rclone_config(wanted: Backup, files: Mapping[Path, bytes], known: Mapping[str, PurePath]) -> bytes:
@@ -329,8 +329,11 @@ def _recorder(ctx: HostContext, wanted: Backup) -> list[Step]:
     steps = service.steps(RECORDER, JOB.config, unit_path(SERVICE), unit_path(FAILURE_SERVICE))
     if settings_of(ctx.cluster.settings.addons, "monitoring") is None:
         return steps
-    metrics = shlex.quote(str(wanted.metrics))  # the sandbox makes it writable only if it exists at the start
-    return [Command(f"create {metrics}", f"(umask 022; mkdir -p {metrics})", unless=f"[ -d {metrics} ]"), *steps]
+    metrics = quote(wanted.metrics)  # the sandbox makes it writable only if it exists at the start
+    return [
+        Command(f"create {metrics}", sh(t"(umask 022; mkdir -p {metrics})"), unless=sh(t"[ -d {metrics} ]")),
+        *steps,
+    ]
 
 
 def _retire(*units: str) -> list[Step]:
@@ -340,14 +343,14 @@ def _retire(*units: str) -> list[Step]:
 def _remove_recorder() -> list[Step]:
     """Remove the recorder, and its state and metrics, which would report a lag forever. Recorded changes stay."""
     state = RECORDER_STATE
-    script = f"{remove_metrics(SCRIPT, job.RECORDER_METRICS)}\n{delete_replaceable(DIRECTORY / job.QUEUES, state)}"
-    return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=f"[ ! -e {state} ]")]
+    script = sh(t"{remove_metrics(SCRIPT, job.RECORDER_METRICS)}\n{delete_replaceable(DIRECTORY / job.QUEUES, state)}")
+    return [*_retire(RECORDER), Command("remove the recorder's state", script, unless=sh(t"[ ! -e {state} ]"))]
 
 
 def _remove_script() -> Step:
     """Remove the backup script and its metrics, which would report overdue backups forever. The backups stay."""
     return Command(
         "remove the backup script",
-        f"{remove_metrics(SCRIPT, job.RUN_METRICS)}\nrm -f {SCRIPT}",
-        unless=f"[ ! -e {SCRIPT} ]",
+        sh(t"{remove_metrics(SCRIPT, job.RUN_METRICS)}\nrm -f {SCRIPT}"),
+        unless=sh(t"[ ! -e {SCRIPT} ]"),
     )

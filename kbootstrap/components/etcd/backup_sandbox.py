@@ -7,6 +7,7 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.etcd.backup import SCRIPT, SERVICE, backup
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.system.units import STAMPS
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Step
@@ -17,7 +18,7 @@ _TESTED = STAMPS / "etcd-backup.tested"
 _SECONDS = 300
 
 # A copy of the real unit has its drop-ins too, but must not notify anybody.
-_SCRIPT = f"""\
+_SCRIPT = sh(t"""\
 unit=$(systemctl cat {SERVICE})
 trap 'rm -f {_UNIT}; systemctl reset-failed {_UNIT.name} 2>/dev/null || :' EXIT
 (
@@ -29,7 +30,7 @@ systemctl daemon-reload
 if ! systemctl start {_UNIT.name}; then
   journalctl --no-pager --output=cat --lines=10 --unit={_UNIT.name} >&2 || :
   exit 1
-fi"""
+fi""")
 
 
 def backup_test(ctx: HostContext) -> list[Step]:
@@ -45,10 +46,10 @@ def backup_test(ctx: HostContext) -> list[Step]:
 
 def skip_test(ctx: HostContext) -> list[Step]:
     """Accept the backup's unit untested, for a run that must neither wait for the test nor leave it pending."""
-    return [_when_changed(f"skip the test of {SERVICE}", ":")] if _has_unit(ctx) else []
+    return [_when_changed(f"skip the test of {SERVICE}", sh(t":"))] if _has_unit(ctx) else []
 
 
-def _when_changed(title: str, script: str) -> Command:
+def _when_changed(title: str, script: Script) -> Command:
     return replace(after_change(title, script, unit_path(SERVICE), _TESTED), shown=False)
 
 

@@ -24,12 +24,18 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.policy.membership import Member, MemberState, UnsafeChange, needs_all_reachable, next_change
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
+from kbootstrap.shell import quote, sh
 
-WAS_MEMBER = Succeeds(f"[ -e {etcd.MEMBER_MARKER} ]")
+WAS_MEMBER = Succeeds(sh(t"[ -e {etcd.MEMBER_MARKER} ]"))
 """Whether the host's member has been part of a quorum, which proves that a cluster exists."""
 IS_JOINING = Succeeds(JOIN_IN_PROGRESS)
 IN_USE = ClusterRemnants(
-    (str(etcd.MEMBER_MARKER), f"{etcd.DATA}/*/member", str(STAMPS / kube_apiserver.UNIT), f"{paths.PKI}/kubelet*.crt")
+    (
+        quote(etcd.MEMBER_MARKER),
+        sh(t"{etcd.DATA}/*/member"),
+        quote(STAMPS / kube_apiserver.UNIT),
+        sh(t"{paths.PKI}/kubelet*.crt"),
+    )
 )
 """Files that a host only gets once etcd has had a quorum. An interrupted first run may have left anything else."""
 

@@ -17,12 +17,13 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.baseline import drop_from_baseline
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint, write_file
 from kbootstrap.steps.unit import Unit
 
-JOIN_IN_PROGRESS = f"grep -qs ^ETCD_INITIAL_CLUSTER_STATE=existing {etcd.INITIAL_CLUSTER}"
+JOIN_IN_PROGRESS = sh(t"grep -qs ^ETCD_INITIAL_CLUSTER_STATE=existing {etcd.INITIAL_CLUSTER}")
 """Shell that tests whether an interrupted run left a member in the middle of joining."""
 
 ADD_MEMBER_SECONDS = 240
@@ -46,7 +47,7 @@ class JoiningMember:
     name: str
     url: str
     others: tuple[str, ...]
-    after: str
+    after: Script
     admitted_seconds: int = ADD_MEMBER_SECONDS
     caught_up_seconds: int = CATCH_UP_SECONDS
     data: PurePosixPath = etcd.DATA
@@ -55,20 +56,20 @@ class JoiningMember:
     commands: PurePosixPath = LOCAL_BIN
     unit: str = etcd.UNIT
 
-    def admission(self) -> str:
+    def admission(self) -> Script:
         """Return the script that adds the member as a learner."""
         return self._script("etcd-admission")
 
-    def promotion(self) -> str:
+    def promotion(self) -> Script:
         """Return the script that promotes the member once it has caught up."""
-        return f"{self._script('etcd-promotion')}{self.after}\n"
+        return sh(t"{self._script('etcd-promotion')}{self.after}\n")
 
-    def replacement(self) -> str:
+    def replacement(self) -> Script:
         """Return the script that replaces a member without data. It can be interrupted and rerun, also unattended."""
-        start = f"systemctl start --no-block {self.unit}\n"
+        start = sh(t"systemctl start --no-block {self.unit}\n")
         return self._script("etcd-removal", "etcd-admission") + start + self.promotion()
 
-    def _script(self, *names: str) -> str:
+    def _script(self, *names: str) -> Script:
         return inline_script("etcd-ours", *names, endpoints=",".join(self.others), **asdict(self))
 
 
@@ -86,7 +87,7 @@ def joining_member(
         host.name,
         etcd.peer_url(host),
         tuple(map(etcd.client_url, others)),
-        f"({drop_from_baseline([etcd.INITIAL_CLUSTER])})\n{restore}",
+        sh(t"({drop_from_baseline([etcd.INITIAL_CLUSTER])})\n{restore}"),
         cluster.settings.timeouts.scaled(ADD_MEMBER_SECONDS),
         cluster.settings.timeouts.scaled(CATCH_UP_SECONDS),
     )
@@ -96,7 +97,7 @@ def joining_member(
 class Promotion:
     """Promotes the host's etcd member to a voter. `is_learner` is true unless it is known to be a voter already."""
 
-    script: str
+    script: Script
     is_learner: bool
 
     def needs(self) -> Sequence[Fact[Any]]:
@@ -120,7 +121,7 @@ def member(ctx: HostContext) -> list[Step]:
     status = ctx.facts.get(etcd.STATUS, None)
     return [
         *(step for step in steps if not (isinstance(step, Unit) or _writes_bootstrap_settings(step))),
-        Command("join etcd as a learner", own.admission(), unless=f"[ -d {etcd.DATA}/member ]"),
+        Command("join etcd as a learner", own.admission(), unless=sh(t"[ -d {etcd.DATA}/member ]")),
         *(step for step in steps if isinstance(step, Unit)),
         Promotion(own.promotion(), is_learner=status is None or status.learner),
     ]
@@ -139,11 +140,11 @@ def minor_release(ctx: HostContext) -> list[Step]:
     See "Downgrading" in etcd's documentation.
     """
     series = Version.parse(ctx.release.etcd).series
-    used = f"readlink {ETCD.current} | cut -d. -f1,2"
-    later = f"{{ echo {series}; {used}; }} | sort -V | tail -n 1"
-    is_same_minor = f'[ ! -L {ETCD.current} ] || [ "$({used})" = {series} ]'
+    used = sh(t"readlink {ETCD.current} | cut -d. -f1,2")
+    later = sh(t"{{ echo {series}; {used}; }} | sort -V | tail -n 1")
+    is_same_minor = sh(t'[ ! -L {ETCD.current} ] || [ "$({used})" = {series} ]')
     script = inline_script("etcd-minor", series=series, later=later, tries=MIGRATION_SECONDS, commands=LOCAL_BIN)
     return [
-        *snapshot(ctx, skip_if=f'[ "$({later})" = {series} ]'),
+        *snapshot(ctx, skip_if=sh(t'[ "$({later})" = {series} ]')),
         Command(f"prepare etcd for {series}", script, unless=is_same_minor),
     ]

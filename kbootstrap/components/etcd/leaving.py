@@ -33,6 +33,7 @@ from kbootstrap.facts.installed.signing import SIGNING_KEY
 from kbootstrap.grouping import grouped
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.policy.membership import Leaving, MemberState
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.deletion import delete_replaceable
 from kbootstrap.steps.effects import Keeps, RemovesMember
@@ -102,8 +103,8 @@ def _removal(ctx: HostContext) -> list[Step]:
         # The binaries go last: while they are there, the next run continues the removal.
         Command(
             "uninstall etcd",
-            f"rm -f {' '.join(map(str, _FILES))}\n{delete_replaceable(ETCD.current.parent)}",
-            unless=f"[ ! -d {ETCD.current.parent} ]",
+            sh(t"rm -f {_FILES}\n{delete_replaceable(ETCD.current.parent)}"),
+            unless=sh(t"[ ! -d {ETCD.current.parent} ]"),
             effects=frozenset({RemovesMember(ctx.host.name, ctx.host.name in ctx.leaving.healthy)}),
         ),
     ]

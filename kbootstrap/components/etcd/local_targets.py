@@ -5,8 +5,9 @@ from pathlib import PurePath, PurePosixPath
 
 from kbootstrap.agent.storage.mounts import Mount
 from kbootstrap.model.sections.backup import Backup
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step
 
 _RECORDS = ".mounts"
 
@@ -22,8 +23,8 @@ def local_mounts(wanted: Backup, state: PurePath) -> dict[str, Mount]:
 def record_mounts(wanted: Backup, command: PurePosixPath, state: PurePath) -> list[Step]:
     """Have a job record the present mounts, so that it also notices one that is lost before its first backup."""
     mounts = local_mounts(wanted, state).values()
-    recorded = " && ".join(f"grep -qsxF {quote(mount['directory'])} {mount['record']}" for mount in mounts)
-    return [Command("record the mounts of local targets", f"{command} mounts record", recorded)] if mounts else []
+    recorded = joined((sh(t"grep -qsxF {mount['directory']} {mount['record']}") for mount in mounts), " && ")
+    return [Command("record the mounts of local targets", sh(t"{command} mounts record"), recorded)] if mounts else []
 
 
 def mount_units(wanted: Backup) -> tuple[str, ...]:

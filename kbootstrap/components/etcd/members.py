@@ -21,14 +21,15 @@ from kbootstrap.model.policy.membership import (
     UnsafeChange,
     next_change,
 )
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 STATUS = etcd.STATUS
 HASH = EtcdHash(STATUS.etcdctl)
 MEMBER_LIST = EtcdMembers(STATUS.etcdctl)
-HAS_DATA = Succeeds(f"[ -d {etcd.DATA}/member ]")
-INSTALLED = Succeeds(f'set -- {ETCD.current.parent}/[0-9]*; [ -d "$1" ]')
+HAS_DATA = Succeeds(sh(t"[ -d {etcd.DATA}/member ]"))
+INSTALLED = Succeeds(sh(t'set -- {ETCD.current.parent}/[0-9]*; [ -d "$1" ]'))
 """Whether kbootstrap's etcd is on the host: its binaries are installed first and removed last."""
 MEMBER_FACTS: tuple[Fact[Any], ...] = (STATUS, MEMBER_LIST, HAS_DATA, INSTALLED)
 """The facts that give the state of a host's member. A host without the etcd role may still have one."""

@@ -11,14 +11,17 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.backup_signing import current_key, new_signing_key, trusting
+from kbootstrap.shell import sh
 
 KEY_FILE = PathState(SIGNING_KEY)
-_HAS_UNSIGNED = Succeeds(f"""\
+_HAS_UNSIGNED = Succeeds(
+    sh(t"""\
 [ -e {RECIPIENTS} ] && ! grep -qs signing_key {JOB.config} && exit 0
 for file in {DIRECTORY}/*.tar.age; do
   [ -e "${{file%.tar.age}}.json" ] && ! grep -q '"signature":' "${{file%.tar.age}}.json" && exit 0
 done
 exit 1""")
+)
 """Whether a host has a backup job that does not sign, or backups of one."""
 
 

@@ -11,6 +11,7 @@ from kbootstrap.facts.installed.membership import IDENTITY
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.versions import Version
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -38,7 +39,7 @@ class _Snapshot:
     kubernetes: str = ""
 
 
-def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
+def snapshot(ctx: HostContext, skip_if: Script = Script()) -> list[Step]:
     """On an etcd host, take and verify a snapshot before a version change, unless the command `skip_if` succeeds.
 
     Each member's host takes its own, so that no single disk has the only copy. Healthy when
@@ -47,13 +48,13 @@ def snapshot(ctx: HostContext, skip_if: str = "") -> list[Step]:
     if not ctx.host.is_etcd:
         return []
     name = f"before-{ctx.cluster.kubernetes}"
-    is_stopped = "! systemctl is-active --quiet etcd"
-    is_fresh = f"find -H {DIRECTORY} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q ."
-    needless = " || ".join(filter(None, (skip_if, is_stopped, is_fresh)))
+    is_stopped = sh(t"! systemctl is-active --quiet etcd")
+    is_fresh = sh(t"find -H {DIRECTORY} -name '{name}-*.sha256' -mmin -{FRESH_MINUTES} 2>/dev/null | grep -q .")
+    needless = joined(filter(None, (skip_if, is_stopped, is_fresh)), " || ")
     return [Command(f"snapshot etcd and the cluster's keys to {DIRECTORY}", snapshot_script(name), unless=needless)]
 
 
-def snapshot_script(name: str) -> str:
+def snapshot_script(name: str) -> Script:
     """Return the script that takes a snapshot. `name` begins with `before-` or `after-`."""
     return inline_script("etcd-snapshot", **asdict(_Snapshot(name)))
 

@@ -3,17 +3,20 @@
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.steps.package import INSTALLED
 
 PACKAGE = "apparmor"
 UNIT = "apparmor.service"
 
 IS_COMPLETE = Succeeds(
-    "[ -e /sbin/apparmor_parser ] || ! grep -qsx Y /sys/module/apparmor/parameters/enabled ||"
-    " systemd-detect-virt --quiet --container"
+    sh(
+        t"[ -e /sbin/apparmor_parser ] || ! grep -qsx Y /sys/module/apparmor/parameters/enabled ||"
+        t" systemd-detect-virt --quiet --container"
+    )
 )
 """Whether the host has the parser, or no AppArmor of its own."""
-IS_AS_FOUND = Succeeds(f"! grep -qsx {PACKAGE} {INSTALLED}")
+IS_AS_FOUND = Succeeds(sh(t"! grep -qsx {PACKAGE} {INSTALLED}"))
 """Whether kbootstrap has never installed the package."""
 APPARMOR_FACTS = (IS_COMPLETE, IS_AS_FOUND)
 """Read from nodes only."""

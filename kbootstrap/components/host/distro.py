@@ -6,13 +6,14 @@ from pathlib import PurePosixPath
 from kbootstrap.components.context import HostContext
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.package import InstallModules
 from kbootstrap.steps.step import Step
 
 NETWORK_MANAGER_FILE = PurePosixPath("/etc/NetworkManager/conf.d/90-kbootstrap.conf")
-RELOAD_NETWORK_MANAGER = "! systemctl is-active --quiet NetworkManager || nmcli general reload conf"
+RELOAD_NETWORK_MANAGER = sh(t"! systemctl is-active --quiet NetworkManager || nmcli general reload conf")
 _NETWORK_MANAGER_STAMP = STATE_DIR / "stamps/NetworkManager.conf"
 _UNMANAGED = ("cni0", "flannel.*", "veth????????", "kube-ipvs0", "tunl0")
 """NetworkManager would put these into firewalld's default zone, and may run DHCP on them."""
@@ -20,9 +21,9 @@ _UNMANAGED = ("cni0", "flannel.*", "veth????????", "kube-ipvs0", "tunl0")
 NETWORKD_FILE = PurePosixPath("/etc/systemd/networkd.conf.d/90-kbootstrap.conf")
 
 SELINUX_CONFIG = PurePosixPath("/etc/selinux/config")
-SELINUX_ENFORCES = (
-    f"case $(getenforce) in Enforcing) ;; Permissive) grep -qi '^SELINUX=.\\?enforcing' {SELINUX_CONFIG} ;; "
-    "*) false ;; esac"
+SELINUX_ENFORCES = sh(
+    t"case $(getenforce) in Enforcing) ;; Permissive) grep -qi '^SELINUX=.\\?enforcing' {SELINUX_CONFIG} ;; "
+    t"*) false ;; esac"
 )
 """Shell test for whether SELinux is enforcing, or will be after the next boot."""
 _SELINUX_BACKUP = STATE_DIR / "selinux-mode"
@@ -30,17 +31,21 @@ _SELINUX_BACKUP = STATE_DIR / "selinux-mode"
 
 RESTORE_SELINUX = Command(
     "restore SELinux's mode",
-    f"sed -i --follow-symlinks -e '/^SELINUX=/{{ r {_SELINUX_BACKUP}' -e 'd; }}' {SELINUX_CONFIG}\n"
-    f"! {{ {SELINUX_ENFORCES}; }} || setenforce 1\nrm {_SELINUX_BACKUP}",
-    unless=f"[ ! -e {_SELINUX_BACKUP} ]",
+    sh(
+        t"sed -i --follow-symlinks -e '/^SELINUX=/{{ r {_SELINUX_BACKUP}' -e 'd; }}' {SELINUX_CONFIG}\n"
+        t"! {{ {SELINUX_ENFORCES}; }} || setenforce 1\nrm {_SELINUX_BACKUP}"
+    ),
+    unless=sh(t"[ ! -e {_SELINUX_BACKUP} ]"),
 )
 """Part of `reset`. `up` never makes a running cluster's host enforcing."""
 
 _SET_PERMISSIVE = Command(
     "make SELinux permissive",
-    f"[ -s {_SELINUX_BACKUP} ] || grep '^SELINUX=' {SELINUX_CONFIG} >{_SELINUX_BACKUP}\n"
-    f"sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' {SELINUX_CONFIG}\nsetenforce 0",
-    unless=f"! {{ {SELINUX_ENFORCES}; }}",
+    sh(
+        t"[ -s {_SELINUX_BACKUP} ] || grep '^SELINUX=' {SELINUX_CONFIG} >{_SELINUX_BACKUP}\n"
+        t"sed -i --follow-symlinks 's/^SELINUX=.*/SELINUX=permissive/' {SELINUX_CONFIG}\nsetenforce 0"
+    ),
+    unless=sh(t"! {{ {SELINUX_ENFORCES}; }}"),
 )
 
 

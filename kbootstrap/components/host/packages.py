@@ -19,6 +19,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host, backs_up_volumes, has_application_proxy, has_proxy, has_registry
 from kbootstrap.model.sections.addons import known_addons, settings_of
 from kbootstrap.model.sections.addons import packages as of_addons
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.modules import load_modules
@@ -52,7 +53,9 @@ PRESET = PurePosixPath("/etc/systemd/system-preset/50-kbootstrap.preset")
 """Debian packages consult this before they enable a unit (systemd.preset(5)), some only at their next upgrade."""
 
 
-_START_DBUS = Command("start D-Bus", "systemctl start dbus.service", unless="[ -S /run/dbus/system_bus_socket ]")
+_START_DBUS = Command(
+    "start D-Bus", sh(t"systemctl start dbus.service"), unless=sh(t"[ -S /run/dbus/system_bus_socket ]")
+)
 """The Debian package does not start D-Bus until the next boot."""
 
 
@@ -91,13 +94,13 @@ def disable_package_unit(name: str, unit: str) -> Command:
 
     Needed if a run was killed while the unit was masked, or if an upgrade enabled it because there was no preset.
     """
-    unmasked = f"[ ! -L /run/systemd/system/{unit} ]"
-    enabled = f"systemctl is-enabled --quiet {unit} && grep -qx {name} {INSTALLED}"
-    set_up = f"find /etc/{name} -type f -newer {INSTALLED} | grep -q ."
+    unmasked = sh(t"[ ! -L /run/systemd/system/{unit} ]")
+    enabled = sh(t"systemctl is-enabled --quiet {unit} && grep -qx {name} {INSTALLED}")
+    set_up = sh(t"find /etc/{name} -type f -newer {INSTALLED} | grep -q .")
     return Command(
         f"disable {unit}, which its package installed",
-        disable_units(unit),
-        unless=f"{unmasked} && {{ [ -e {PRESET} ] || ! {{ {enabled}; }} || {set_up}; }}",
+        disable_units([unit]),
+        unless=sh(t"{unmasked} && {{ [ -e {PRESET} ] || ! {{ {enabled}; }} || {set_up}; }}"),
     )
 
 

@@ -6,11 +6,12 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.components.flag_files import UserFile
 from kbootstrap.components.service import UNIT_DIRECTORY
 from kbootstrap.model.sections.host_files import HostFile
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import Absent, Directory, File
 from kbootstrap.steps.host_files import AcquiredFile, ReleasedFiles
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step
 
 SERVICES_FILE = UNIT_DIRECTORY / "multi-user.target.d/90-kbootstrap.conf"
 """Starts the services at boot. Unlike `systemctl enable`, it can be undone without knowing their former state."""
@@ -41,8 +42,8 @@ def own_services(ctx: HostContext) -> list[Step]:
         *(
             Command(
                 f"start {unit}",
-                f"systemctl daemon-reload\nsystemctl start {quote(unit)}",
-                unless=f"systemctl is-active --quiet {quote(unit)}",
+                sh(t"systemctl daemon-reload\nsystemctl start {unit}"),
+                unless=sh(t"systemctl is-active --quiet {unit}"),
             )
             for unit in units
         ),

@@ -13,6 +13,7 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.swap import SERVICES as SWAP_SERVICES
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.modules import load_modules
@@ -140,8 +141,8 @@ def system_user(user: str, home: PurePosixPath) -> Command:
 
     systemd-sysusers writes the group before the user, so an interruption never leaves a user without a group.
     """
-    script = f"systemd-sysusers --inline 'u {user} - - {home} /usr/sbin/nologin'"
-    return Command(f"create the user {user}", script, unless=f"getent passwd {user} && getent group {user}")
+    script = sh(t"systemd-sysusers --inline 'u {user} - - {home} /usr/sbin/nologin'")
+    return Command(f"create the user {user}", script, unless=sh(t"getent passwd {user} && getent group {user}"))
 
 
 def modules(cluster: Cluster, host: Host) -> tuple[str, ...]:
@@ -223,20 +224,24 @@ def _journal(max_use: str) -> list[Step]:
         Directory(JOURNAL_FILE.parent),
         File(JOURNAL_FILE, f"[Journal]\nSystemMaxUse={max_use}\n".encode()),
         # journald cannot be reloaded and its unit cannot be enabled, so a Unit step does not fit.
-        after_change("restart systemd-journald", "systemctl restart systemd-journald", JOURNAL_FILE, JOURNAL_STAMP),
+        after_change(
+            "restart systemd-journald", sh(t"systemctl restart systemd-journald"), JOURNAL_FILE, JOURNAL_STAMP
+        ),
     ]
 
 
 def _disable_swap() -> Step:
     """Disable swap. Masking keeps it off across reboots, whatever enables it: fstab, a partition type or zram."""
-    units = " ".join(("swap.target", *SWAP_SERVICES))
-    enabled = " || ".join(f"systemctl is-enabled --quiet {unit}" for unit in SWAP_SERVICES)
+    units = ("swap.target", *SWAP_SERVICES)
+    enabled = joined((sh(t"systemctl is-enabled --quiet {unit}") for unit in SWAP_SERVICES), " || ")
     return Command(
         "turn swap off",
-        f"mkdir -p {SWAP_MARKER.parent}; touch {SWAP_MARKER}\nswapoff --all\nsystemctl mask --quiet {units}",
-        unless=f"[ -e {SWAP_MARKER} ]"
-        ' && [ "$(wc -l </proc/swaps)" -le 1 ] && [ "$(systemctl is-enabled swap.target)" = masked ]'
-        f" && ! {{ {enabled}; }}",
+        sh(t"mkdir -p {SWAP_MARKER.parent}; touch {SWAP_MARKER}\nswapoff --all\nsystemctl mask --quiet {units}"),
+        unless=sh(
+            t"[ -e {SWAP_MARKER} ]"
+            t' && [ "$(wc -l </proc/swaps)" -le 1 ] && [ "$(systemctl is-enabled swap.target)" = masked ]'
+            t" && ! {{ {enabled}; }}"
+        ),
     )
 
 
@@ -244,9 +249,10 @@ def _enable_swap() -> Step:
     """Re-enable swap. Services that call swapon themselves start at the next boot."""
     return Command(
         "re-enable swap",
-        f"systemctl unmask --quiet {' '.join(('swap.target', *SWAP_SERVICES))}\nsystemctl start swap.target\n"
-        f"rm {SWAP_MARKER}",
-        unless=f"[ ! -e {SWAP_MARKER} ]",
+        sh(
+            t"systemctl unmask --quiet {('swap.target', *SWAP_SERVICES)}\nsystemctl start swap.target\nrm {SWAP_MARKER}"
+        ),
+        unless=sh(t"[ ! -e {SWAP_MARKER} ]"),
     )
 
 

@@ -13,13 +13,18 @@ from kbootstrap.components.node.pods import stop_pods
 from kbootstrap.components.service import unit_path
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 
-USES_FLANNEL = Succeeds(f"[ -e {CONFLIST_PATH} ]")
+USES_FLANNEL = Succeeds(sh(t"[ -e {CONFLIST_PATH} ]"))
 """Whether a node has not left flannel yet."""
-HAS_OTHER_CNI = Succeeds(f"ls {CNI_CONFIG} | grep -v -e '^{CONFLIST}$' -e podman | grep -qE '[.](conf|conflist|json)$'")
+HAS_OTHER_CNI = Succeeds(
+    sh(t"ls {CNI_CONFIG} | grep -v -e '^{CONFLIST}$' -e podman | grep -qE '[.](conf|conflist|json)$'")
+)
 """Whether a node has another CNI configuration, ignoring podman's. containerd uses the first by name."""
-USES_OTHER_CNI = Succeeds(f"[ -e {unit_path(kubelet.UNIT)} ] && ! {USES_FLANNEL.command} && {HAS_OTHER_CNI.command}")
+USES_OTHER_CNI = Succeeds(
+    sh(t"[ -e {unit_path(kubelet.UNIT)} ] && ! {USES_FLANNEL.command} && {HAS_OTHER_CNI.command}")
+)
 """Whether an installed node's pods use the other CNI. Without one, a new node is just waiting for flannel."""
 
 
@@ -51,7 +56,9 @@ class LeaveFlannel(ServingStep):
         return Change(
             title="move the node's pods to the other pod network",
             # The file is removed last, so that an interrupted run repeats this step.
-            script=f"systemctl stop {kubelet.UNIT}\n{stop_pods()}\nrm {CONFLIST_PATH}\nsystemctl start {kubelet.UNIT}",
+            script=sh(
+                t"systemctl stop {kubelet.UNIT}\n{stop_pods()}\nrm {CONFLIST_PATH}\nsystemctl start {kubelet.UNIT}"
+            ),
             fingerprint=fingerprint("own-network"),
             diff="they use flannel; they are evicted, and DaemonSet pods restart",
             disrupts=True,
@@ -74,14 +81,14 @@ class JoinCilium(ServingStep):
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if facts[cilium.IS_INSTALLED] and not facts[USES_FLANNEL]:
             return None
-        leave = (
-            f"if {USES_FLANNEL.command}; then\nsystemctl stop {kubelet.UNIT}\n{stop_pods()}\n"
-            f"[ ! -e /sys/class/net/{BRIDGE} ] || ip link delete {BRIDGE}\nrm {CONFLIST_PATH}\nfi"
+        leave = sh(
+            t"if {USES_FLANNEL.command}; then\nsystemctl stop {kubelet.UNIT}\n{stop_pods()}\n"
+            t"[ ! -e /sys/class/net/{BRIDGE} ] || ip link delete {BRIDGE}\nrm {CONFLIST_PATH}\nfi"
         )
-        start = f"systemctl start {kubelet.UNIT}"
+        start = sh(t"systemctl start {kubelet.UNIT}")
         return Change(
             title="move the node's pods to Cilium",
-            script="\n".join((leave, start, cilium.label_node(self.node), cilium.AWAIT_AGENT)),
+            script=joined((leave, start, cilium.label_node(self.node), cilium.AWAIT_AGENT)),
             fingerprint=fingerprint("cilium"),
             diff="pods that use flannel are evicted, and DaemonSet pods restart",
             disrupts=True,

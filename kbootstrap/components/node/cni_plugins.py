@@ -16,6 +16,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.shell import sh
 from kbootstrap.steps.fault import RepairableProblem
 from kbootstrap.steps.originals import save_original
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
@@ -30,13 +31,13 @@ _RESPONSE_SECONDS = 20
 
 @cache
 def _works(path: PurePosixPath) -> Succeeds:
-    version = f"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)} {path}"  # with fewer threads
-    return Succeeds(f"[ -s {path} ] && {version}")
+    version = sh(t"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)} {path}")  # with fewer threads
+    return Succeeds(sh(t"[ -s {path} ] && {version}"))
 
 
 FACTS = tuple(map(_works, PATHS))
 
-LIST_COPIES = f"sha256sum {' '.join(map(str, PATHS))} 2>/dev/null | grep -sFf {_COPIED} | cut -d ' ' -f 3"
+LIST_COPIES = sh(t"sha256sum {PATHS} 2>/dev/null | grep -sFf {_COPIED} | cut -d ' ' -f 3")
 """Shell that prints the paths of the plugins that are kbootstrap's."""
 
 
@@ -59,13 +60,13 @@ class CniPlugin:
         if all(facts[fact] for fact in self.needs()):
             return None
         temporary = self.path.with_name(f".{self.path.name}.kbootstrap")
-        script = f"""\
+        script = sh(t"""\
 mkdir -p {self.path.parent} {_COPIED.parent}
 grep -qs {self.sha256} {_COPIED} || echo {self.sha256} >>{_COPIED}
 if [ ! -L {CNI_PLUGINS.current} ] && [ -s {self.path} ] && ! sha256sum <{self.path} | grep -qFf {_COPIED}; then
 {save_original(self.path)}fi
 install -m 0755 {self.source} {temporary}
-mv -fT {temporary} {self.path}"""
+mv -fT {temporary} {self.path}""")
         return Change(
             title=f"copy {self.source} to {self.path}",
             script=script,
@@ -77,12 +78,14 @@ mv -fT {temporary} {self.path}"""
 @cache
 def _may_stay(plugin: CniPlugin) -> Succeeds:
     # cmp comes first, since it is much faster than sha256sum.
-    return Succeeds(f"""\
+    return Succeeds(
+        sh(t"""\
 [ -L {CNI_PLUGINS.current} ] || exit 1
 [ ! -L {plugin.path} ] || [ "$(readlink {plugin.path})" != {CNI_PLUGINS.path(plugin.path.name)} ] || exit 1
 read -r digest _ <{checksum_path(plugin.source)}
 [ "$digest" = {plugin.sha256} ] && cmp -s {plugin.source} {plugin.path} && exit
 ! sha256sum <{plugin.path} | grep -v {plugin.sha256} | grep -qsFf {_COPIED}""")
+    )
 
 
 def install_plugins(ctx: HostContext) -> Iterator[Step]:

@@ -13,6 +13,7 @@ from kbootstrap.components.service import NODE_OOM_SCORE, Service, proxy_file
 from kbootstrap.errors import Advice
 from kbootstrap.facts.system.paths import MARK
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Absent, Directory, File, Link
 from kbootstrap.steps.originals import save_original
@@ -30,10 +31,10 @@ PATH = f"{CONTAINERD.current}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:
 """Where containerd looks up shims."""
 
 _CRICTL_SETTINGS = f"runtime-endpoint: unix://{SOCKET}\nimage-endpoint: unix://{SOCKET}\n"
-_LIST_OWN_CONFIG = f"grep -lsF -e '{MARK}' -e {RUNC.path()} {CONFIG}"  # nvidia-ctk drops the comments
-LIST_OWN_FILES = (
-    f"{_LIST_OWN_CONFIG}; [ ! -L {CRICTL.current} ] ||"
-    f" ! printf %s '{_CRICTL_SETTINGS}' | cmp -s - {CRICTL_CONFIG} || echo {CRICTL_CONFIG}"
+_LIST_OWN_CONFIG = sh(t"grep -lsF -e '{MARK}' -e {RUNC.path()} {CONFIG}")  # nvidia-ctk drops the comments
+LIST_OWN_FILES = sh(
+    t"{_LIST_OWN_CONFIG}; [ ! -L {CRICTL.current} ] ||"
+    t" ! printf %s '{_CRICTL_SETTINGS}' | cmp -s - {CRICTL_CONFIG} || echo {CRICTL_CONFIG}"
 )
 """Shell that prints the configuration files of containerd and crictl, if kbootstrap has written them."""
 
@@ -84,8 +85,8 @@ def _config(ctx: HostContext) -> list[Step]:
         Directory(CNI_CONFIG),
         Command(
             "move aside an existing containerd configuration",
-            f"{save_original(CONFIG)}rm {CONFIG}",
-            unless=f"[ ! -e {CONFIG} ] || {_LIST_OWN_CONFIG}",
+            sh(t"{save_original(CONFIG)}rm {CONFIG}"),
+            unless=sh(t"[ ! -e {CONFIG} ] || {_LIST_OWN_CONFIG}"),
         ),
         TomlFile(CONFIG, config),
         File(CRICTL_CONFIG, _CRICTL_SETTINGS.encode(), may_be_taken=True),

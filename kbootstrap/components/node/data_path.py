@@ -17,6 +17,7 @@ from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.sysctls import SysctlValue
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import has_kube_router
+from kbootstrap.shell import sh
 from kbootstrap.steps.fault import RepairableProblem
 
 _BRIDGE_FILTER = SysctlValue("net.bridge.bridge-nf-call-iptables")
@@ -26,8 +27,10 @@ _FORWARDING6 = SysctlValue("net.ipv6.conf.all.forwarding")
 _PROXY_RULES = tuple(
     (
         Succeeds(
-            f"nft list chain {ip} kube-proxy nat-prerouting | grep -q 'jump services' ||"
-            f" {ip}tables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
+            sh(
+                t"nft list chain {ip} kube-proxy nat-prerouting | grep -q 'jump services' ||"
+                t" {ip}tables -w -t nat -S PREROUTING | grep -q KUBE-SERVICES"
+            )
         ),
         RepairableProblem(f"kube-proxy's rules are missing: {services} do not work here", restarts=(kube_proxy.UNIT,)),
     )

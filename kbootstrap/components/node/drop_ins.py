@@ -8,19 +8,20 @@ from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact, Facts
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.shell import sh
 from kbootstrap.steps.file import File
 from kbootstrap.steps.step import Change, Paths
 
-PATTERN = "/etc/containerd/conf.d/*.toml"
+PATTERN = sh(t"/etc/containerd/conf.d/*.toml")
 
 
 @dataclass(frozen=True, slots=True)
 class DropIns(CommandFact[Mapping[PurePosixPath, str | None]]):
     """The paths of a host's drop-ins, each with its syntax error, if any."""
 
-    command = (
-        f'for file in {PATTERN}; do [ -f "$file" ] || continue\n'
-        "  printf '%s\\0' \"$file\"; tr '\\0' '\\1' <\"$file\"; printf '\\0'\ndone"
+    command = sh(
+        t'for file in {PATTERN}; do [ -f "$file" ] || continue\n'
+        t"  printf '%s\\0' \"$file\"; tr '\\0' '\\1' <\"$file\"; printf '\\0'\ndone"
     )
 
     def value(self, output: bytes) -> Mapping[PurePosixPath, str | None]:

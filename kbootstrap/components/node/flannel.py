@@ -30,6 +30,7 @@ from kbootstrap.facts.kubernetes.nodes import NodePodCidr
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -52,7 +53,7 @@ LINK, LINK6 = f"flannel.{VXLAN_ID}", f"flannel-v6.{VXLAN_ID}"
 WIREGUARD_LINKS = ("flannel-wg", "flannel-wg-v6")
 LINKS = (LINK, LINK6, *WIREGUARD_LINKS)
 OFFLOAD_RULE = PurePosixPath("/etc/udev/rules.d/90-kbootstrap-flannel.rules")
-HAS_VMXNET3 = "ls -d /sys/bus/pci/drivers/vmxnet3/*/net >/dev/null 2>&1"
+HAS_VMXNET3 = sh(t"ls -d /sys/bus/pci/drivers/vmxnet3/*/net >/dev/null 2>&1")
 ADDRESS_SECONDS = 120
 """Timeout for flannel to find its Node object after that was recreated."""
 
@@ -136,18 +137,21 @@ def disable_checksum_offload(links: Sequence[str]) -> Command:
     """
     feature, rules, commands, tests = "tx-checksum-ip-generic", [], [], []
     for link in links:
-        disable, no_link = f"/usr/sbin/ethtool -K {link} {feature} off", f"[ ! -e /sys/class/net/{link} ]"
+        disable, no_link = sh(t"/usr/sbin/ethtool -K {link} {feature} off"), sh(t"[ ! -e /sys/class/net/{link} ]")
         rule = f'ACTION=="add", SUBSYSTEM=="net", KERNEL=="{link}", RUN+="{disable}"'
-        is_off = f"ethtool -k {link} | grep -q '{feature}: off'"
+        is_off = sh(t"ethtool -k {link} | grep -q '{feature}: off'")
         rules.append(rule)
-        commands.append(f"{no_link} || {disable} >/dev/null")
-        tests.append(f"grep -qsxF '{rule}' {OFFLOAD_RULE} && {{ {no_link} || {is_off}; }}")
+        commands.append(sh(t"{no_link} || {disable} >/dev/null"))
+        tests.append(sh(t"grep -qsxF '{rule}' {OFFLOAD_RULE} && {{ {no_link} || {is_off}; }}"))
     text = "\n".join(rules)
     return Command(
         f"turn off checksum offload on {' and '.join(links)}, for vmxnet3",
-        f"mkdir -p {OFFLOAD_RULE.parent}\necho '{text}' >{OFFLOAD_RULE}\n"
-        "udevadm control --reload 2>/dev/null || true\n" + "\n".join(commands),
-        unless=f"! {HAS_VMXNET3} || {{ {' && '.join(tests)}; }}",
+        sh(
+            t"mkdir -p {OFFLOAD_RULE.parent}\necho '{text}' >{OFFLOAD_RULE}\n"
+            t"udevadm control --reload 2>/dev/null || true\n"
+        )
+        + joined(commands),
+        unless=sh(t"! {HAS_VMXNET3} || {{ {joined(tests, ' && ')}; }}"),
     )
 
 
@@ -176,12 +180,12 @@ def cluster_cidr(ctx: HostContext) -> IPv4Network:
     return next((cidr for cidr in cidrs if subnet is not None and subnet.subnet_of(cidr)), network.pods)
 
 
-def prepare_new_subnet(cluster: Cluster, subnet: IPv4Network) -> str:
+def prepare_new_subnet(cluster: Cluster, subnet: IPv4Network) -> Script:
     """Shell that prepares a node with stopped pods for a new subnet. New pods wait for flannel."""
     if cluster.settings.network.cni != "flannel":
-        return ""
+        return Script()
     # Another node may have had this subnet, and the host would still route to it.
-    return f"{CLEAN_CNI_STATE.script}\n[ ! -e /sys/class/net/{LINK} ] || ip route flush root {subnet} dev {LINK}"
+    return sh(t"{CLEAN_CNI_STATE.script}\n[ ! -e /sys/class/net/{LINK} ] || ip route flush root {subnet} dev {LINK}")
 
 
 def _remove_former_cidr(ctx: HostContext) -> list[Step]:
@@ -190,26 +194,32 @@ def _remove_former_cidr(ctx: HostContext) -> list[Step]:
     if settings.flannel.backend != "vxlan":
         return []
     if not settings.network.former_pods:
-        routes, inside = (f"ip -4 route show{where} dev {LINK}" for where in ("", f" root {settings.network.pods}"))
+        routes, inside = (
+            sh(t"ip -4 route show{where} dev {LINK}") for where in (Script(), sh(t" root {settings.network.pods}"))
+        )
         return [
             Command(
                 "remove the routes to a former pod CIDR",
-                f"{routes} | while read -r range _; do\n"
-                f'  {inside} | grep -qF "$range " || ip route delete "$range" dev {LINK}\ndone',
-                unless=f'[ "$({routes})" = "$({inside})" ]',
+                sh(
+                    t"{routes} | while read -r range _; do\n"
+                    t'  {inside} | grep -qF "$range " || ip route delete "$range" dev {LINK}\ndone'
+                ),
+                unless=sh(t'[ "$({routes})" = "$({inside})" ]'),
             )
         ]
-    addresses = f"ip -4 -oneline address show dev {LINK}"
-    inside = f"{addresses} to {cluster_cidr(ctx)}"
+    addresses = sh(t"ip -4 -oneline address show dev {LINK}")
+    inside = sh(t"{addresses} to {cluster_cidr(ctx)}")
     # The host prefers the older address as the source for pod traffic. Other nodes learn the new one shortly after.
-    waiting = f"until {inside} | grep -q .; do sleep 0.5; done; sleep 2"
+    waiting = sh(t"until {inside} | grep -q .; do sleep 0.5; done; sleep 2")
     return [
         Command(
             "remove the node's address in a former pod CIDR",
-            f"timeout {scaled(ADDRESS_SECONDS)} sh -c '{waiting}'\n"
-            f"{addresses} | while read -r _ _ _ address _; do\n"
-            f'  {inside} | grep -qF " $address " || ip address delete "$address" dev {LINK}\ndone',
-            unless=f'[ "$({addresses})" = "$({inside})" ]',
+            sh(
+                t"timeout {scaled(ADDRESS_SECONDS)} sh -c '{waiting}'\n"
+                t"{addresses} | while read -r _ _ _ address _; do\n"
+                t'  {inside} | grep -qF " $address " || ip address delete "$address" dev {LINK}\ndone'
+            ),
+            unless=sh(t'[ "$({addresses})" = "$({inside})" ]'),
         )
     ]
 
@@ -223,24 +233,26 @@ def remove_former_backend(cluster: Cluster) -> Step:
     title, settings = "remove the interfaces and routes of flannel's former backend", cluster.settings
     if settings.flannel.backend != "wireguard":
         return Command(title, _delete_links(WIREGUARD_LINKS), unless=_lacks_links(WIREGUARD_LINKS))
-    listing = "; ".join(f"ip -{cidr.version} route show root {cidr}" for cidr in settings.network.pod_cidrs)
-    routes, is_up = f"{{ {listing}; }} | grep ' via '", f"[ -e /sys/class/net/{WIREGUARD_LINKS[0]} ]"
+    listing = joined((sh(t"ip -{cidr.version} route show root {cidr}") for cidr in settings.network.pod_cidrs), "; ")
+    routes, is_up = sh(t"{{ {listing}; }} | grep ' via '"), f"[ -e /sys/class/net/{WIREGUARD_LINKS[0]} ]"
     return Command(
         title,
-        f"timeout {scaled(ADDRESS_SECONDS)} sh -c 'until {is_up}; do sleep 0.5; done' ||\n"
-        f"  {{ echo 'flanneld has not created {WIREGUARD_LINKS[0]}; see: journalctl -u flanneld' >&2; exit 1; }}\n"
-        f"{_delete_links((LINK, LINK6))}\n"
-        f'{routes} | while read -r cidr _ gateway _; do ip route delete "$cidr" via "$gateway"; done',
-        unless=f"{_lacks_links((LINK, LINK6))} && ! {routes}",
+        sh(
+            t"timeout {scaled(ADDRESS_SECONDS)} sh -c 'until {is_up}; do sleep 0.5; done' ||\n"
+            t"  {{ echo 'flanneld has not created {WIREGUARD_LINKS[0]}; see: journalctl -u flanneld' >&2; exit 1; }}\n"
+            t"{_delete_links((LINK, LINK6))}\n"
+            t'{routes} | while read -r cidr _ gateway _; do ip route delete "$cidr" via "$gateway"; done'
+        ),
+        unless=sh(t"{_lacks_links((LINK, LINK6))} && ! {routes}"),
     )
 
 
-def _delete_links(links: Sequence[str]) -> str:
-    return f"for link in {' '.join(links)}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done"
+def _delete_links(links: Sequence[str]) -> Script:
+    return sh(t"for link in {links}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done")
 
 
-def _lacks_links(links: Sequence[str]) -> str:
-    return " && ".join(f"[ ! -e /sys/class/net/{link} ]" for link in links)
+def _lacks_links(links: Sequence[str]) -> Script:
+    return joined((sh(t"[ ! -e /sys/class/net/{link} ]") for link in links), " && ")
 
 
 def uninstall() -> list[Step]:
@@ -249,11 +261,13 @@ def uninstall() -> list[Step]:
     return [
         Command(
             "remove flannel's interface and rules",
-            f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
-            f"{_delete_links(LINKS)}\n"
-            f'[ ! -e {bridge} ] || [ -n "$(ls {bridge}/brif)" ] || ip link delete {BRIDGE}\n'
-            f"{delete_tables('flannel-ipv4', 'flannel-ipv6')}\n{delete_chains('FLANNEL-')}",
-            unless=f"[ ! -e {unit_path(UNIT)} ]",
+            sh(
+                t"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
+                t"{_delete_links(LINKS)}\n"
+                t'[ ! -e {bridge} ] || [ -n "$(ls {bridge}/brif)" ] || ip link delete {BRIDGE}\n'
+                t"{delete_tables('flannel-ipv4', 'flannel-ipv6')}\n{delete_chains('FLANNEL-')}"
+            ),
+            unless=sh(t"[ ! -e {unit_path(UNIT)} ]"),
         ),
         RetiredUnit(
             unit_path(UNIT),

@@ -13,31 +13,35 @@ from kbootstrap.facts.kubernetes.nodes import NodeState
 from kbootstrap.facts.network.pod_network import DetachedPod, DetachedPods, Detachment, Flannel, FlannelState, has_ipv6
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.grouping import named
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.fault import Repair, RepairableProblem
-from kbootstrap.steps.step import quote
 
-_HAS_CNI_CONFIG = Succeeds(f"""grep -q '"subnet": ' {flannel.CONFLIST_PATH}""")
+_HAS_CNI_CONFIG = Succeeds(sh(t"""grep -q '"subnet": ' {flannel.CONFLIST_PATH}"""))
 _FLANNEL = Flannel(flannel.SUBNET_FILE, flannel.LINK, flannel.LINK6)
 _DETACHED = DetachedPods(flannel.NETWORK, BRIDGE, flannel.SUBNET_FILE)
 
 # Conditions that hold on a working node, each with the fault that its failure means.
 _INVARIANTS = {
     Succeeds(
-        "nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
-        " iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+        sh(
+            t"nft list chain ip flannel-ipv4 postrtg | grep -q masquerade ||"
+            t" iptables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+        )
     ): RepairableProblem("flannel's masquerade rules are missing: pods have no egress", restarts=(flannel.UNIT,)),
     Succeeds(
-        f"! {has_ipv6(flannel.SUBNET_FILE)} || nft list chain ip6 flannel-ipv6 postrtg | grep -q masquerade ||"
-        " ip6tables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+        sh(
+            t"! {has_ipv6(flannel.SUBNET_FILE)} || nft list chain ip6 flannel-ipv6 postrtg | grep -q masquerade ||"
+            t" ip6tables -w -t nat -S FLANNEL-POSTRTG | grep -q MASQUERADE"
+        )
     ): RepairableProblem(
         "flannel's IPv6 masquerade rules are missing: pods have no IPv6 egress", restarts=(flannel.UNIT,)
     ),
     _HAS_CNI_CONFIG: RepairableProblem(
         f"{flannel.CONFLIST_PATH} is missing or damaged: no pod can start", restarts=(flannel.UNIT,)
     ),
-    Succeeds(f"! read -r flags </sys/class/net/{BRIDGE}/flags || [ $((flags & 1)) = 1 ]"): RepairableProblem(
+    Succeeds(sh(t"! read -r flags </sys/class/net/{BRIDGE}/flags || [ $((flags & 1)) = 1 ]")): RepairableProblem(
         f"the bridge {BRIDGE} is down: pods have no network",
-        repair=Repair(f"set {BRIDGE} up", f"ip link set {BRIDGE} up", KUBELET_UNIT),
+        repair=Repair(f"set {BRIDGE} up", sh(t"ip link set {BRIDGE} up"), KUBELET_UNIT),
     ),
 }
 
@@ -61,13 +65,13 @@ def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
 
 def _recreate_sandboxes(problem: str, pods: Sequence[DetachedPod]) -> RepairableProblem:
     """Return a fault whose repair stops the pods' sandboxes. The kubelet recreates them, and volumes are kept."""
-    crictl = f"{CRICTL.path()} {CRICTL_TIMEOUT}"
-    script = f"""\
-for sandbox in {" ".join(quote(pod.sandbox) for pod in pods)}; do
+    crictl = sh(t"{CRICTL.path()} {CRICTL_TIMEOUT}")
+    script = sh(t"""\
+for sandbox in {[pod.sandbox for pod in pods]}; do
   {crictl} ps --quiet --pod="$sandbox" | xargs --no-run-if-empty {crictl} stop --timeout={STOP_SECONDS} >/dev/null &
 done
 wait
-{crictl} stopp {" ".join(quote(pod.sandbox) for pod in pods)} >/dev/null"""
+{crictl} stopp {[pod.sandbox for pod in pods]} >/dev/null""")
     return RepairableProblem(
         f"{problem}: {named(pod.name for pod in pods)}",
         repair=Repair("restart pods without a network", script, KUBELET_UNIT),
@@ -121,9 +125,9 @@ def _route_faults(state: FlannelState, owners: Mapping[str, str], own: str) -> I
 def _rejoin_network(problem: str) -> RepairableProblem:
     """Return a fault for a node that re-registers with a new pod CIDR. The repair stops pods until flanneld has it."""
     units = (KUBELET_UNIT, flannel.UNIT)
-    script = (f"systemctl stop {' '.join(units)}", stop_pods(), flannel.CLEAN_CNI_STATE.script)
+    script = (sh(t"systemctl stop {units}"), stop_pods(), flannel.CLEAN_CNI_STATE.script)
     return RepairableProblem(
         problem,
         restarts=units,
-        repair=Repair("stop the pods of the node's former pod CIDR", "\n".join(script), KUBELET_UNIT),
+        repair=Repair("stop the pods of the node's former pod CIDR", joined(script), KUBELET_UNIT),
     )

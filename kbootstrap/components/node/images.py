@@ -1,6 +1,5 @@
 """The cluster's system images on every node: pulled there, or imported from the control machine."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -11,11 +10,12 @@ from kbootstrap.components.context import HostContext
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.sections.addons import images as of_addons
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
-CTR = f"{CONTAINERD.path('ctr')} --namespace k8s.io"
-IMPORT = f"{CTR} images import --local"
+CTR = sh(t"{CONTAINERD.path('ctr')} --namespace k8s.io")
+IMPORT = sh(t"{CTR} images import --local")
 """`--local` bypasses containerd's transfer service, which reads an archive slowly, in 32 KiB chunks."""
 DIGEST_LABEL = "kbootstrap.io/sha256"
 PULLED = "pulled"
@@ -27,24 +27,17 @@ LISTING_SECONDS = 10
 """Timeout for containerd to list its images, before scaling."""
 
 
-def _list(ctr: object) -> str:
-    return f"timeout {scaled(LISTING_SECONDS)} {ctr} --namespace k8s.io images list"
+def _list(ctr: object) -> Script:
+    return sh(t"timeout {scaled(LISTING_SECONDS)} {ctr} --namespace k8s.io images list")
 
 
 _UNKNOWN = "unknown"
-_LIST_AGAIN = (
-    f"listed=$({_list(CONTAINERD.path('ctr'))}) ||"
-    " { echo 'containerd does not list its images; see: journalctl -u containerd' >&2; exit 1; }"
+_LIST_AGAIN = sh(
+    t"listed=$({_list(CONTAINERD.path('ctr'))}) ||"
+    t" {{ echo 'containerd does not list its images; see: journalctl -u containerd' >&2; exit 1; }}"
 )
 """For changes that were planned without the list: they decide on the host, or fail."""
 
-_PULL = """\
-for pause in 2 10 ''; do
-  if {crictl} pull {reference} >/dev/null; then break; fi
-  [ -n "$pause" ] ||
-    {{ echo 'to send it from your machine, set artifacts: {{images: control-machine}}' >&2; exit 1; }}
-  sleep "$pause"
-done"""
 
 NODE_IMAGES = ("pause", "coredns")
 
@@ -71,8 +64,8 @@ class ImportedImages(CommandFact[Mapping[str, Imported] | None]):
     ctr: str = str(CONTAINERD.path("ctr"))
 
     @property
-    def command(self) -> str:
-        return f"! command -v {self.ctr} >/dev/null || {_list(self.ctr)} || printf '\\n{_UNKNOWN}'"
+    def command(self) -> Script:
+        return sh(t"! command -v {self.ctr} >/dev/null || {_list(self.ctr)} || printf '\\n{_UNKNOWN}'")
 
     def value(self, output: bytes) -> Mapping[str, Imported] | None:
         lines = output.decode(errors="replace").splitlines()
@@ -111,8 +104,8 @@ class ImportedImage:
         title, script = f"{'import' if self.artifact else 'pull'} image {self.reference}", self._load()
         if listed is None:
             title += " if it is missing (containerd did not list its images)"
-            present = f'echo "$listed" | grep -qF {shlex.quote(f"{self.reference} ")}'
-            script = f"{_LIST_AGAIN}\nif ! {present}; then\n{script}\nfi"
+            present = sh(t'echo "$listed" | grep -qF {f"{self.reference} "}')
+            script = sh(t"{_LIST_AGAIN}\nif ! {present}; then\n{script}\nfi")
         return Change(
             title=title,
             script=script,
@@ -125,22 +118,29 @@ class ImportedImage:
     def _digest(self) -> str:
         return self.artifact.sha256 if self.artifact else PULLED
 
-    def _load(self) -> str:
+    def _load(self) -> Script:
         if self.artifact is None:
-            return f"{_PULL.format(crictl=CRICTL.path(), reference=shlex.quote(self.reference))}\n{self._pin()}"
+            return sh(t"""\
+for pause in 2 10 ''; do
+  if {CRICTL.path()} pull {self.reference} >/dev/null; then break; fi
+  [ -n "$pause" ] ||
+    {{ echo 'to send it from your machine, set artifacts: {{images: control-machine}}' >&2; exit 1; }}
+  sleep "$pause"
+done
+{self._pin()}""")
         archive = f"{DIRECTORY}/{self._digest}.tar"
-        load = f"mkdir -p {DIRECTORY}\nfetch {self._digest} {archive}\n{IMPORT} {archive} >/dev/null"
-        return f"{load}\n{self._pin()}\nrm -f {archive}"
+        load = sh(t"mkdir -p {DIRECTORY}\nfetch {self._digest} {archive}\n{IMPORT} {archive} >/dev/null")
+        return sh(t"{load}\n{self._pin()}\nrm -f {archive}")
 
-    def _pin(self) -> str:
-        reference, digest = shlex.quote(self.reference), self._digest
-        versions = shlex.quote(f'name~="^{self.reference.rpartition(":")[0]}:"')
-        return "\n".join(
+    def _pin(self) -> Script:
+        reference, digest = self.reference, self._digest
+        versions = f'name~="^{self.reference.rpartition(":")[0]}:"'
+        return joined(
             (
-                f"{CTR} images label {reference} {DIGEST_LABEL}={digest} {PINNED_LABEL}=pinned >/dev/null",
-                f"for other in $({CTR} images list --quiet {versions}); do",
-                f'  [ "$other" = {reference} ] || {CTR} images label "$other" {PINNED_LABEL}= >/dev/null',
-                "done",
+                sh(t"{CTR} images label {reference} {DIGEST_LABEL}={digest} {PINNED_LABEL}=pinned >/dev/null"),
+                sh(t"for other in $({CTR} images list --quiet {versions}); do"),
+                sh(t'  [ "$other" = {reference} ] || {CTR} images label "$other" {PINNED_LABEL}= >/dev/null'),
+                sh(t"done"),
             )
         )
 
@@ -168,18 +168,18 @@ class UnpinUnusedImages:
             return None
         return Change(
             title=f"unpin {', '.join(others)}",
-            script="\n".join(f"{CTR} images label {shlex.quote(image)} {PINNED_LABEL}= >/dev/null" for image in others),
+            script=joined(sh(t"{CTR} images label {image} {PINNED_LABEL}= >/dev/null") for image in others),
             fingerprint=fingerprint("no other images", *others),
         )
 
     def _decide_on_host(self) -> Change:
         wanted = sorted(self.wanted)
-        script = f"""\
+        script = sh(t"""\
 {_LIST_AGAIN}
 for other in $(echo "$listed" | grep -F {DIGEST_LABEL}= | grep -F {PINNED_LABEL}=pinned | cut -d' ' -f1); do
-  case ${{other%:*}} in {"|".join(map(shlex.quote, wanted))}) continue ;; esac
+  case ${{other%:*}} in {joined(map(quote, wanted), "|")}) continue ;; esac
   {CTR} images label "$other" {PINNED_LABEL}= >/dev/null
-done"""
+done""")
         title = "unpin unused images, if any (containerd did not list its images)"
         return Change(title=title, script=script, fingerprint=fingerprint("only images", *wanted))
 

@@ -30,6 +30,7 @@ from kbootstrap.model.sections import dns
 from kbootstrap.model.sections.addons import CILIUM, address_pools
 from kbootstrap.model.values.families import IpAddress
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Change, Paths, Step
@@ -49,16 +50,16 @@ _STAMP = PurePosixPath("/run/kbootstrap-isolation")
 _INPUTS = (SCRIPT, script_paths(SCRIPT)[0], RULES)
 _DNS_OVER_TLS = 853
 
-IN_FORCE = Succeeds(f"[ -e {DROP_IN} ] && nft list table inet {TABLE}")
+IN_FORCE = Succeeds(sh(t"[ -e {DROP_IN} ] && nft list table inet {TABLE}"))
 
 REMOVE = Command(
     "lift the isolation",
-    f"""\
+    sh(t"""\
 if [ -e {DROP_IN} ]; then rm {DROP_IN}; rmdir {DROP_IN.parent} 2>/dev/null || true; fi
 systemctl daemon-reload
 {delete_tables(TABLE)}
-rm -f {" ".join(map(str, (*_INPUTS, _STAMP, ISOLATED.path)))}""",
-    unless=f"[ ! -e {ISOLATED.path} ] && [ ! -e {DROP_IN} ]",
+rm -f {(*_INPUTS, _STAMP, ISOLATED.path)}"""),
+    unless=sh(t"[ ! -e {ISOLATED.path} ] && [ ! -e {DROP_IN} ]"),
     shown=False,
 )
 
@@ -85,7 +86,7 @@ def isolation(ctx: HostContext) -> list[Step]:
     if not ctx.host.is_node:
         return []
     drop_in = f"# Written by kbootstrap: no pod starts before the isolation.\n[Service]\nExecStartPre={SCRIPT}\n"
-    is_current = f"cat {' '.join(map(str, _INPUTS))} | cmp -s - {_STAMP}"
+    is_current = sh(t"cat {_INPUTS} | cmp -s - {_STAMP}")
     return [
         *install_script(SCRIPT, **script_variables(ctx.cluster, ctx.host)),
         _Rules(ctx.cluster, ctx.host),
@@ -93,8 +94,8 @@ def isolation(ctx: HostContext) -> list[Step]:
         File(DROP_IN, drop_in.encode()),
         Command(
             "isolate the pods",
-            f"systemctl daemon-reload\n{SCRIPT}",
-            unless=f"{IN_FORCE.command} && {is_current}",
+            sh(t"systemctl daemon-reload\n{SCRIPT}"),
+            unless=sh(t"{IN_FORCE.command} && {is_current}"),
             inputs=(*_INPUTS, DROP_IN),
         ),
     ]

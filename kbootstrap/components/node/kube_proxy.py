@@ -15,6 +15,7 @@ from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.addons import address_pools
 from kbootstrap.model.values.families import comma_list
 from kbootstrap.pki import paths
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -65,10 +66,12 @@ def uninstall() -> list[Step]:
     return [
         Command(
             "remove kube-proxy's rules",
-            f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
-            # It also fails if the kernel lacks IPVS, after it has removed the other rules.
-            f"{KUBE_PROXY.path()} --cleanup >/dev/null 2>&1 || true\n{delete_tables('kube-proxy')}",
-            unless=f"[ ! -e {unit_path(UNIT)} ]",
+            sh(
+                t"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
+                # It also fails if the kernel lacks IPVS, after it has removed the other rules.
+                t"{KUBE_PROXY.path()} --cleanup >/dev/null 2>&1 || true\n{delete_tables('kube-proxy')}"
+            ),
+            unless=sh(t"[ ! -e {unit_path(UNIT)} ]"),
         ),
         RetiredUnit(unit_path(UNIT), (DIRECTORY, KUBE_PROXY.current.parent, *unpacked_files(KUBECONFIG))),
     ]
@@ -78,8 +81,8 @@ def _remove_ipvs() -> Step:
     """Clean up after ipvs mode. kube-proxy does this itself only in nftables mode (platformCleanup)."""
     return Command(
         "remove leftovers of kube-proxy's ipvs mode",
-        f"ipvsadm --clear\nip link delete {IPVS_LINK}",
-        unless=f"[ ! -e /sys/class/net/{IPVS_LINK} ]",
+        sh(t"ipvsadm --clear\nip link delete {IPVS_LINK}"),
+        unless=sh(t"[ ! -e /sys/class/net/{IPVS_LINK} ]"),
     )
 
 

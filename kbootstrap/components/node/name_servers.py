@@ -20,18 +20,19 @@ from kbootstrap.facts.network.resolver import (
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.step import Change, Paths, Step
 
 POD_RESOLV_CONF = paths.KUBERNETES / "resolv.conf"
 
-_WITHOUT_SERVERS = f"""\
+_WITHOUT_SERVERS = sh(t"""\
 without=
 {DNS_POD_LISTS}\
   [ ! -e "$list" ] || grep '^nameserver' "$list" | grep -qv ' 127\\.' || without="$without $pod"
 done
-"""
+""")
 """Shell that sets `$without` to the CoreDNS pods that have only loopback name servers."""
 
 
@@ -46,8 +47,8 @@ def name_servers(ctx: HostContext) -> list[Step]:
         PodNameServers(POD_RESOLV_CONF, ctx.host.address),
         Command(
             "restart CoreDNS with reachable name servers",
-            f"{_WITHOUT_SERVERS}crictl {CRICTL_TIMEOUT} stopp $without",
-            unless=f'{_WITHOUT_SERVERS}[ -z "$without" ]',
+            sh(t"{_WITHOUT_SERVERS}crictl {CRICTL_TIMEOUT} stopp $without"),
+            unless=sh(t'{_WITHOUT_SERVERS}[ -z "$without" ]'),
         ),
     ]
 

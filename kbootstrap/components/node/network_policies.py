@@ -17,6 +17,7 @@ from kbootstrap.facts.system.paths import PathState
 from kbootstrap.model.reference import ports
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 
@@ -34,8 +35,10 @@ _SETS = "(inet6:)?KUBE-(SRC|DST)-"
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 HAS_RULES = Succeeds(
-    f"[ ! -e {policy_gate.SYNCED} ] || [ -e {policy_gate.NO_POLICIES} ] ||"
-    " iptables -w -S FORWARD | grep -q KUBE-ROUTER-FORWARD"
+    sh(
+        t"[ ! -e {policy_gate.SYNCED} ] || [ -e {policy_gate.NO_POLICIES} ] ||"
+        t" iptables -w -S FORWARD | grep -q KUBE-ROUTER-FORWARD"
+    )
 )
 """Fails if another program has flushed the rules since kube-router's last sync."""
 
@@ -87,20 +90,22 @@ def network_policies(ctx: HostContext) -> list[Step]:
     ]
 
 
-def list_ipsets(names: str) -> str:
+def list_ipsets(names: str) -> Script:
     """Shell that prints the ipsets whose names start with the regular expression `names`."""
-    return f"{{ ! command -v ipset >/dev/null || ipset list -name; }} | grep -E '^({names})'"
+    return sh(t"{{ ! command -v ipset >/dev/null || ipset list -name; }} | grep -E '^({names})'")
 
 
-def delete_ipsets(names: str) -> str:
+def delete_ipsets(names: str) -> Script:
     """Shell that deletes the ipsets whose names start with `names`. No rule may still reference them."""
-    return f'{list_ipsets(names)} | while read -r name; do ipset destroy "$name"; done'
+    return sh(t'{list_ipsets(names)} | while read -r name; do ipset destroy "$name"; done')
 
 
 REMOVE_RULES = Command(
     "remove network policy rules",
-    f"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
-    f"{policy_gate.REMOVE}\n{delete_chains(_CHAINS)}\n{delete_ipsets(_SETS)}",
-    unless=f"[ ! -e {UNIT_FILE.path} ]",
+    sh(
+        t"! systemctl is-active --quiet {UNIT} || systemctl stop {UNIT}\n"
+        t"{policy_gate.REMOVE}\n{delete_chains(_CHAINS)}\n{delete_ipsets(_SETS)}"
+    ),
+    unless=sh(t"[ ! -e {UNIT_FILE.path} ]"),
 )
 """For a node that no longer runs kube-router."""

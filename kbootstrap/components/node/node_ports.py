@@ -14,18 +14,19 @@ from kbootstrap.model.edge import closed_ports, filters_node_ports, published_ad
 from kbootstrap.model.sections.addons import INGRESS_PORTS
 from kbootstrap.model.values.families import collapse_networks
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
 
 UNIT = "kube-edge-filter.service"
 TABLE = "kbootstrap-edge"
 RULES = CONFIG_DIR / "edge-filter.nft"
 
-IN_FORCE = Succeeds(f"nft list chain inet {TABLE} prerouting | grep -q reject")
+IN_FORCE = Succeeds(sh(t"nft list chain inet {TABLE} prerouting | grep -q reject"))
 
-_LOAD = f"nft --file {RULES}"
+_LOAD = sh(t"nft --file {RULES}")
 
 
 def node_ports(ctx: HostContext) -> list[Step]:
@@ -64,11 +65,11 @@ def rules(cluster: Cluster) -> bytes:
 
 def admit(load_balancer: Host) -> Command:
     """Return the step that adds a load balancer to a node's filter, if it has one, and changes nothing else."""
-    line = quote(_admission(load_balancer))
+    line = _admission(load_balancer)
     return Command(
         f"admit {load_balancer.name} to the NodePorts",
-        f"{{ cat {RULES}; echo {line}; }} | nft --file -\necho {line} >>{RULES}",
-        unless=f"[ ! -e {RULES} ] || grep -qxF {line} {RULES}",
+        sh(t"{{ cat {RULES}; echo {line}; }} | nft --file -\necho {line} >>{RULES}"),
+        unless=sh(t"[ ! -e {RULES} ] || grep -qxF {line} {RULES}"),
     )
 
 

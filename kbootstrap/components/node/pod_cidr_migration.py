@@ -12,6 +12,7 @@ from kbootstrap.components.node.pods import stop_pods
 from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.kubernetes.nodes import NodePodCidr
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.step import Change, Paths, ServingStep, Step, fingerprint
 from kbootstrap.transport.timeouts import scaled
 
@@ -36,13 +37,13 @@ def _units(cluster: Cluster) -> tuple[str, ...]:
     return (*((flannel.UNIT,) if cluster.settings.network.cni == "flannel" else ()), kubelet.UNIT)
 
 
-def leave_network(cluster: Cluster, subnet: IPv4Network) -> str:
+def leave_network(cluster: Cluster, subnet: IPv4Network) -> Script:
     """Shell that stops the pods of a node that gets a new subnet. No pod starts until the `ResumePods` step runs.
 
     If the run is interrupted, `up` restarts the stopped units.
     """
-    stop = f"systemctl stop {' '.join(_units(cluster))}"
-    return "\n".join(["set -eu", stop, stop_pods(), flannel.prepare_new_subnet(cluster, subnet)])
+    stop = sh(t"systemctl stop {_units(cluster)}")
+    return joined([sh(t"set -eu"), stop, stop_pods(), flannel.prepare_new_subnet(cluster, subnet)])
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,10 +62,10 @@ class ResumePods(ServingStep):
         return True
 
     def diff(self, facts: Facts, touched: Paths) -> Change:
-        start = "; ".join(f"until systemctl start {unit}; do sleep 1; done" for unit in self.units)
+        start = joined((sh(t"until systemctl start {unit}; do sleep 1; done") for unit in self.units), "; ")
         return Change(
             title=f"assign the node a subnet of {self.wanted}",
-            script=f"timeout {scaled(START_SECONDS)} sh -c '{start}'",
+            script=sh(t"timeout {scaled(START_SECONDS)} sh -c '{start}'"),
             fingerprint=fingerprint("new-range", self.wanted),
             diff=f"it has a subnet of {self.former}; its pods are evicted, and DaemonSet pods restart",
             disrupts=True,

@@ -22,6 +22,7 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import has_kube_router
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import Directory, SharedFile
 from kbootstrap.steps.step import Step
@@ -38,8 +39,8 @@ NO_POLICIES = STATE_DIR / "no-policies"
 _CLOSED = CONFIG_DIR / "policies.nft"
 FILES = (JOB.config, PROGRAMS, NO_POLICIES, _CLOSED)
 
-_STAYS = f"[ -e {NO_POLICIES} ] || [ -e /sys/class/net/{BRIDGE} ]"
-CLOSE = f"{_STAYS} || nft -f {_CLOSED}"
+_STAYS = sh(t"[ -e {NO_POLICIES} ] || [ -e /sys/class/net/{BRIDGE} ]")
+CLOSE = sh(t"{_STAYS} || nft -f {_CLOSED}")
 """Shell for the boot."""
 REMOVE = delete_tables(TABLE)
 
@@ -48,7 +49,7 @@ def policy_gate(ctx: HostContext) -> list[Step]:
     """Close the gate of a new node, whose first pods may start before kube-router."""
     if not (ctx.host.is_node and has_kube_router(ctx.cluster.settings.addons)):
         return []
-    is_done = f"{_STAYS} || systemctl is-active --quiet {KUBELET_UNIT} || nft list table {FAMILIES[0]} {TABLE}"
+    is_done = sh(t"{_STAYS} || systemctl is-active --quiet {KUBELET_UNIT} || nft list table {FAMILIES[0]} {TABLE}")
     return [_closed(ctx.cluster), Command("hold new pods until their policies apply", CLOSE, is_done, shown=False)]
 
 
@@ -62,7 +63,7 @@ def install(ctx: HostContext, client: PurePosixPath) -> list[Step]:
         _closed(cluster),
         *JOB.install(config),
         Directory(PROGRAMS),
-        *(JOB.script(path, path.name, preamble="PATH=${PATH#*:}\n") for path in _RESTORES),
+        *(JOB.script(path, path.name, preamble=Script("PATH=${PATH#*:}\n")) for path in _RESTORES),
     ]
 
 

@@ -17,8 +17,9 @@ from kbootstrap.model.sections.registries import DEFAULT_ENTRY, Registry
 from kbootstrap.pki import paths
 from kbootstrap.pki.spec import CertificateSpec
 from kbootstrap.render.renderer import render
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.file import Absent, Directory, File
-from kbootstrap.steps.step import Change, Paths, Step, Undo, fingerprint, quote
+from kbootstrap.steps.step import Change, Paths, Step, Undo, fingerprint
 
 CERTS = PurePosixPath("/etc/containerd/certs.d")
 
@@ -61,11 +62,11 @@ class RegistryFiles(CommandFact[tuple[PurePosixPath, ...]]):
     """Every hosts.toml that has kbootstrap's header, and the CA files that it references."""
 
     @property
-    def command(self) -> str:
-        return (
-            f"grep -lsF '{MARK}' {CERTS}/*/{TOML} | while read -r file; do\n"
-            f'  printf \'%s\\n\' "$file"; sed -n \'s|^ *ca = "\\({CERTS}/.*\\)"$|\\1|p\' "$file"\n'
-            'done | sort -u | while read -r file; do [ ! -e "$file" ] || printf \'%s\\n\' "$file"; done'
+    def command(self) -> Script:
+        return sh(
+            t"grep -lsF '{MARK}' {CERTS}/*/{TOML} | while read -r file; do\n"
+            t'  printf \'%s\\n\' "$file"; sed -n \'s|^ *ca = "\\({CERTS}/.*\\)"$|\\1|p\' "$file"\n'
+            t'done | sort -u | while read -r file; do [ ! -e "$file" ] || printf \'%s\\n\' "$file"; done'
         )
 
     def value(self, output: bytes) -> tuple[PurePosixPath, ...]:
@@ -86,10 +87,11 @@ class PruneRegistries:
         if not stale:
             return None
         stale.sort(key=lambda path: path.name == TOML)  # last: after an interruption, it leads to the others
-        directories = " ".join(quote(directory) for directory in dict.fromkeys(path.parent for path in stale))
+        directories = [*dict.fromkeys(path.parent for path in stale)]
         return Change(
             title=f"remove files of registry {' '.join(dict.fromkeys(path.parent.name for path in stale))}",
-            script="".join(f"rm -f {quote(path)}\n" for path in stale) + f"rmdir {directories} 2>/dev/null || true",
+            script=joined((sh(t"rm -f {path}\n") for path in stale), "")
+            + sh(t"rmdir {directories} 2>/dev/null || true"),
             fingerprint=fingerprint("no-other-registries", *self.files),
             diff="\n".join(map(str, stale)),
             undo=Undo(frozenset(stale)),

@@ -10,6 +10,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Host
 from kbootstrap.model.sections.settings import Kubelet
+from kbootstrap.shell import sh
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.file import Directory, File
 from kbootstrap.steps.step import Step
@@ -23,9 +24,11 @@ _WEIGHT_STAMP = STATE_DIR / "stamps/system.slice"
 
 RESET_CPU_WEIGHT = Command(
     "restore the default CPU weight of system.slice",
-    f"rm -f {_WEIGHT.path}\nrmdir {_WEIGHT.path.parent} 2>/dev/null || true\n"
-    f"systemctl daemon-reload\nrm -f {_WEIGHT_STAMP}",
-    unless=f"[ ! -e {_WEIGHT.path} ] && [ ! -e {_WEIGHT_STAMP} ]",
+    sh(
+        t"rm -f {_WEIGHT.path}\nrmdir {_WEIGHT.path.parent} 2>/dev/null || true\n"
+        t"systemctl daemon-reload\nrm -f {_WEIGHT_STAMP}"
+    ),
+    unless=sh(t"[ ! -e {_WEIGHT.path} ] && [ ! -e {_WEIGHT_STAMP} ]"),
 )
 
 _MIB = 2**20
@@ -58,7 +61,7 @@ def cpu_weight(ctx: HostContext) -> list[Step]:
     if not (_reserves(ctx) and _has_control_plane(ctx.host)):
         return [RESET_CPU_WEIGHT]
     reload = after_change(
-        "raise the CPU weight of system.slice", "systemctl daemon-reload", _WEIGHT.path, _WEIGHT_STAMP
+        "raise the CPU weight of system.slice", sh(t"systemctl daemon-reload"), _WEIGHT.path, _WEIGHT_STAMP
     )
     return [Directory(_WEIGHT.path.parent), _WEIGHT, reload]
 

@@ -16,7 +16,8 @@ from kbootstrap.components.registry.registry import OWN_USER, SOCKET, own_passwo
 from kbootstrap.facts.fact import CommandFact, Fact, Facts
 from kbootstrap.kube.requests import CURL
 from kbootstrap.pki import paths
-from kbootstrap.steps.step import Change, Paths, Step, fingerprint, quote
+from kbootstrap.shell import Script, joined, sh
+from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 
 DIRECTORY = "/run/kbootstrap/images"
 """Holds the registry credentials during a push."""
@@ -32,11 +33,11 @@ class RegistryDigest(CommandFact[str]):
     version: str
 
     @property
-    def command(self) -> str:
-        address = quote(f"http://registry/v2/{self.path}/manifests/{self.version}")
-        return (
-            f"{CURL} --max-time 5 --head --header 'Accept: {MANIFEST_TYPES}' --unix-socket {SOCKET} {address}"
-            " | tr -d '\\r' | sed -n 's/^docker-content-digest: //Ip' || true"
+    def command(self) -> Script:
+        address = f"http://registry/v2/{self.path}/manifests/{self.version}"
+        return sh(
+            t"{CURL} --max-time 5 --head --header 'Accept: {MANIFEST_TYPES}' --unix-socket {SOCKET} {address}"
+            t" | tr -d '\\r' | sed -n 's/^docker-content-digest: //Ip' || true"
         )
 
     def value(self, output: bytes) -> str:
@@ -67,15 +68,17 @@ class PushedImage:
         target = f"{self.registry}/{name.path}:{name.tag or name.version.replace(':', '-')}"
         return Change(
             title=f"push image {name}",
-            script="\n".join(
+            script=joined(
                 (
-                    f"umask 077; rm -rf {DIRECTORY} {file}.*; mkdir -p {DIRECTORY} {file}.layout",
-                    f"trap 'rm -rf {DIRECTORY} {file}.*' EXIT; trap 'exit 1' HUP INT TERM",
-                    f"printf %s {quote(config)} >{DIRECTORY}/config.json",
-                    f"fetch {archive.sha256} {file}.tar",
-                    f"tar -xf {file}.tar -C {file}.layout",
-                    f"DOCKER_CONFIG={DIRECTORY} SSL_CERT_FILE={paths.CA_CERTIFICATE}"
-                    f" {CRANE.path()} push {file}.layout {quote(target)} >/dev/null",
+                    sh(t"umask 077; rm -rf {DIRECTORY} {file}.*; mkdir -p {DIRECTORY} {file}.layout"),
+                    sh(t"trap 'rm -rf {DIRECTORY} {file}.*' EXIT; trap 'exit 1' HUP INT TERM"),
+                    sh(t"printf %s {config} >{DIRECTORY}/config.json"),
+                    sh(t"fetch {archive.sha256} {file}.tar"),
+                    sh(t"tar -xf {file}.tar -C {file}.layout"),
+                    sh(
+                        t"DOCKER_CONFIG={DIRECTORY} SSL_CERT_FILE={paths.CA_CERTIFICATE}"
+                        t" {CRANE.path()} push {file}.layout {target} >/dev/null"
+                    ),
                 )
             ),
             fingerprint=fingerprint("pushed image", name, self.image.digest),

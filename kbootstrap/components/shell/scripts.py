@@ -3,15 +3,16 @@
 from pathlib import PurePosixPath
 
 from kbootstrap import resources
+from kbootstrap.shell import Script
 from kbootstrap.steps.file import File
 
 
-def source(name: str) -> str:
+def source(name: str) -> Script:
     """Return the text of NAME.sh."""
-    return resources.source(__package__, f"{name}.sh")
+    return resources.script_file(__package__, name)
 
 
-def inline_script(*names: str, **variables: object) -> str:
+def inline_script(*names: str, **variables: object) -> Script:
     """Return scripts as one to run over SSH, after the assignments of those variables that they use."""
     return resources.plain_script(__package__, *names, **variables)
 

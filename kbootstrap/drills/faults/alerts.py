@@ -3,7 +3,6 @@
 import json
 import time
 from dataclasses import dataclass, field, replace
-from shlex import quote
 
 from kbootstrap.components.monitoring.metrics import ADDON
 from kbootstrap.components.store_auth import bearer, mounted_token
@@ -13,6 +12,7 @@ from kbootstrap.drills.model.measure import met_within
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import known_addons, settings_of
+from kbootstrap.shell import sh
 
 HOST_SILENT, ETCD_UNAVAILABLE = "HostSilent", "EtcdUnavailable"
 
@@ -80,8 +80,8 @@ class _AlertPoller:
             if node in cut_off or node not in ctx.connections:
                 continue
             url = f"http://{address}:{port}/api/v2/alerts?filter=alertname%3D{self.alert}"
-            header = f"sed 's/^/Authorization: {bearer('')}/' {mounted_token(uid)}"  # the token stays on the node
-            query = f"{header} | {CURL} --max-time 2 --header @- {quote(url)}"
+            header = sh(t"sed 's/^/Authorization: {bearer('')}/' {mounted_token(uid)}")  # the token stays on the node
+            query = sh(t"{header} | {CURL} --max-time 2 --header @- {url}")
             try:
                 response = json.loads(ctx.try_run(ctx.connections[node], query) or "")
             except ValueError:

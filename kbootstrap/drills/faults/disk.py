@@ -9,39 +9,40 @@ from kbootstrap.drills.model.measure import READS, WRITES, met_within, outage
 from kbootstrap.drills.model.prerequisites import quorum_to_spare
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.steady import status_problems
+from kbootstrap.shell import sh
 
 FILLER = etcd.DATA / "filled-by-a-drill"
 FILLED_SECONDS = 15.0
 REPORTED = "reported by status"
 REPORTED_SECONDS = 10.0
 
-CHECK_SHARED = f"""\
+CHECK_SHARED = sh(t"""\
 findmnt --noheadings --output FSTYPE,FSROOT --target {etcd.DATA} | {{
   read -r kind root
   if systemd-detect-virt --quiet --container && {{ [ "$kind" = overlay ] || [ "$root" != / ]; }}; then
     echo "{etcd.DATA} is a part of a disk that other hosts share ($kind $root)"
   fi
-}}"""
+}}""")
 """Script that prints the reason why the file system must not be filled, if any."""
 
-CHECK_DATA = f"[ -d {etcd.DATA}/member ] || echo 'the data of etcd is not in {etcd.DATA}'"
+CHECK_DATA = sh(t"[ -d {etcd.DATA}/member ] || echo 'the data of etcd is not in {etcd.DATA}'")
 """Another tool may keep it elsewhere."""
 
-FILL = f"""\
+FILL = sh(t"""\
 free=$(df --block-size=1 --output=avail {etcd.DATA} | tail -n 1)
 fallocate --length "$free" {FILLER} 2>/dev/null || true
 dd if=/dev/zero of={FILLER} bs=64k oflag=append conv=notrunc status=none 2>/dev/null || true
-sync {FILLER}"""
+sync {FILLER}""")
 """Script that fills the disk to the last block: one large allocation, then whatever remains."""
 
-REMOVE_FILLER = f"rm -f {FILLER}"
+REMOVE_FILLER = sh(t"rm -f {FILLER}")
 
 
 def _fill(ctx: DrillContext) -> Fault:
     """Build the fault that fills an etcd follower's dedicated disk. Another drill covers the leader's loss."""
     leader = ctx.etcd_leader
     followers = [member for member in ctx.cluster.etcd_members if member != leader]
-    check = f"{CHECK_DATA}\n{CHECK_SHARED}" if ctx.layout.tool else CHECK_SHARED
+    check = sh(t"{CHECK_DATA}\n{CHECK_SHARED}") if ctx.layout.tool else CHECK_SHARED
     reasons = {
         host.name: ctx.connections[host.name].run(check).require("cannot inspect the etcd data disk").text
         for host in followers
@@ -53,7 +54,7 @@ def _fill(ctx: DrillContext) -> Fault:
         title=f"fill the etcd data disk of {host.name}",
         hosts=(host.name,),
         inject={host.name: FILL},
-        undo={host.name: f"{REMOVE_FILLER}\n{ctx.layout.start(etcd.UNIT)}"},
+        undo={host.name: sh(t"{REMOVE_FILLER}\n{ctx.layout.start(etcd.UNIT)}")},
         seconds=FILLED_SECONDS,
     )
 

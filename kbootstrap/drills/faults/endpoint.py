@@ -21,6 +21,7 @@ from kbootstrap.drills.model.measure import (
 from kbootstrap.drills.model.prerequisites import applications, proxied_vip, vip
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 
 NEW_HOLDER = "another host holds the VIP"
 CONNECTIONS_SURVIVE = "open connections survive"
@@ -77,7 +78,7 @@ def _hand_over(ctx: DrillContext) -> Fault:
     return Fault(
         title=f"{host} hands the VIP over",
         hosts=(host,),
-        inject={host: f"{drain}\nsystemctl restart --no-block {keepalived.UNIT}"},
+        inject={host: sh(t"{drain}\nsystemctl restart --no-block {keepalived.UNIT}")},
         undo={host: OWN.start(keepalived.UNIT)},
     )
 

@@ -17,6 +17,7 @@ from kbootstrap.drills.model.prerequisites import (
     several_workers,
 )
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import sh
 
 FAULT_SECONDS = 15.0
 OUTAGE_SECONDS = 5.0
@@ -56,16 +57,16 @@ def _freeze(name: str, ctx: DrillContext) -> Fault:
     unit, host = watchdog.WATCHED[name], _TARGETS[name][1](ctx).name
     # Their units also hold processes of pods: shims and mount helpers.
     signal = partial(ctx.layout.kill, unit, main_only=name in _NODE_DAEMONS)
-    undo = f"{signal('CONT')} || true\n{ctx.layout.start(unit)}"
+    undo = sh(t"{signal('CONT')} || true\n{ctx.layout.start(unit)}")
     fault = Fault(f"freeze {name} on {host}", (host,), {host: signal("STOP")}, {host: undo}, FAULT_SECONDS)
     connection = ctx.connections[host]
-    if not connection.run(f"systemctl cat {watchdog.UNIT}").ok:
+    if not connection.run(sh(t"systemctl cat {watchdog.UNIT}")).ok:
         return fault
-    main_process = f"systemctl show --property=MainPID --value {unit}"
+    main_process = sh(t"systemctl show --property=MainPID --value {unit}")
     frozen = connection.run(main_process).require().text
 
     def restarted(_ctx: DrillContext) -> str | None:
-        now = ctx.try_run(connection, f"sleep {POLL_SECONDS}; {main_process}")
+        now = ctx.try_run(connection, sh(t"sleep {POLL_SECONDS}; {main_process}"))
         return None if now in (None, "0", frozen) else f"{name} was restarted on {host}"
 
     seconds = watchdog.restart_seconds(ctx.cluster, unit) + 2 * POLL_SECONDS

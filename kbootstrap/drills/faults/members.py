@@ -26,6 +26,7 @@ from kbootstrap.operations.restore.recover import Recover
 from kbootstrap.operations.restore.restore import Restore
 from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.records.restore_record import IN_PROGRESS
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.deletion import FUNCTIONS, words
 
 STOP_SECONDS = kube_apiserver.STOP_MARGIN_SECONDS
@@ -38,16 +39,16 @@ JOINING_SECONDS = 60
 """Timeout for a wiped member to be readmitted, and again for it to catch up. An undo that exceeds UNDO_SECONDS is
 killed and cannot report the cause."""
 
-WIPE = f"""\
+WIPE = sh(t"""\
 {FUNCTIONS}systemctl kill --signal=KILL {etcd.UNIT}
 systemctl stop {etcd.UNIT}
-delete_paths {etcd.DATA}/member"""
+delete_paths {etcd.DATA}/member""")
 
 
-def rejoin_script(cluster: Cluster, member: Host) -> str:
+def rejoin_script(cluster: Cluster, member: Host) -> Script:
     """Return the script that rejoins a wiped etcd member to the etcd cluster, to be run on the member's host."""
     join = replace(joining_member(cluster, member), admitted_seconds=JOINING_SECONDS, caught_up_seconds=JOINING_SECONDS)
-    start_apiserver = f"systemctl start --no-block {kube_apiserver.UNIT}\n" if member.is_control_plane else ""
+    start_apiserver = sh(t"systemctl start --no-block {kube_apiserver.UNIT}\n") if member.is_control_plane else Script()
     return join.replacement() + start_apiserver
 
 
@@ -63,11 +64,11 @@ def _wipe(ctx: DrillContext) -> Fault:
     """Build the fault that wipes an etcd follower's data, after draining the apiserver on the same host."""
     spared = {ctx.etcd_leader.name, *ctx.status.endpoint.vip_holders}
     member = next(host for host in ctx.cluster.etcd_members if host.name not in spared)
-    undrain = f"{endpoint.SCRIPT} in {member.address} {UNDRAIN_SECONDS}"
+    undrain = sh(t"{endpoint.SCRIPT} in {member.address} {UNDRAIN_SECONDS}")
     undo = {member.name: rejoin_script(ctx.cluster, member)}
     if member.is_control_plane:
         for name in _proxies(ctx):
-            undo[name] = "\n".join(filter(None, (undo.get(name), undrain)))
+            undo[name] = joined(filter(None, (undo.get(name), undrain)))
     return Fault(
         title=f"delete the etcd data on {member.name}",
         hosts=(member.name,),
@@ -82,13 +83,13 @@ def _drain_apiserver(ctx: DrillContext, member: Host) -> None:
     """Remove the apiserver on an etcd member's host from the proxies' upstream lists, and stop that apiserver."""
     if not member.is_control_plane:
         return
-    drain = f"{endpoint.SCRIPT} out {member.address} {DRAIN_SECONDS}"
+    drain = sh(t"{endpoint.SCRIPT} out {member.address} {DRAIN_SECONDS}")
     ctx.run_on(
         _proxies(ctx),
         lambda _name, proxy: proxy.run(drain).require("cannot remove the apiserver from the proxy's upstream list"),
     )
     delay = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds + STOP_SECONDS
-    stop = ctx.connections[member.name].run(f"systemctl stop {kube_apiserver.UNIT}", timeout=delay + 30)
+    stop = ctx.connections[member.name].run(sh(t"systemctl stop {kube_apiserver.UNIT}"), timeout=delay + 30)
     stop.require("cannot stop the apiserver, so the etcd data is not wiped")
 
 
@@ -115,23 +116,23 @@ BACKUP_SECONDS = 600.0
 """Timeout for the backup. The undo is already armed and must not run before the fault."""
 
 
-def move_data_away(cluster: Cluster, data: PurePosixPath) -> str:
+def move_data_away(cluster: Cluster, data: PurePosixPath) -> Script:
     """Return the script that stops a member and takes its data away."""
-    return f"""\
+    return sh(t"""\
 if [ -e {data / LOST} ]; then
   echo "{data / LOST} is there already, from a drill before: look at it, and remove it" >&2
   exit 1
 fi
 {layout_of(cluster).halt(etcd.UNIT)}
-mv -T {data}/member {data / LOST}"""
+mv -T {data}/member {data / LOST}""")
 
 
-def move_data_back(cluster: Cluster, data: PurePosixPath) -> str:
+def move_data_back(cluster: Cluster, data: PurePosixPath) -> Script:
     """Return the undo script. It does nothing once a restore has begun, whose data is newer than the lost data."""
-    return f"""\
+    return sh(t"""\
 [ ! -e {IN_PROGRESS} ] || exit 0
 if [ -e {data / LOST} ] && [ ! -e {data}/member ]; then mv -T {data / LOST} {data}/member; fi
-{layout_of(cluster).start(etcd.UNIT)}"""
+{layout_of(cluster).start(etcd.UNIT)}""")
 
 
 def _majority(ctx: DrillContext) -> dict[str, PurePosixPath]:
@@ -162,7 +163,7 @@ def _rebuilding(ctx: DrillContext, drill: Drill) -> Iterator[None]:
     arm(ctx.connections, undo, mark, RESTORE_SECONDS * ctx.scale)
     with ctx.unlocked():
         yield
-    delete = {name: f"{FUNCTIONS}delete_paths {words([data / LOST])}" for name, data in lost.items()}
+    delete = {name: sh(t"{FUNCTIONS}delete_paths {words([data / LOST])}") for name, data in lost.items()}
     ctx.run_on([*lost], lambda name, host: host.run(delete[name]).require("cannot remove the lost data"))
 
 

@@ -10,6 +10,7 @@ from kbootstrap.drills.model.prerequisites import quorum_to_spare
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Host
+from kbootstrap.shell import Script, heredoc, sh
 
 TABLE = "kbootstrap_drill_loss"
 
@@ -22,11 +23,10 @@ JITTER_MS = 10
 FAULT_SECONDS = 15.0
 
 
-def loss_script(peers: list[str], port: int) -> str:
+def loss_script(peers: list[str], port: int) -> Script:
     """Return the script that drops a share of the packets to and from the other etcd members."""
     addresses, chance = ", ".join(peers), f"numgen random mod 100 < {LOST_PERCENT} drop"
-    return f"""\
-nft --file - <<'END_OF_RULES'
+    rules = f"""\
 table ip {TABLE} {{
   chain inbound {{
     type filter hook prerouting priority -500;
@@ -39,22 +39,23 @@ table ip {TABLE} {{
     ip daddr {{ {addresses} }} tcp sport {port} {chance}
   }}
 }}
-END_OF_RULES"""
+"""
+    return sh(t"nft --file - {heredoc('END_OF_RULES', rules)}")
 
 
-REMOVE_LOSS = f"nft delete table ip {TABLE} 2>/dev/null || true"
+REMOVE_LOSS = sh(t"nft delete table ip {TABLE} 2>/dev/null || true")
 """Script that removes the packet loss."""
 
 
 def _loss(ctx: DrillContext) -> Fault:
     leader = ctx.etcd_leader
-    if not ctx.connections[leader.name].run("command -v nft").ok:
+    if not ctx.connections[leader.name].run(sh(t"command -v nft")).ok:
         raise NotPossible(f"nft (nftables), which this drill uses to drop packets, is not installed on {leader.name}")
     peers = [str(member.address) for member in ctx.cluster.etcd_members if member != leader]
     return Fault(
         title=f"{LOST_PERCENT} % of the packets between etcd on {leader.name} and the other members are lost",
         hosts=(leader.name,),
-        inject={leader.name: f"{REMOVE_LOSS}\n{loss_script(peers, etcd.PEER_PORT)}"},
+        inject={leader.name: sh(t"{REMOVE_LOSS}\n{loss_script(peers, etcd.PEER_PORT)}")},
         undo={leader.name: REMOVE_LOSS},
         seconds=FAULT_SECONDS,
     )
@@ -66,8 +67,8 @@ def _delay(ctx: DrillContext) -> Fault:
     return Fault(
         title=f"all packets from {leader.name} are delayed by {DELAY_MS} ms",
         hosts=(leader.name,),
-        inject={leader.name: f"tc qdisc replace dev {interface} root netem delay {DELAY_MS}ms {JITTER_MS}ms"},
-        undo={leader.name: f"tc qdisc delete dev {interface} root 2>/dev/null || true"},
+        inject={leader.name: sh(t"tc qdisc replace dev {interface} root netem delay {DELAY_MS}ms {JITTER_MS}ms")},
+        undo={leader.name: sh(t"tc qdisc delete dev {interface} root 2>/dev/null || true")},
         seconds=FAULT_SECONDS,
     )
 
@@ -79,10 +80,10 @@ def _interface(ctx: DrillContext, host: Host) -> str:
     if interface is None:
         raise NotPossible(f"cannot delay packets: no interface of {host.name} has the address {host.address}")
     # A zero delay on the loopback interface tests whether the kernel supports netem.
-    result = connection.run("tc qdisc add dev lo root netem delay 0ms && tc qdisc delete dev lo root")
+    result = connection.run(sh(t"tc qdisc add dev lo root netem delay 0ms && tc qdisc delete dev lo root"))
     if not result.ok:
         raise NotPossible(f"the kernel of {host.name} cannot delay packets: {result.errors or result.text}")
-    queue = connection.run(f"tc qdisc show dev {interface.name} root").text
+    queue = connection.run(sh(t"tc qdisc show dev {interface.name} root")).text
     if queue and not any(kind in queue for kind in ("noqueue", "fq_codel", "pfifo_fast", " mq ")):
         raise NotPossible(f"cannot delay packets: {interface.name} of {host.name} has a custom qdisc: {queue}")
     return interface.name

@@ -16,6 +16,7 @@ from kbootstrap.drills.model.prerequisites import holder_to_spare
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.system.identity import Identity
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import Script, heredoc, joined, sh
 
 Direction = Literal["both", "inbound", "outbound"]
 
@@ -54,11 +55,11 @@ def _chain(hook: str, interface: str, vip: IPv4Address | None, client: str, port
 """
 
 
-def _nft(rules: str, options: str = "") -> str:
-    return f"nft {options}--file - <<'END_OF_RULES'\n{rules}END_OF_RULES"
+def _nft(rules: str, *options: str) -> Script:
+    return sh(t"nft {(*options, '--file', '-')} {heredoc('END_OF_RULES', rules)}")
 
 
-REMOVE_PARTITION = f"nft delete table netdev {TABLE} 2>/dev/null || true"
+REMOVE_PARTITION = sh(t"nft delete table netdev {TABLE} 2>/dev/null || true")
 """Script that removes the partition."""
 
 
@@ -73,14 +74,14 @@ def partition_fault(ctx: DrillContext, host: Host, direction: Direction) -> Faul
     rules = partition_rules(
         direction, interface.name, ctx.cluster.settings.endpoint.vip, identity.ssh_client, identity.ssh_port
     )
-    result = ctx.connections[host.name].run_script(_nft(rules, "--check "))
+    result = ctx.connections[host.name].run_script(_nft(rules, "--check"))
     if not result.ok:  # the egress hook came with Linux 5.16
         raise NotPossible(f"{host.name} (Linux {identity.kernel}) cannot be partitioned with nft: {result.errors}")
     effect = {"both": "is partitioned", "inbound": "receives nothing", "outbound": "can send nothing"}[direction]
     return Fault(
         title=f"{host.name} {effect}",
         hosts=(host.name,),
-        inject={host.name: f"{REMOVE_PARTITION}\n{_nft(rules)}"},
+        inject={host.name: joined((REMOVE_PARTITION, _nft(rules)))},
         undo={host.name: REMOVE_PARTITION},
         seconds=FAULT_SECONDS,
     )

@@ -10,14 +10,15 @@ from kbootstrap.drills.model.prerequisites import holder_to_spare, power, severa
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.application import ALL_PODS, Application, is_probe_pod
 from kbootstrap.probes.replicas import is_ready
+from kbootstrap.shell import sh
 
-SYSRQ = """\
+SYSRQ = sh(t"""\
 if systemd-detect-virt --quiet --container; then
   echo "this host is a container: it would be the machine below that crashes" >&2
   exit 1
 fi
 echo 1 >/proc/sys/kernel/sysrq
-nohup sh -c 'sleep 0.2; echo b >/proc/sysrq-trigger' >/dev/null 2>&1 &"""
+nohup sh -c 'sleep 0.2; echo b >/proc/sysrq-trigger' >/dev/null 2>&1 &""")
 """Script that crashes a host like a power failure. The host reboots on its own."""
 
 RESCHEDULED = "pods rescheduled"

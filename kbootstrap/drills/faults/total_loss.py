@@ -31,24 +31,25 @@ from kbootstrap.operations.runner.proposal import Proposal
 from kbootstrap.operations.runner.runner import Operator, run_operation
 from kbootstrap.probes.throttle import IDLE_RATE
 from kbootstrap.records.restore_record import IN_PROGRESS
+from kbootstrap.shell import sh
 
 WRITE_RATE = 50.0
 
-_UNITS = f"{backup.RECORDER} {backup.SERVICE} {etcd.UNIT}"
+_UNITS = sh(t"{backup.RECORDER} {backup.SERVICE} {etcd.UNIT}")
 
-KILL = f"""\
+KILL = sh(t"""\
 systemctl kill --signal=KILL {_UNITS} || true
 systemctl stop {backup.TIMER} 2>/dev/null || true
-systemctl stop {_UNITS}"""
+systemctl stop {_UNITS}""")
 """Kills every process of these units, including running uploads. `kill` may fail for a unit that is not running."""
 
-START = f"""\
+START = sh(t"""\
 [ ! -e {IN_PROGRESS} ] || exit 0
 systemctl start --no-block {etcd.UNIT} {backup.RECORDER} || exit 1
-if systemctl is-enabled --quiet {backup.TIMER} 2>/dev/null; then systemctl start {backup.TIMER}; fi"""
+if systemctl is-enabled --quiet {backup.TIMER} 2>/dev/null; then systemctl start {backup.TIMER}; fi""")
 """The undo script. It does nothing while a restore is unfinished."""
 
-IS_STOPPED = f'[ "$(systemctl show --property=MainPID --value {etcd.UNIT})" = 0 ]'
+IS_STOPPED = sh(t'[ "$(systemctl show --property=MainPID --value {etcd.UNIT})" = 0 ]')
 
 
 def _remote_target(cluster: Cluster) -> str | None:
@@ -69,7 +70,7 @@ def _select_latest(ctx: DrillContext, identity: Path) -> Iterator[BackupSelectio
 def _require_recent(ctx: DrillContext, end: datetime, moment: float) -> None:
     """Raise CheckFailed if a backup's `end` is more than the budget before the CLOCK_MONOTONIC time `moment`."""
     host = ctx.connections[ctx.targets[0]]  # the backup's times are from the hosts' clocks
-    now = float(host.run("date +%s.%N").require("cannot read the clock").text)
+    now = float(host.run(sh(t"date +%s.%N")).require("cannot read the clock").text)
     lag = now - (time.monotonic() - moment) - end.timestamp()
     if lag > MAX_LAG_SECONDS:
         raise CheckFailed(

@@ -17,6 +17,7 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.recording import Recording
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -133,7 +134,7 @@ class DrillContext:
         finally:
             self.locks.enter_context(hold_lock(self.connections, self.owner))
 
-    def try_run(self, connection: Connection, command: str) -> str | None:
+    def try_run(self, connection: Connection, command: Script) -> str | None:
         """Return a command's output, or None if it fails or the host is unreachable."""
         try:
             result = connection.run(command, timeout=10.0)

@@ -7,6 +7,7 @@ from kbootstrap.drills.model.context import DrillContext
 from kbootstrap.drills.results.result import EventKind, Limit, Measurement, TimelineEvent, first_time
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.probes.recording import Observation
+from kbootstrap.shell import Script
 
 STEADY_SECONDS = 120.0
 """Default timeout from the undo until the cluster is back in its steady state."""
@@ -25,8 +26,8 @@ class Fault:
 
     title: str
     hosts: tuple[str, ...]
-    inject: Mapping[str, str] = field(default_factory=dict)
-    undo: Mapping[str, str] = field(default_factory=dict)
+    inject: Mapping[str, Script] = field(default_factory=dict)
+    undo: Mapping[str, Script] = field(default_factory=dict)
     seconds: float = 8.0
     before: Callable[[DrillContext], None] | None = None
     before_seconds: float = 90.0

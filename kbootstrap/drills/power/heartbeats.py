@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 from kbootstrap.drills.power.watchdog import SWITCH_SECONDS
 from kbootstrap.errors import CheckFailed, KbootstrapError
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 BEAT_SECONDS = 0.05
@@ -20,7 +21,7 @@ DYING_SECONDS = 15.0
 """Timeout from the end of the power-off command: a power controller may hold the button for seconds."""
 START_SECONDS = 5.0
 
-SCRIPT = f"timeout {SWITCH_SECONDS + DYING_SECONDS:.0f} sh -c 'while echo alive; do sleep {BEAT_SECONDS}; done'"
+SCRIPT = sh(t"timeout {SWITCH_SECONDS + DYING_SECONDS:.0f} sh -c 'while echo alive; do sleep {BEAT_SECONDS}; done'")
 """Script that prints heartbeats. It exits on its own if the host is not powered off after all."""
 
 

@@ -11,7 +11,7 @@ from kbootstrap.engine.lock import LockOwner
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.drills import DIRECTORY, MARKER_FILE, REVERTED_FILE, DrillMarker, DrillMarkerFile
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -26,13 +26,13 @@ UNDO_SECONDS = 300.0
 """Timeout for an undo: enough for an etcd member to rejoin and its apiserver to start on a busy host."""
 
 
-def arm_script(undo: str, mark: DrillMarker, seconds: float) -> str:
+def arm_script(undo: Script, mark: DrillMarker, seconds: float) -> Script:
     """Return the script that starts or resets a timer that runs `undo` after `seconds`, and retries it until it works.
 
     `undo` must be safe to run repeatedly and concurrently.
     """
     marker = {"run": mark.run, "drill": mark.drill, "who": mark.who, "since": mark.since}
-    return f"""\
+    return sh(t"""\
 set -eu
 umask 077
 mkdir -p {DIRECTORY}
@@ -42,18 +42,18 @@ cat >{UNDO} <<'END_OF_UNDO'
 # Written by kbootstrap: undoes what the drill {mark.drill} does to this host.
 {undo}
 END_OF_UNDO
-printf '%s\\n' {quote(json.dumps(marker))} >{MARKER_FILE}
+printf '%s\\n' {json.dumps(marker)} >{MARKER_FILE}
 sync {UNDO} {MARKER_FILE}
 systemctl stop {UNIT}.timer 2>/dev/null || true
 systemd-run --quiet --collect --unit={UNIT} --on-active={seconds:.0f}s --timer-property=AccuracySec=100ms \\
   --property=Restart=on-failure --property=RestartSec={RETRY_SECONDS:.0f}s \\
   /bin/sh -c 'sh {UNDO} && date --utc +%FT%TZ >{REVERTED_FILE}'
-"""
+""")
 
 
 BY_TIMER = "undone-by-itself"
 
-UNDO_SCRIPT = f"""\
+UNDO_SCRIPT = sh(t"""\
 set -u
 [ -e {UNDO} ] || exit 0
 systemctl stop {UNIT}.timer 2>/dev/null || true
@@ -61,7 +61,7 @@ systemctl stop {UNIT}.timer 2>/dev/null || true
 sh {UNDO} || exit 1
 systemctl stop {UNIT}.service 2>/dev/null || true
 rm -rf {DIRECTORY}
-"""
+""")
 """Script that runs the armed undo now, if any, and cleans up. It prints BY_TIMER if the timer had already run it."""
 
 
@@ -70,7 +70,7 @@ def drill_marker(owner: LockOwner, drill: str) -> DrillMarker:
     return DrillMarker(owner.run, drill, owner.who, owner.since)
 
 
-def arm(connections: Mapping[str, Connection], undos: Mapping[str, str], mark: DrillMarker, seconds: float) -> None:
+def arm(connections: Mapping[str, Connection], undos: Mapping[str, Script], mark: DrillMarker, seconds: float) -> None:
     """Schedule each host's undo script to run after `seconds`. If this raises, the fault must not be injected."""
 
     def arm_host(host: str, connection: Connection) -> None:

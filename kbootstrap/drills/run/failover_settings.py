@@ -14,6 +14,7 @@ from kbootstrap.model.values.units import duration_seconds
 from kbootstrap.probes.application import ALL_PODS, is_probe_pod
 from kbootstrap.probes.kinds import POD_DNS, POD_SERVICE
 from kbootstrap.probes.replicas import is_ready
+from kbootstrap.shell import sh
 
 _DEFAULTS = {
     failover.GRACE_FLAG: failover.UPSTREAM_GRACE_SECONDS,
@@ -22,13 +23,13 @@ _DEFAULTS = {
 }
 _DNS = "/api/v1/namespaces/kube-system/{}?labelSelector=k8s-app%3Dkube-dns"
 
-SCRIPT = f"""{FUNCTIONS}
+SCRIPT = sh(t"""{FUNCTIONS}
 process=/proc/$(systemctl show --property=MainPID --value {UNIT})
 [ -e "$process/comm" ] || process=$(processes kube-controller-manager | head -n 1)
 [ -n "$process" ] || exit 1
-for flag in {" ".join(_DEFAULTS)}; do echo "$flag=$(option "$process" "$flag")"; done
+for flag in {[*_DEFAULTS]}; do echo "$flag=$(option "$process" "$flag")"; done
 [ ! -e {failover.MARKER.path} ] || echo fast=yes
-"""
+""")
 
 
 def read_settings(ctx: DrillContext) -> FailoverSettings:

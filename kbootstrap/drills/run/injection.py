@@ -17,6 +17,7 @@ from kbootstrap.drills.run.steady import PARALLEL_WHILE_PROBING, wait_until_no_f
 from kbootstrap.engine.journal import state_dir
 from kbootstrap.errors import Advice, CheckFailed, KbootstrapError
 from kbootstrap.interruption import advise_if_interrupted
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 ARMED_MARGIN = 30.0
@@ -116,7 +117,9 @@ def _cut_power(ctx: DrillContext, fault: Fault) -> None:
 
 def _run_fault_scripts(ctx: DrillContext, fault: Fault) -> None:
     def inject(host: str, connection: Connection) -> None:
-        connection.run_script(f"set -eu\n{fault.inject[host]}\n").require(f"could not inject the fault ({fault.title})")
+        connection.run_script(sh(t"set -eu\n{fault.inject[host]}\n")).require(
+            f"could not inject the fault ({fault.title})"
+        )
 
     ctx.run_on(tuple(fault.inject), inject)
 

@@ -16,6 +16,7 @@ from kbootstrap.drills.results.result import EventKind
 from kbootstrap.errors import KbootstrapError
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.layouts.layout import Layout
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.connection import Connection
 
 UNITS = (etcd.UNIT, endpoint.UNIT, kube_controller_manager.UNIT, kube_scheduler.UNIT)
@@ -31,12 +32,12 @@ _GONE = re.compile(r"(\S+) (?:is gone|does not recover), connections ended: (\d+
 _ADDRESS = re.compile(r"(Deleted )?\d+: .* inet (\S+)/32 ")
 
 
-def script(fifo: str, seconds: float, layout: Layout = OWN) -> str:
+def script(fifo: str, seconds: float, layout: Layout = OWN) -> Script:
     """Return a script that streams address changes and daemon logs until `fifo` gets a line or `seconds` pass."""
-    commands = ("ip -4 -oneline monitor address", *layout.follow_logs(UNITS))
+    commands = (sh(t"ip -4 -oneline monitor address"), *layout.follow_logs(UNITS))
     # In dash, `$(jobs -p)` is empty. Reading the FIFO blocks without polling.
-    streams = "\n".join(f'{command} 2>/dev/null & pids="$pids $!"' for command in commands)
-    return f"""\
+    streams = joined(sh(t'{command} 2>/dev/null & pids="$pids $!"') for command in commands)
+    return sh(t"""\
 mkdir -p "$(dirname {fifo})" && mkfifo {fifo} || exit 1
 exec 3<>{fifo}
 pids=
@@ -45,7 +46,7 @@ trap exit HUP TERM
 {streams}
 echo {READY}
 timeout --foreground {seconds:.0f} head -n 1 <&3
-"""
+""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,6 +129,6 @@ def monitoring(
     finally:
         for connection in connections.values():
             with suppress(KbootstrapError):
-                connection.run(f"[ ! -p {fifo} ] || echo 1<>{fifo}", timeout=END_SECONDS)
+                connection.run(sh(t"[ ! -p {fifo} ] || echo 1<>{fifo}"), timeout=END_SECONDS)
         for thread in threads:
             thread.join(END_SECONDS)

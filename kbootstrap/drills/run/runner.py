@@ -48,6 +48,7 @@ from kbootstrap.probes.pace import (
 from kbootstrap.probes.recording import Recording
 from kbootstrap.records.history import DRILL_PREFIX
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 
 GRACE_SECONDS = 6.0
@@ -307,11 +308,11 @@ def member_readers(cluster: Cluster, connections: Mapping[str, Connection]) -> d
     }
 
 
-def _read_names(connection: Connection, etcdctl: str, stage: ProbeNamespace) -> Iterator[str]:
+def _read_names(connection: Connection, etcdctl: Script, stage: ProbeNamespace) -> Iterator[str]:
     """Yield the names of the objects and keys that the probes wrote, from one etcd member's local data."""
     for prefix in (etcd_prefix(stage), etcd_writes.prefix_of(stage)):
         command = etcdctl_command(etcdctl, "get", prefix, "--prefix", "--keys-only", seconds=round(READ_SECONDS))
-        result = connection.run(f"{command} --consistency=s", timeout=READ_SECONDS + 10)
+        result = connection.run(sh(t"{command} --consistency=s"), timeout=READ_SECONDS + 10)
         result.require("cannot read the etcd member's local data to check for lost writes")
         if result.truncated:
             raise CommandFailed("cannot check for lost writes: etcdctl's key list is too long", host=connection.name)

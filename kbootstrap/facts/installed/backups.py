@@ -19,6 +19,7 @@ from kbootstrap.facts.system.schedules import longest_pause, parse_runs
 from kbootstrap.grouping import grouped
 from kbootstrap.model.forks import Fork, Lineage, line_of
 from kbootstrap.pki.backup_signing import verify
+from kbootstrap.shell import Script, sh
 
 _INDEX = re.compile(rf"(?P<id>{BACKUP_ID.pattern})\.json")
 _UPCOMING_RUNS = 10
@@ -146,8 +147,8 @@ class HostBackups(CommandFact[BackupListing]):
     timer: str
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 printf 'next %s\\n' "$(systemctl show --value --property=NextElapseUSecRealtime {self.timer})"
 schedule=$(systemctl show --value --property=TimersCalendar {self.timer})
 schedule=$(echo "$schedule" | sed -n 's/^{{ OnCalendar=\\(.*\\) ; .*/\\1/p')
@@ -163,7 +164,7 @@ show() {{
 ( show {self.directory} {LOCAL}; stat --format='size %s %n' -- *.tar.age )
 for dir in {self.listings}/*/; do
   ( show "$dir" "$(basename "$dir")"; sed 's/^/size /' .sizes; sed 's/^/seen /' {SEEN} )
-done"""
+done""")
 
     def value(self, output: bytes) -> BackupListing:
         locations: dict[str, Location] = {}
@@ -203,8 +204,8 @@ class UnmountedTargets(CommandFact[Mapping[str, str]]):
     program: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"{self.program} mounts"
+    def command(self) -> Script:
+        return sh(t"{self.program} mounts")
 
     def value(self, output: bytes) -> Mapping[str, str]:
         return dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())

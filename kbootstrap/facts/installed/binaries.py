@@ -1,12 +1,12 @@
 """Large files copied to a host, checked without rereading them: by size, mtime and the digest recorded on copying."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Self
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,10 +32,10 @@ class DeliveredState(Fact[DeliveredFile]):
     path: PurePosixPath
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        names = " ".join(shlex.quote(str(fact.path)) for fact in facts)
-        notes = " ".join(shlex.quote(str(checksum_path(fact.path))) for fact in facts)
-        return f"stat -c 'file %n %a %s %Y' {names}\ngrep -H '' {notes} /dev/null"
+    def script(cls, facts: Sequence[Self]) -> Script:
+        names = [fact.path for fact in facts]
+        notes = [checksum_path(fact.path) for fact in facts]
+        return sh(t"stat -c 'file %n %a %s %Y' {names}\ngrep -H '' {notes} /dev/null")
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, DeliveredFile]:

@@ -3,13 +3,13 @@
 import base64
 import binascii
 import re
-import shlex
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.pki.certificate import CertificateInfo, days_left, parse_certificates
+from kbootstrap.shell import Script, sh
 
 APPLICATIONS_DIR = "/etc/kbootstrap/edge"
 """The directory of application certificates, which kbootstrap does not issue."""
@@ -40,13 +40,13 @@ class CertificateFiles(CommandFact[tuple[CertificateFile, ...]]):
     directories: tuple[str, ...] = CERTIFICATE_DIRS
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """A command that prints the certificates, except the kubelet's dated files: it uses only the `-current` one."""
-        return (
-            f"find -L {' '.join(map(shlex.quote, self.directories))} -type f"
-            r" \( -name '*.crt' -o -name '*.pem' -o -name '*.conf' -o -name '*kubeconfig' \)"
-            " ! -name 'kubelet-*-20[0-9][0-9]-*'"
-            f" -exec awk {shlex.quote(_PRINT_FILES)} {{}} +"
+        return sh(
+            t"find -L {self.directories} -type f"
+            rt" \( -name '*.crt' -o -name '*.pem' -o -name '*.conf' -o -name '*kubeconfig' \)"
+            t" ! -name 'kubelet-*-20[0-9][0-9]-*'"
+            t" -exec awk {_PRINT_FILES} {{}} +"
         )
 
     def value(self, output: bytes) -> tuple[CertificateFile, ...]:

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 from kbootstrap.agent.storage.moments import History
 from kbootstrap.agent.storage.names import SegmentName, parse_segments, segment_path
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 MAX_LAG_SECONDS = 60
 """The most that continuous backups may lose."""
@@ -97,8 +98,8 @@ class HostChanges(CommandFact[RecordedChanges]):
     program: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"{self.program} show-changes"
+    def command(self) -> Script:
+        return sh(t"{self.program} show-changes")
 
     def value(self, output: bytes) -> RecordedChanges:
         times: dict[str, int] = {}

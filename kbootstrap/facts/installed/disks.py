@@ -1,10 +1,10 @@
 """Which disk holds a daemon's data directory, and whether another disk could take it."""
 
-import shlex
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 STAGE = ".kbootstrap-copy"
 """The subdirectory of the destination that holds the copy until it is complete."""
@@ -41,24 +41,24 @@ class DataPlacement(CommandFact[Placement]):
     wanted: str | None
 
     @property
-    def command(self) -> str:
-        current = f"""\
+    def command(self) -> Script:
+        current = sh(t"""\
 [ ! -e {self.daemon_file} ] || echo daemon
 [ ! -e {self.unit_file} ] || echo unit
 [ ! -e {self.record}.copied ] || echo unavailable
 if [ -e {self.record} ] && read -r disk <{self.record} && [ -n "$disk" ]; then
   echo "disk $disk"
   [ {self.path} -ef "$disk/{self.record.name}" ] || echo unavailable
-fi"""
+fi""")
         if self.wanted is None:
             return current
-        return f"""{current}
-disk=$(realpath -m {shlex.quote(self.wanted)}); target=$disk/{self.record.name}
+        return sh(t"""{current}
+disk=$(realpath -m {self.wanted}); target=$disk/{self.record.name}
 findmnt --noheadings --output FSTYPE --mountpoint "$disk" | sed 's/^/type /'
 {{ findmnt --fstab --mountpoint "$disk" || systemctl is-enabled "$(systemd-escape --path --suffix=mount "$disk")"
 }} >/dev/null && echo boot
 ! ls -A "$target" | grep -qvxF -e {STAGE} -e lost+found || echo occupied
-[ ! {self.path} -ef "$target" ] || echo linked"""
+[ ! {self.path} -ef "$target" ] || echo linked""")
 
     def value(self, output: bytes) -> Placement:
         fields = dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.formats import from_value
+from kbootstrap.shell import sh
 
 DIRECTORY = STATE_DIR / "drill"
 """Exists while a fault is injected. After an interrupted drill, it remains until the next drill."""
@@ -29,7 +30,7 @@ class DrillMarker:
 class DrillMarkerFile(CommandFact[DrillMarker | None]):
     """A host's record of a fault injected by a failure drill; None if no drill is active or left a record there."""
 
-    command = f"[ ! -e {MARKER_FILE} ] || {{ cat {MARKER_FILE} && cat {REVERTED_FILE}; }}"
+    command = sh(t"[ ! -e {MARKER_FILE} ] || {{ cat {MARKER_FILE} && cat {REVERTED_FILE}; }}")
 
     def value(self, output: bytes) -> DrillMarker | None:
         lines = output.decode(errors="replace").splitlines()

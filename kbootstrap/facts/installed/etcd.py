@@ -11,6 +11,7 @@ from typing import Any, ClassVar, Self, cast
 from kbootstrap.facts.fact import CommandFact, Unknown
 from kbootstrap.kube.etcd import parse_reply, query_script
 from kbootstrap.model.policy.membership import quorum
+from kbootstrap.shell import Script, sh
 
 REQUEST_TIMEOUT = 2
 CHECK_TIMEOUT, _CHECK_ROUNDS = 5, 4
@@ -113,13 +114,13 @@ class Endpoints(EtcdFact[Sequence[dict[str, Any]]]):
 
     unknown = ()
 
-    etcdctl: str
+    etcdctl: Script
     query: str
     urls: tuple[str, ...] | None = ()
 
     @property
-    def command(self) -> str:
-        arguments = f"endpoint {self.query}{' --cluster' if self.urls is None else ''}"
+    def command(self) -> Script:
+        arguments = sh(t"endpoint {self.query}{sh(t' --cluster') if self.urls is None else Script()}")
         return query_script(self.etcdctl, arguments, CHECK_TIMEOUT, self.urls or (), _CHECK_ROUNDS)
 
     def from_response(self, response: Any) -> Sequence[dict[str, Any]]:  # noqa: ANN401 - JSON
@@ -135,12 +136,12 @@ class EtcdMembers(EtcdFact[tuple[ListedMember, ...]]):
 
     unknown = ()
 
-    etcdctl: str
+    etcdctl: Script
     local_view: bool = False
 
     @property
-    def command(self) -> str:
-        arguments = "member list --consistency=s" if self.local_view else "member list"
+    def command(self) -> Script:
+        arguments = sh(t"member list --consistency=s") if self.local_view else sh(t"member list")
         return query_script(self.etcdctl, arguments, REQUEST_TIMEOUT)
 
     def from_response(self, response: Any) -> tuple[ListedMember, ...]:  # noqa: ANN401 - JSON
@@ -164,11 +165,11 @@ class EtcdStatus(EtcdFact[MemberStatus | None]):
     `etcdctl` is a command preconfigured with the endpoint and certificates.
     """
 
-    etcdctl: str
+    etcdctl: Script
 
     @property
-    def command(self) -> str:
-        return query_script(self.etcdctl, "endpoint status", REQUEST_TIMEOUT)
+    def command(self) -> Script:
+        return query_script(self.etcdctl, sh(t"endpoint status"), REQUEST_TIMEOUT)
 
     def from_response(self, response: Any) -> MemberStatus:  # noqa: ANN401 - JSON
         status = response[0]["Status"]
@@ -206,11 +207,11 @@ class EtcdHash(EtcdFact[KeySpaceHash | None]):
     are comparable.
     """
 
-    etcdctl: str
+    etcdctl: Script
 
     @property
-    def command(self) -> str:
-        return query_script(self.etcdctl, "endpoint hashkv", HASH_SECONDS)
+    def command(self) -> Script:
+        return query_script(self.etcdctl, sh(t"endpoint hashkv"), HASH_SECONDS)
 
     def from_response(self, response: Any) -> KeySpaceHash:  # noqa: ANN401 - JSON
         hashed = response[0]["HashKV"]
@@ -242,9 +243,9 @@ def diverged_hosts(
 class SlowSyncs(CommandFact[tuple[str, ...]]):
     """The durations of the writes that the host's etcd has logged as slow (over 1 s) in the last SLOW_SYNC_SECONDS."""
 
-    command = (
-        f"journalctl --quiet --no-pager --boot --since=-{SLOW_SYNC_SECONDS}s --output=cat _SYSTEMD_UNIT=etcd.service |"
-        " grep -F 'slow fdatasync'"
+    command = sh(
+        t"journalctl --quiet --no-pager --boot --since=-{SLOW_SYNC_SECONDS}s --output=cat _SYSTEMD_UNIT=etcd.service |"
+        t" grep -F 'slow fdatasync'"
     )
 
     def value(self, output: bytes) -> tuple[str, ...]:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 Flags = Mapping[str, tuple[str, ...]]
 """Values by flag name, without the leading dashes. A repeated flag has several values."""
@@ -18,8 +19,8 @@ class UnitFlags(CommandFact[Flags]):
     path: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"grep '^  --' {self.path}"
+    def command(self) -> Script:
+        return sh(t"grep '^  --' {self.path}")
 
     def value(self, output: bytes) -> Flags:
         flags: defaultdict[str, list[str]] = defaultdict(list)

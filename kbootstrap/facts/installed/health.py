@@ -1,7 +1,6 @@
 """HTTP health checks of daemons."""
 
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
@@ -9,6 +8,7 @@ from pathlib import PurePosixPath
 from typing import Self
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.timeouts import scaled
 
 REQUEST_TIMEOUT = 2
@@ -46,17 +46,17 @@ class Health(Fact[HealthResult]):
     ca: PurePosixPath | None = None
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """Return one curl command, since startup is the main cost, that probes all URLs in parallel."""
-        probes = " --next ".join(fact._probe(number) for number, fact in enumerate(facts))
-        return f"curl --disable --parallel --parallel-immediate {probes}"
+        probes = joined((fact._probe(number) for number, fact in enumerate(facts)), " --next ")
+        return sh(t"curl --disable --parallel --parallel-immediate {probes}")
 
-    def _probe(self, number: int) -> str:
-        trust = f"--cacert {self.ca}" if self.ca else "--insecure"
-        form = shlex.quote(f"answer {number} %{{http_code}} %{{time_total}} %{{errormsg}}\n")
-        return (
-            f"--silent --noproxy '*' --output /dev/null --max-time {scaled(REQUEST_TIMEOUT)} {trust}"
-            f" --write-out {form} {shlex.quote(self.url)}"
+    def _probe(self, number: int) -> Script:
+        trust = sh(t"--cacert {self.ca}") if self.ca else sh(t"--insecure")
+        form = f"answer {number} %{{http_code}} %{{time_total}} %{{errormsg}}\n"
+        return sh(
+            t"--silent --noproxy '*' --output /dev/null --max-time {scaled(REQUEST_TIMEOUT)} {trust}"
+            t" --write-out {form} {self.url}"
         )
 
     @classmethod

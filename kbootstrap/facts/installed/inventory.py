@@ -7,6 +7,7 @@ from pathlib import PurePosixPath
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import Script, sh
 
 INVENTORY = STATE_DIR / "inventory.yml"
 FORMER_INVENTORY = PurePosixPath("/etc/kbootstrap/backup/inventory.yml")
@@ -37,10 +38,10 @@ class StoredInventory(CommandFact[InventoryCopy | None]):
     """The host's most recent copy of the inventory; None if it has none, or an empty one."""
 
     @property
-    def command(self) -> str:
-        return (
-            f"file=$(ls -t {INVENTORY} {FORMER_INVENTORY} | head -n 1)\n"
-            """[ -f "$file" ] && stat --format='%Y %n' "$file" && cat "$file\""""
+    def command(self) -> Script:
+        return sh(
+            t"file=$(ls -t {INVENTORY} {FORMER_INVENTORY} | head -n 1)\n"
+            t"""[ -f "$file" ] && stat --format='%Y %n' "$file" && cat "$file\""""
         )
 
     def value(self, output: bytes) -> InventoryCopy | None:

@@ -1,13 +1,13 @@
 """Whether a control-plane host can reach an OIDC issuer in the way that its apiserver does."""
 
 import json
-import shlex
 from dataclasses import dataclass
 from http import HTTPStatus
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.model.sections.authentication import DISCOVERY_PATH
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 REQUEST_SECONDS = 3
@@ -30,19 +30,19 @@ class IssuerFailure(CommandFact[str]):
     config: PurePosixPath
 
     @property
-    def command(self) -> str:
-        document = shlex.quote(self.url.removesuffix("/") + DISCOVERY_PATH)
-        return f"""\
+    def command(self) -> Script:
+        document = self.url.removesuffix("/") + DISCOVERY_PATH
+        return sh(t"""\
 environment=/proc/$(systemctl show --property=MainPID --value {self.unit})/environ
-[ -r "$environment" ] && grep -qF {shlex.quote(self.url)} {self.config} || exit 0
+[ -r "$environment" ] && grep -qF {self.url} {self.config} || exit 0
 unset https_proxy HTTPS_PROXY no_proxy NO_PROXY all_proxy ALL_PROXY
 set -f
 for variable in $(tr '\\0' '\\n' <"$environment" | tr -d ' ' | grep -iE '^(https|no)_proxy='); do
   export "$variable"
 done
 curl --disable --silent --globoff --location --max-time {scaled(REQUEST_SECONDS)} \\
-  {f"--cacert {self.ca} " if self.ca else ""}--write-out '\\n%{{http_code}} %{{errormsg}}' {document} |
-  tail -c {MAX_BYTES} | tr -d '\\036'"""
+  {sh(t"--cacert {self.ca} ") if self.ca else Script()}--write-out '\\n%{{http_code}} %{{errormsg}}' {document} |
+  tail -c {MAX_BYTES} | tr -d '\\036'""")
 
     def value(self, output: bytes) -> str:
         if not output:

@@ -2,7 +2,6 @@
 
 import base64
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from urllib.parse import unquote
@@ -10,6 +9,7 @@ from urllib.parse import unquote
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.pki.encryption import Provider
 from kbootstrap.pki.paths import RUNNING_ENCRYPTION_CONFIG
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 REQUEST_SECONDS = 10
@@ -22,9 +22,9 @@ _UNIMPLEMENTED = b"12"
 _STATUS = re.compile(rb"\r\n\r\n\0....\n.v2\w*(?:\x12(?:([\0-\x7f])|[\x80-\xff].)(.*))?", re.DOTALL)
 """The start of a StatusResponse: gRPC's frame header, `version`, the length of `healthz` if it is short, the rest."""
 _SHOWN_CHARACTERS = 120
-_RUNNING = rf"""grep -q unix: {RUNNING_ENCRYPTION_CONFIG} || exit 0
+_RUNNING = sh(rt"""grep -q unix: {RUNNING_ENCRYPTION_CONFIG} || exit 0
 sed 's/#.*//' {RUNNING_ENCRYPTION_CONFIG} | grep -oE "unix:/[^\"' ,}}]+" | tr -d '\r' |
-  sed -E 's|^unix:(//[^/]*)?||'"""
+  sed -E 's|^unix:(//[^/]*)?||'""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,9 +41,9 @@ class KmsFailures(CommandFact[Mapping[str, str]]):
     confined: bool = True
 
     @property
-    def command(self) -> str:
-        sockets = f"printf '%s\\n' {shlex.join(self.sockets)}" if self.sockets else _RUNNING
-        return f"""\
+    def command(self) -> Script:
+        sockets = sh(t"printf '%s\\n' {self.sockets}") if self.sockets else _RUNNING
+        return sh(t"""\
 {sockets} | sort -u | while read -r socket; do
   confine='{"setpriv --inh-caps=-all --bounding-set=-all" if self.confined else ""}'
   $confine true 2>/dev/null || confine=
@@ -58,7 +58,7 @@ class KmsFailures(CommandFact[Mapping[str, str]]):
     echo " $?"
   fi | base64 | tr -d '\\n'
   printf ' %s\\n' "$socket"
-done"""
+done""")
 
     def value(self, output: bytes) -> Mapping[str, str]:
         lines = (line.partition(" ") for line in output.decode(errors="replace").splitlines())

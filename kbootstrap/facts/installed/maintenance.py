@@ -12,6 +12,7 @@ from kbootstrap.errors import Advice
 from kbootstrap.facts.fact import CommandFact, Facts
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.formats import from_value
+from kbootstrap.shell import sh
 
 RECORD_FILE = STATE_DIR / "maintenance.json"
 
@@ -44,7 +45,7 @@ class MaintenanceRecord:
 class MaintenanceFile(CommandFact[MaintenanceRecord | None]):
     """A host's copy of the record: an empty record if it has none, and None if the file is damaged."""
 
-    command = f"if [ -e {RECORD_FILE} ]; then cat {RECORD_FILE}; else echo '{{}}'; fi"
+    command = sh(t"if [ -e {RECORD_FILE} ]; then cat {RECORD_FILE}; else echo '{{}}'; fi")
 
     def value(self, output: bytes) -> MaintenanceRecord | None:
         try:

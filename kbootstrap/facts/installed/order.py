@@ -5,6 +5,7 @@ from functools import lru_cache
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -15,10 +16,10 @@ class HostOrder(CommandFact[tuple[str, ...]]):
     initial_cluster: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return (
-            f"sed -n '/^# BEGIN kbootstrap$/,/^# END kbootstrap$/s/^[0-9.]* //p' {self.hosts_file}\n"
-            f"sed -n 's/^ETCD_INITIAL_CLUSTER=//p' {self.initial_cluster} | tr , '\\n' | cut -d= -f1"
+    def command(self) -> Script:
+        return sh(
+            t"sed -n '/^# BEGIN kbootstrap$/,/^# END kbootstrap$/s/^[0-9.]* //p' {self.hosts_file}\n"
+            t"sed -n 's/^ETCD_INITIAL_CLUSTER=//p' {self.initial_cluster} | tr , '\\n' | cut -d= -f1"
         )
 
     def value(self, output: bytes) -> tuple[str, ...]:

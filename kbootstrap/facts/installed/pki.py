@@ -12,16 +12,20 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.recover import KEY_FILES, PkiScan, recover_pki
+from kbootstrap.shell import Script, joined, sh
 
 REMNANTS = (
-    "/var/lib/etcd/member",
-    "/var/lib/etcd/*/member",
-    "/var/lib/kubelet/pki/kubelet*",
-    *(f"/etc/kubernetes/{name}.*conf*" for name in ("*admin", "*controller-manager", "*scheduler", "kube*", "flannel")),
-    "/etc/kubernetes/pki/apiserver*.crt",
-    "/etc/kubernetes/pki/kubelet*.crt",
-    "/etc/kubernetes/pki/etcd/server.crt",
-    "/etc/kubernetes/pki/etcd/peer.crt",
+    sh(t"/var/lib/etcd/member"),
+    sh(t"/var/lib/etcd/*/member"),
+    sh(t"/var/lib/kubelet/pki/kubelet*"),
+    *(
+        sh(t"/etc/kubernetes/{name}.*conf*")
+        for name in (sh(t"*admin"), sh(t"*controller-manager"), sh(t"*scheduler"), sh(t"kube*"), sh(t"flannel"))
+    ),
+    sh(t"/etc/kubernetes/pki/apiserver*.crt"),
+    sh(t"/etc/kubernetes/pki/kubelet*.crt"),
+    sh(t"/etc/kubernetes/pki/etcd/server.crt"),
+    sh(t"/etc/kubernetes/pki/etcd/peer.crt"),
 )
 """Glob patterns of files that exist only on a host that was part of a cluster. All are created after the PKI."""
 
@@ -35,11 +39,11 @@ _CONTROL_PLANE_FILES = (*KEY_FILES, paths.RUNNING_ENCRYPTION_CONFIG)
 class ClusterRemnants(CommandFact[tuple[str, ...]]):
     """Paths that show that a host was part of a cluster; `patterns` are shell globs."""
 
-    patterns: tuple[str, ...] = REMNANTS
+    patterns: tuple[Script, ...] = REMNANTS
 
     @property
-    def command(self) -> str:
-        return f'for f in {" ".join(self.patterns)}; do [ ! -e "$f" ] || printf "%s\\n" "$f"; done'
+    def command(self) -> Script:
+        return sh(t'for f in {joined(self.patterns, " ")}; do [ ! -e "$f" ] || printf "%s\\n" "$f"; done')
 
     def value(self, output: bytes) -> tuple[str, ...]:
         return tuple(output.decode(errors="replace").split())

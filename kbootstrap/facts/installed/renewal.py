@@ -1,7 +1,6 @@
 """What certificate renewal keeps on the hosts: which units use which certificates, and its last results."""
 
 import json
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -13,6 +12,7 @@ from kbootstrap.agent.renewal.record import paused
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.facts.system.units import STAMPS
+from kbootstrap.shell import Script, sh
 
 CREDENTIALS = STATE_DIR / "credentials.json"
 LAST_RENEWAL = STATE_DIR / "last-renewal"
@@ -28,16 +28,16 @@ TIMER_ERROR = TIMER_STATE / ERROR
 """The timer's last error. It exists only once its runs have failed for some time."""
 
 
-def record_for_timer(record: str) -> str:
+def record_for_timer(record: str) -> Script:
     """Return a script that replaces the timer's record, and discards its results, which came from the former one."""
-    return (
-        f"set -e\n[ -d {STATE_DIR} ] || exit 0\numask 077\nrm -rf {TIMER_STATE}.new\nmkdir {TIMER_STATE}.new\n"
-        f"printf %s {shlex.quote(record)} >{TIMER_STATE}.new/{TIMER_RECORD.name}\n"
-        f"sync {TIMER_STATE}.new/{TIMER_RECORD.name}\nrm -rf {TIMER_STATE}\nmv {TIMER_STATE}.new {TIMER_STATE}"
+    return sh(
+        t"set -e\n[ -d {STATE_DIR} ] || exit 0\numask 077\nrm -rf {TIMER_STATE}.new\nmkdir {TIMER_STATE}.new\n"
+        t"printf %s {record} >{TIMER_STATE}.new/{TIMER_RECORD.name}\n"
+        t"sync {TIMER_STATE}.new/{TIMER_RECORD.name}\nrm -rf {TIMER_STATE}\nmv {TIMER_STATE}.new {TIMER_STATE}"
     )
 
 
-def pause_timer(reason: str) -> str:
+def pause_timer(reason: str) -> Script:
     """Return a script that keeps the timer from renewing anything until the next record."""
     return record_for_timer(paused(reason))
 
@@ -46,7 +46,7 @@ def pause_timer(reason: str) -> str:
 class TimerError(CommandFact[str]):
     """Why the host's renewal timer keeps failing; empty if it does not."""
 
-    command = f"cat {TIMER_ERROR}"
+    command = sh(t"cat {TIMER_ERROR}")
 
     def value(self, output: bytes) -> str:
         return output.decode(errors="replace").strip()
@@ -67,18 +67,16 @@ def credentials_record(phases: Mapping[str, PhaseCredentials]) -> str:
     return json.dumps(value, default=str) + "\n"
 
 
-def record_credentials(phases: Mapping[str, PhaseCredentials]) -> str:
+def record_credentials(phases: Mapping[str, PhaseCredentials]) -> Script:
     """Return a script that records a host's credentials, by phase."""
-    return (
-        f"printf %s {shlex.quote(credentials_record(phases))} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}"
-    )
+    return sh(t"printf %s {credentials_record(phases)} >{CREDENTIALS}.new && mv {CREDENTIALS}.new {CREDENTIALS}")
 
 
 @dataclass(frozen=True, slots=True)
 class RecordedCredentials(CommandFact[Mapping[str, PhaseCredentials] | None]):
     """The credentials that the last successful `up` recorded, by phase; None without a readable record."""
 
-    command = f"cat {CREDENTIALS}"
+    command = sh(t"cat {CREDENTIALS}")
 
     def value(self, output: bytes) -> Mapping[str, PhaseCredentials] | None:
         try:
@@ -103,8 +101,8 @@ class WrittenSinceStart(CommandFact[bool]):
     paths: tuple[PurePosixPath, ...]
 
     @property
-    def command(self) -> str:
-        return shlex.join(["find", *map(str, self.paths), "-maxdepth", "0", "-newer", str(STAMPS / self.unit)])
+    def command(self) -> Script:
+        return sh(t"find {self.paths} -maxdepth 0 -newer {STAMPS / self.unit}")
 
     def value(self, output: bytes) -> bool:
         return bool(output.strip())
@@ -119,18 +117,18 @@ class Renewal:
     error: str = ""
 
     @property
-    def script(self) -> str:
+    def script(self) -> Script:
         """A script that records it on a host that belongs to a cluster."""
         words = (str(int(self.at.timestamp())), "failed" if self.error else "ok", self.who, *self.error.split())
-        write = f"printf '%s\\n' {shlex.quote(' '.join(words))} >{LAST_RENEWAL}.new"
-        return f"[ ! -d {STATE_DIR} ] || {{ {write} && mv {LAST_RENEWAL}.new {LAST_RENEWAL}; }}"
+        write = sh(t"printf '%s\\n' {' '.join(words)} >{LAST_RENEWAL}.new")
+        return sh(t"[ ! -d {STATE_DIR} ] || {{ {write} && mv {LAST_RENEWAL}.new {LAST_RENEWAL}; }}")
 
 
 @dataclass(frozen=True, slots=True)
 class LastRenewal(CommandFact[Renewal | None]):
     """The last run of the renewal schedule; None if there is no schedule."""
 
-    command = f"cat {LAST_RENEWAL}"
+    command = sh(t"cat {LAST_RENEWAL}")
 
     def value(self, output: bytes) -> Renewal | None:
         try:

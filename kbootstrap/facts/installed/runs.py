@@ -1,10 +1,10 @@
 """A host's record of kbootstrap runs: the journal and the lock."""
 
-import shlex
 from dataclasses import dataclass
 
 from kbootstrap.agent.runs import RunFiles
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 HOST_JOURNAL = "/var/log/kbootstrap/journal.jsonl"
 ACCESS_JOURNAL = "/var/log/kbootstrap/access.jsonl"
@@ -22,8 +22,8 @@ class LastLines(CommandFact[str]):
     count: int
 
     @property
-    def command(self) -> str:
-        return f"tail -n {self.count} {shlex.quote(self.path)}"
+    def command(self) -> Script:
+        return sh(t"tail -n {self.count} {self.path}")
 
     def value(self, output: bytes) -> str:
         return output.decode(errors="replace")
@@ -39,8 +39,8 @@ class LockOwnerFile(CommandFact[str]):
     path: str
 
     @property
-    def command(self) -> str:
-        return f'read -r pid rest <{self.path}; [ ! -d "/proc/${{pid:-none}}" ] || cat {self.path}'
+    def command(self) -> Script:
+        return sh(t'read -r pid rest <{self.path}; [ ! -d "/proc/${{pid:-none}}" ] || cat {self.path}')
 
     def value(self, output: bytes) -> str:
         return output.decode(errors="replace")

@@ -6,11 +6,12 @@ from pathlib import PurePosixPath
 
 from kbootstrap.agent.storage.signatures import parse_key_file
 from kbootstrap.facts.fact import CommandFact, read_facts
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 SIGNING_KEY = PurePosixPath("/etc/kbootstrap/backup/signing.key")
-PUBLIC_PART = f"head -n 1 {SIGNING_KEY} | grep '^[{{]'"
+PUBLIC_PART = sh(t"head -n 1 {SIGNING_KEY} | grep '^[{{]'")
 """Prints the file's line that has no secret."""
 
 
@@ -19,7 +20,7 @@ class TrustedSigners(CommandFact[tuple[str, ...]]):
     """The signers whose backups a host takes for its cluster's."""
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         return PUBLIC_PART
 
     def value(self, output: bytes) -> tuple[str, ...]:

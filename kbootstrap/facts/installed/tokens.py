@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 _HEADER = re.compile(r"^([0-9a-f-]+)/volumes/.*:(eyJ[\w-]+)$", re.MULTILINE)
 
@@ -19,9 +20,9 @@ class PodTokens(CommandFact[Mapping[str, frozenset[str]]]):
     pods: PurePosixPath
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """`grep -r` skips the links, and reads each file once in the volume's current directory."""
-        return f"cd {self.pods} || exit 0; grep -rsoHE '^eyJ[A-Za-z0-9_-]+' */volumes/kubernetes.io~projected; :"
+        return sh(t"cd {self.pods} || exit 0; grep -rsoHE '^eyJ[A-Za-z0-9_-]+' */volumes/kubernetes.io~projected; :")
 
     def value(self, output: bytes) -> Mapping[str, frozenset[str]]:
         keys: dict[str, frozenset[str]] = {}
@@ -37,8 +38,8 @@ class TokenIssuers(CommandFact[frozenset[str]]):
     pods: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"cd {self.pods} || exit 0; grep -rshE '^eyJ' */volumes/kubernetes.io~projected | cut -s -d. -f2"
+    def command(self) -> Script:
+        return sh(t"cd {self.pods} || exit 0; grep -rshE '^eyJ' */volumes/kubernetes.io~projected | cut -s -d. -f2")
 
     def value(self, output: bytes) -> frozenset[str]:
         return frozenset(_field(claims, "iss") for claims in output.decode(errors="replace").split()) - {""}

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.model.versions import Version
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,18 +25,18 @@ class VersionsInUse(CommandFact[Mapping[str, BinaryVersions]]):
     binaries: tuple[str, ...]
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """A command that prints the versions. It skips units that are not installed, to spare systemd a disk search."""
-        return f"""\
+        return sh(t"""\
 units=
-for program in {" ".join(self.binaries)}; do
+for program in {self.binaries}; do
   [ ! -L "{self.directory}/$program/current" ] || units="$units $program.service"
 done
 [ -z "$units" ] || set -- $(systemctl show --property=MainPID --value $units 2>/dev/null)
 for unit in $units; do
   echo "${{unit%.*}}" $(readlink "{self.directory}/${{unit%.*}}/current" "/proc/${{1:-0}}/exe") ''
   [ $# = 0 ] || shift
-done"""
+done""")
 
     def value(self, output: bytes) -> Mapping[str, BinaryVersions]:
         rows = (line.split(" ", 2) for line in output.decode(errors="replace").splitlines())
@@ -53,8 +54,8 @@ class ReportedVersion(CommandFact[Version | None]):
     binary: str
 
     @property
-    def command(self) -> str:
-        return f"PATH=$PATH:/usr/local/sbin:/usr/local/bin:/opt/bin {self.binary} --version"
+    def command(self) -> Script:
+        return sh(t"PATH=$PATH:/usr/local/sbin:/usr/local/bin:/opt/bin {self.binary} --version")
 
     def value(self, output: bytes) -> Version | None:
         return Version.search(output.decode(errors="replace"))

@@ -7,6 +7,7 @@ from datetime import datetime
 from kbootstrap.agent.volumes.config import FORMER_RELEASE
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.shell import sh
 
 STATE = STATE_DIR / "volume-backups"
 LAST_RESULT = STATE / "last.json"
@@ -56,7 +57,7 @@ class VolumeRun:
 class LastVolumeRun(CommandFact[VolumeRun | None]):
     """A host's last backup of its volumes; None if there is no readable record of one."""
 
-    command = f"cat {LAST_RESULT}"
+    command = sh(t"cat {LAST_RESULT}")
 
     def value(self, output: bytes) -> VolumeRun | None:
         try:

@@ -7,6 +7,7 @@ from typing import Any, ClassVar, Self
 
 from kbootstrap.facts.fact import Fact, Unknown
 from kbootstrap.kube.requests import ApiRequest, ApiResponse, Items, parse_responses, reason, request_script, setup
+from kbootstrap.shell import Script
 
 NODES = "/api/v1/nodes"
 
@@ -49,12 +50,12 @@ class ApiFact[T](Fact[T]):
         return sorted({request: None for fact in facts for request in fact.requests}, key=lambda one: one.seconds)
 
     @classmethod
-    def setup(cls, facts: Sequence[Self]) -> Sequence[str]:
+    def setup(cls, facts: Sequence[Self]) -> Sequence[Script]:
         return setup(requests) if (requests := cls._in_order(facts)) else ()
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        return request_script(requests, parallel=cls.parallel) if (requests := cls._in_order(facts)) else ""
+    def script(cls, facts: Sequence[Self]) -> Script:
+        return request_script(requests, parallel=cls.parallel) if (requests := cls._in_order(facts)) else Script()
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, T | Unknown[T]]:

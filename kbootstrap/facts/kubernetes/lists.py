@@ -8,6 +8,7 @@ from typing import Self
 from kbootstrap.facts.fact import pause
 from kbootstrap.facts.kubernetes.api import ApiFact
 from kbootstrap.kube.requests import READ_CLOCK, ApiRequest, ApiResponse, Items, quick, with_parameter
+from kbootstrap.shell import Script, sh
 
 MAX_LISTED = 1000
 
@@ -41,8 +42,8 @@ class ObjectList(ApiFact[Listing | None]):
         return ObjectList, self.delay
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        wait = f"{pause(facts[0].delay)}{READ_CLOCK}\n" if facts[0].delay else ""
+    def script(cls, facts: Sequence[Self]) -> Script:
+        wait = sh(t"{pause(facts[0].delay)}{READ_CLOCK}\n") if facts[0].delay else Script()
         return wait + super(ObjectList, cls).script(facts)
 
     def value(self, responses: Sequence[ApiResponse]) -> Listing | None:

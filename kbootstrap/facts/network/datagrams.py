@@ -1,11 +1,11 @@
 """Whether VXLAN and VRRP packets pass between hosts. Neither protocol has a handshake, so both ends take part."""
 
-import shlex
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.resources import source
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 UDP = 17
@@ -32,9 +32,9 @@ class Datagrams(CommandFact[frozenset[IPv4Address] | None]):
     peers: tuple[IPv4Address, ...]
 
     @property
-    def command(self) -> str:
-        arguments = " ".join(map(str, (self.protocol, self.port, self.address, *self.peers)))
-        return f"perl -e {shlex.quote(_EXCHANGE)} {scaled(WAIT_SECONDS)} {arguments}"
+    def command(self) -> Script:
+        arguments = (self.protocol, self.port, self.address, *self.peers)
+        return sh(t"perl -e {_EXCHANGE} {scaled(WAIT_SECONDS)} {arguments}")
 
     def value(self, output: bytes) -> frozenset[IPv4Address] | None:
         words = output.decode(errors="replace").split()

@@ -1,7 +1,6 @@
 """DNS queries from a node to the cluster's DNS Service and to each of its pods: a test of the whole data path."""
 
 import json
-import shlex
 import struct
 from collections.abc import Hashable, Mapping
 from contextlib import suppress
@@ -14,6 +13,7 @@ from kbootstrap.facts.network.pod_network import CNI_RESULTS
 from kbootstrap.model.sections.dns import PORT
 from kbootstrap.model.values.families import IpAddress
 from kbootstrap.resources import source
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.timeouts import scaled
 
 TIMEOUT_SECONDS = 2
@@ -22,7 +22,7 @@ FULL_SIZE, OUTSIDE, LOCAL_POD = "full-size", "outside", "local-pod"
 EXTERNAL_NAME = "registry.k8s.io"
 """Any response for it shows that queries are forwarded, even NXDOMAIN."""
 
-_DEFINE_QUERY = f"query={shlex.quote(source(__package__, 'dns.pl'))}"
+_DEFINE_QUERY = sh(t"query={source(__package__, 'dns.pl')}")
 """Every supported host has Perl."""
 
 
@@ -58,10 +58,10 @@ class DnsResponse:
         return self.rcode in (None, SERVFAIL)
 
 
-def _query(sender: str, name: str, servers: str, seconds: int = TIMEOUT_SECONDS, netns: str = "") -> str:
+def _query(sender: str, name: str, servers: Script, seconds: int = TIMEOUT_SECONDS, netns: str = "") -> Script:
     """Return the command that queries servers, which are shell words with the address and the port of each."""
-    enter = f"nsenter --net={shlex.quote(netns)} " if netns else ""
-    return f'{enter}perl -e "$query" {sender} {shlex.quote(name)} {scaled(seconds)} {servers}'
+    enter = sh(t"nsenter --net={netns} ") if netns else Script()
+    return sh(t'{enter}perl -e "$query" {sender} {name} {scaled(seconds)} {servers}')
 
 
 def _responses(output: bytes, nodes: Mapping[str, str]) -> tuple[DnsResponse, ...]:
@@ -78,12 +78,12 @@ class ResolvesOutside(CommandFact[bool]):
 
     concurrent = True
 
-    servers: str
+    servers: Script
     """Shell words with the IPv4 address and the port of each."""
 
     @property
-    def command(self) -> str:
-        return f"{_DEFINE_QUERY}\n{_query('host', EXTERNAL_NAME, self.servers, seconds=1)}"
+    def command(self) -> Script:
+        return sh(t"{_DEFINE_QUERY}\n{_query('host', EXTERNAL_NAME, self.servers, seconds=1)}")
 
     def value(self, output: bytes) -> bool:
         return not all(response.has_failed for response in _responses(output, {}))
@@ -101,7 +101,7 @@ class Sandbox(NamedTuple):
 class SystemSandboxes(CommandFact[tuple[Sandbox, ...]]):
     """The node's pods of kube-system that are attached to the pod network."""
 
-    command = f"""grep -hF '"kube-system"' {CNI_RESULTS}/*"""
+    command = sh(t"""grep -hF '"kube-system"' {CNI_RESULTS}/*""")
 
     def value(self, output: bytes) -> tuple[Sandbox, ...]:
         sandboxes = []
@@ -138,15 +138,15 @@ class ClusterDns(CommandFact[tuple[DnsResponse, ...]]):
         return self
 
     @property
-    def command(self) -> str:
-        pods = " ".join(f"{address} {self.pods.port}" for address, _ in self.pods.nodes)
-        servers = f"{self.service} {PORT} {pods}"
+    def command(self) -> Script:
+        pods = joined((sh(t"{address} {self.pods.port}") for address, _ in self.pods.nodes), " ")
+        servers = sh(t"{self.service} {PORT} {pods}")
         queries = [_query("host", self.name, servers)]
         queries += (_query("pod", self.name, servers, netns=netns) for netns in self.pod_namespaces)
         queries += (_query(LOCAL_POD, self.name, pods, netns=netns) for netns in self.local_namespaces)
         queries += [_query(OUTSIDE, EXTERNAL_NAME, servers)] * self.outside
         queries += [_query(FULL_SIZE, self.name, pods)] * self.full_size
-        return "\n".join((_DEFINE_QUERY, *(f"{query} &" for query in queries), "wait"))
+        return joined((_DEFINE_QUERY, *(sh(t"{query} &") for query in queries), sh(t"wait")))
 
     def value(self, output: bytes) -> tuple[DnsResponse, ...]:
         return _responses(output, dict(self.pods.nodes))

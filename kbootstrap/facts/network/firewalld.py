@@ -11,8 +11,9 @@ from kbootstrap.facts.network.firewall import Firewall, Rule, port_ranges
 from kbootstrap.model.reference.openings import ANYWHERE, INPUT, PODS
 from kbootstrap.model.reference.ports import IP_PROTOCOLS
 from kbootstrap.model.values.families import IpNetwork
+from kbootstrap.shell import Script, sh
 
-IS_RUNNING = "command -v firewall-cmd >/dev/null && systemctl is-active --quiet firewalld.service"
+IS_RUNNING = sh(t"command -v firewall-cmd >/dev/null && systemctl is-active --quiet firewalld.service")
 
 Settings = Mapping[str, frozenset[str]]
 """The settings of a zone or policy, by the names that firewall-cmd prints. Empty ones are omitted."""
@@ -30,9 +31,9 @@ class FirewalldObjects(CommandFact[Mapping[str, Settings] | None]):
     permanent: bool = False
 
     @property
-    def command(self) -> str:
-        permanent = " --permanent" if self.permanent else ""
-        return f"{IS_RUNNING} || exit 0\necho\nfirewall-cmd{permanent} --list-all-{self.kind}"
+    def command(self) -> Script:
+        permanent = sh(t" --permanent") if self.permanent else Script()
+        return sh(t"{IS_RUNNING} || exit 0\necho\nfirewall-cmd{permanent} --list-all-{self.kind}")
 
     def value(self, output: bytes) -> Mapping[str, Settings] | None:
         if not output:
@@ -63,11 +64,11 @@ class Definitions:
 class FirewalldFiles(CommandFact[Definitions]):
     """firewalld's options and services. Read from its files, because firewall-cmd needs a call for each service."""
 
-    command = f"""\
+    command = sh(t"""\
 {IS_RUNNING} || exit 0
 grep '^[A-Za-z]*=' /etc/firewalld/firewalld.conf
 grep -HoE '<(port|protocol|include) [^>]*' /usr/lib/firewalld/services/*.xml /etc/firewalld/services/*.xml
-"""
+""")
 
     def value(self, output: bytes) -> Definitions:
         text = output.decode(errors="replace")

@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import sh
 
 _METHODS = {"-g": "dr", "-m": "nat", "-i": "tunnel"}
 
@@ -32,7 +33,7 @@ class VirtualServer:
 class VirtualServers(CommandFact[tuple[VirtualServer, ...]]):
     """The TCP virtual servers in the host's IPVS table; empty if there are none or IPVS is not available."""
 
-    command = "ipvsadm --save --numeric"
+    command = sh(t"ipvsadm --save --numeric")
 
     def value(self, output: bytes) -> tuple[VirtualServer, ...]:
         services: dict[str, VirtualServer] = {}

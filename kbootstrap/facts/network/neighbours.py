@@ -5,6 +5,7 @@ from ipaddress import IPv4Address
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 PROBE_SECONDS = 0.1
 """How long to wait for an ARP reply; on a local network it takes a few milliseconds."""
@@ -23,12 +24,12 @@ class Neighbour(CommandFact[str | None]):
     unless: PurePosixPath
 
     @property
-    def command(self) -> str:
-        probe = f"bash -c 'echo >/dev/udp/{self.address}/{DISCARD_PORT}'; sleep {PROBE_SECONDS}"
-        return (
-            f'if [ ! -e {self.unless} ] && [ -z "$(ip -4 -o address show to {self.address})" ]; then\n'
+    def command(self) -> Script:
+        probe = sh(t"bash -c 'echo >/dev/udp/{self.address}/{DISCARD_PORT}'; sleep {PROBE_SECONDS}")
+        return sh(
+            t'if [ ! -e {self.unless} ] && [ -z "$(ip -4 -o address show to {self.address})" ]; then\n'
             # The ARP cache may still hold a previous owner of the address.
-            f"ip -4 neighbour flush to {self.address}; {probe}; ip -4 neighbour show to {self.address}\nfi"
+            t"ip -4 neighbour flush to {self.address}; {probe}; ip -4 neighbour show to {self.address}\nfi"
         )
 
     def value(self, output: bytes) -> str | None:

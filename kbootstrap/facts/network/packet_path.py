@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 _DEFAULT_RULE = re.compile(r"\d+: from all lookup (local|main|default)")
@@ -16,7 +17,7 @@ _OF_KUBERNETES = re.compile(r"kube-proxy|flannel|KUBE-|CILIUM")
 class RoutingRules(CommandFact[tuple[str, ...]]):
     """The IPv4 policy routing rules, without the kernel's three."""
 
-    command = "ip -4 rule show"
+    command = sh(t"ip -4 rule show")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         rules = (" ".join(line.split()) for line in output.decode(errors="replace").splitlines())
@@ -30,9 +31,9 @@ class ChosenRoutes(CommandFact[Mapping[IPv4Address, str]]):
     addresses: tuple[IPv4Address, ...]
 
     @property
-    def command(self) -> str:
-        addresses = " ".join(map(str, self.addresses))
-        return f"printf 'route get %s\\n' {addresses} | ip -force -oneline -batch -"
+    def command(self) -> Script:
+        addresses = self.addresses
+        return sh(t"printf 'route get %s\\n' {addresses} | ip -force -oneline -batch -")
 
     def value(self, output: bytes) -> Mapping[IPv4Address, str]:
         chosen = dict(re.findall(r"(?m)^(?:[a-z]+ )?([\d.]+) .*?\bdev (\S+)", output.decode(errors="replace")))
@@ -44,8 +45,8 @@ class DroppingChains(CommandFact[tuple[str, ...]]):
     """The nftables chains that can drop or reject packets, as "FAMILY TABLE CHAIN", without those of Kubernetes."""
 
     @property
-    def command(self) -> str:
-        return f"timeout {scaled(2)} nft --terse list ruleset | grep -iE '^\\s*(table|chain) |drop|reject'"
+    def command(self) -> Script:
+        return sh(t"timeout {scaled(2)} nft --terse list ruleset | grep -iE '^\\s*(table|chain) |drop|reject'")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         table, chain, dropping = "", "", dict[str, None]()

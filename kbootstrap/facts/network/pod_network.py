@@ -1,7 +1,6 @@
 """The flannel network in a node's kernel: its subnet, routes to other nodes, and the attached pods."""
 
 import re
-import shlex
 import sys
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -11,6 +10,7 @@ from ipaddress import IPv4Network, ip_network
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 CNI_RESULTS = PurePosixPath("/var/lib/cni/results")
 """libcni's cache: one line of JSON for each pod sandbox, with the arguments and the result of its network setup."""
@@ -25,9 +25,9 @@ $2 == "dev" && $3 ~ /^flannel-wg/ && $1 ~ "/" && $1 !~ /^fe80/ { print "wireguar
 """awk: a route over VXLAN works only with a neighbor entry for its gateway, and an FDB entry for that neighbor."""
 
 
-def has_ipv6(subnet_file: PurePosixPath) -> str:
+def has_ipv6(subnet_file: PurePosixPath) -> Script:
     """Return a command that succeeds if flanneld has an IPv6 subnet for the node."""
-    return f"grep -q ^FLANNEL_IPV6_SUBNET= {subnet_file}"
+    return sh(t"grep -q ^FLANNEL_IPV6_SUBNET= {subnet_file}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +64,13 @@ class Flannel(CommandFact[FlannelState]):
     vxlan_link6: str
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 sed -n 's|^FLANNEL_SUBNET=|subnet |p' {self.subnet_file}
 read -r mac </sys/class/net/{self.vxlan_link}/address && echo "mac $mac"
 tables() {{ bridge fdb show dev $2; ip $1 neigh show dev $2; ip $1 route show; }}
 {{ tables -4 {self.vxlan_link}; ! {has_ipv6(self.subnet_file)} || tables -6 {self.vxlan_link6}; }} |
-  awk -v vxlan={self.vxlan_link} -v vxlan6={self.vxlan_link6} {shlex.quote(_WORKING_ROUTES)}"""
+  awk -v vxlan={self.vxlan_link} -v vxlan6={self.vxlan_link6} {_WORKING_ROUTES}""")
 
     def value(self, output: bytes) -> FlannelState:
         text = output.decode(errors="replace")
@@ -96,11 +96,11 @@ class FirstCniConfig(CommandFact[tuple[str, str]]):
     directory: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 cd {self.directory} && for file in *.conf *.conflist *.json; do
   [ ! -f "$file" ] || {{ printf '\\0%s\\0' "$file"; grep -aoE '"type" *: *"[a-z-]*"|"[0-9.]+/[0-9]+"' "./$file"; }}
-done"""
+done""")
 
     def value(self, output: bytes) -> tuple[str, str]:
         parts = output.decode(errors="replace").split("\0")
@@ -154,20 +154,20 @@ class DetachedPods(CommandFact[tuple[DetachedPod, ...]]):
     subnet_file: PurePosixPath
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """A command that prints the detached pods. It checks twice: a pod being deleted briefly looks detached."""
-        results = f"{CNI_RESULTS}/{self.network}-*"
-        return f"""\
+        results = sh(t"{CNI_RESULTS}/{self.network}-*")
+        return sh(t"""\
 detached() {{
   set -- {results}
   [ -f "$1" ] || return 0
   rules=$(! grep -q '"HostPort":[1-9]' "$@" ||
     {{ iptables -w -t nat -S CNI-HOSTPORT-DNAT; nft list chain ip cni_hostport hostports; }}) \\
   gateway=$(sed -n 's|^FLANNEL_SUBNET=\\([0-9.]*\\)/.*|\\1|p' {self.subnet_file}) \\
-  namespaces=$(ls /run/netns) ports=$(ls /sys/class/net/{self.bridge}/brif) awk {shlex.quote(_DETACHED)} "$@"
+  namespaces=$(ls /run/netns) ports=$(ls /sys/class/net/{self.bridge}/brif) awk {_DETACHED} "$@"
 }}
 first=$(detached)
-[ -z "$first" ] || {{ sleep 2; detached | grep -xF "$first"; }}"""
+[ -z "$first" ] || {{ sleep 2; detached | grep -xF "$first"; }}""")
 
     def value(self, output: bytes) -> tuple[DetachedPod, ...]:
         rows = (line.split() for line in output.decode(errors="replace").splitlines())

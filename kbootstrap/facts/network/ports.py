@@ -4,8 +4,9 @@ import re
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import sh
 
-_SCRIPT = """\
+_SCRIPT = sh(t"""\
 listening=$(ss -Hltunp)
 printf '%s\\n' "$listening"
 set -- /dev/null
@@ -13,7 +14,7 @@ for pid in $(printf '%s\\n' "$listening" | grep -o 'pid=[0-9]*' | cut -d= -f2 | 
   set -- "$@" "/proc/$pid/cgroup"
 done
 grep -HE '^0::|:name=systemd:' "$@"
-"""
+""")
 
 _PROCESS = re.compile(r'\("([^"]*)",pid=(\d+)')
 _CGROUP = re.compile(r"/proc/(\d+)/cgroup:[^:]*:[^:]*:(.*)")

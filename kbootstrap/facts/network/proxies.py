@@ -1,10 +1,10 @@
 """The state of the apiservers as seen by a host's API proxy."""
 
-import shlex
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +27,8 @@ class ProxyUpstreams(CommandFact[tuple[Upstream, ...]]):
     binary: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"{shlex.quote(str(self.binary))} show"
+    def command(self) -> Script:
+        return sh(t"{self.binary} show")
 
     def value(self, output: bytes) -> tuple[Upstream, ...]:
         rows = (line.split("\t") for line in output.decode(errors="replace").splitlines())

@@ -1,6 +1,5 @@
 """Connectivity from a host to other hosts: TCP ports and full-size packets."""
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -8,6 +7,7 @@ from typing import Literal
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.resources import source
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 CONNECT_SECONDS = 2
@@ -21,12 +21,12 @@ PortState = Literal["open", "closed", "blocked"]
 _CONNECT = source(__package__, "connect.pl")
 
 # For a host of the RHEL family before `up` has installed Perl. It takes two processes for each port.
-_CONNECT_WITH_BASH = """\
+_CONNECT_WITH_BASH = Script("""\
 seconds=$1 at_once=$2; shift 2
 printf '%s\\n' "$@" | xargs -r -n 1 -P "$at_once" timeout "$seconds" bash -c '
   error=$({ true <>"/dev/tcp/${0/://}"; } 2>&1) && echo "$0 open" && exit
   [[ $error != *refused* ]] || echo "$0 closed"'
-"""
+""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,11 +49,11 @@ class PeerPorts(CommandFact[Mapping[PeerPort, PortState]]):
     peers: tuple[PeerPort, ...]
 
     @property
-    def command(self) -> str:
-        return f"""\
-set -- {scaled(CONNECT_SECONDS)} {MAX_PARALLEL} {" ".join(map(str, self.peers))}
-perl -e {shlex.quote(_CONNECT)} "$@" || {{
-{_CONNECT_WITH_BASH}}}"""
+    def command(self) -> Script:
+        return sh(t"""\
+set -- {scaled(CONNECT_SECONDS)} {MAX_PARALLEL} {self.peers}
+perl -e {_CONNECT} "$@" || {{
+{_CONNECT_WITH_BASH}}}""")
 
     def value(self, output: bytes) -> Mapping[PeerPort, PortState]:
         lines = set(output.decode(errors="replace").splitlines())
@@ -85,10 +85,10 @@ class MtuProbe(CommandFact[Mapping[IPv4Address, MtuResult]]):
     peers: tuple[IPv4Address, ...]
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """A command that pings each peer with a small packet, and one as large as the outgoing interface's MTU."""
-        peers = " ".join(str(peer) for peer in self.peers)
-        return f"""\
+        peers = self.peers
+        return sh(t"""\
 command -v ping >/dev/null || exit 0
 probe() {{
   device=$(ip -o route get "$1" | sed -n 's/.* dev \\([^ ]*\\).*/\\1/p')
@@ -98,7 +98,7 @@ probe() {{
   ping -n -q -c 1 -W {scaled(1)} -M do -s "$size" "$1" >/dev/null && large=yes
   echo "$1 $small $large"
 }}
-for peer in {peers}; do probe "$peer" & done; wait"""
+for peer in {peers}; do probe "$peer" & done; wait""")
 
     def value(self, output: bytes) -> Mapping[IPv4Address, MtuResult]:
         rows = (line.split() for line in output.decode(errors="replace").splitlines())

@@ -1,18 +1,18 @@
 """Whether a host can pull an image, tested before it has a container runtime."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Self
 
 from kbootstrap.artifacts.http.registry import MANIFEST_TYPES
 from kbootstrap.facts.fact import Fact
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.timeouts import scaled
 
 _SECONDS = 10
 
 # A minimal Debian has no curl yet, and no CAs. apt cannot name the manifest's type, for which some registries send 404.
-_RESPONDS = f"""\
+_RESPONDS = sh(t"""\
 responds() {{
   unset no_proxy NO_PROXY HTTPS_PROXY all_proxy ALL_PROXY
   export http_proxy="$2" https_proxy="$2" LC_ALL=C
@@ -27,7 +27,7 @@ responds() {{
     {{ APT_CONFIG=$work/conf timeout {scaled(_SECONDS)} /usr/lib/apt/apt-helper download-file "$1" "$work/manifest"
       cat "$work/manifest"; rm -rf "$work"; }} 2>&1 | grep -E 'schemaVersion|^ +40[14] ' >/dev/null
   fi
-}}"""
+}}""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,12 +42,10 @@ class ManifestReachable(Fact[bool]):
     proxy: str = field(default="", repr=False)
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        arguments = (
-            shlex.join((fact.url, fact.proxy, "--no-insecure" if fact.verify else "--insecure")) for fact in facts
-        )
-        tests = (f"(responds {words} && echo {number}) </dev/null &" for number, words in enumerate(arguments))
-        return "\n".join((_RESPONDS, *tests, "wait"))
+    def script(cls, facts: Sequence[Self]) -> Script:
+        arguments = ((fact.url, fact.proxy, "--no-insecure" if fact.verify else "--insecure") for fact in facts)
+        tests = (sh(t"(responds {words} && echo {number}) </dev/null &") for number, words in enumerate(arguments))
+        return joined((_RESPONDS, *tests, sh(t"wait")))
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, bool]:

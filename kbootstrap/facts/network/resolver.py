@@ -1,26 +1,26 @@
 """The DNS servers that a host uses."""
 
 import re
-import shlex
 from dataclasses import dataclass
 from ipaddress import AddressValueError, IPv4Address
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 RESOLV_CONF = "/etc/resolv.conf"
 RESOLVED = "/run/systemd/resolve/resolv.conf"
 """The list of systemd-resolved's upstream servers."""
 
-DNS_POD_LISTS = """\
+DNS_POD_LISTS = sh(t"""\
 for pod in $(crictl pods --quiet --state ready --namespace kube-system --label k8s-app=kube-dns); do
   list=/var/lib/containerd/io.containerd.grpc.v1.cri/sandboxes/$pod/resolv.conf
-"""
+""")
 """The head of a shell loop over the node's CoreDNS pods. `$list` is the resolv.conf that `$pod` started with."""
 
 MAX_NAMESERVERS = 3
 """The maximum number of name servers that the resolver and the kubelet use (resolv.conf(5))."""
 
-_SCRIPT = f"""\
+_SCRIPT = sh(t"""\
 list() {{ printf '\\nlist=%s\\n' "$1"; shift; cat /dev/null "$@"; }}
 list own {RESOLV_CONF}
 list resolved {RESOLVED}
@@ -34,7 +34,7 @@ list unbound
 timeout 2 unbound-control list_forwards | sed -n 's/^\\. IN forward //p' | xargs -rn 1 echo nameserver
 list network-manager /run/NetworkManager/no-stub-resolv.conf
 list resolvconf /run/resolvconf/interface/*
-"""
+""")
 """Prints each list in resolv.conf format. A resolver's configured upstreams come before those from the network."""
 
 
@@ -95,8 +95,8 @@ class DnsPodServers(CommandFact[tuple[str, ...]]):
     resolv_conf: str
 
     @property
-    def command(self) -> str:
-        return f"cat {shlex.quote(self.resolv_conf)}; printf '\\0'\n{DNS_POD_LISTS}  cat $list\ndone"
+    def command(self) -> Script:
+        return sh(t"cat {self.resolv_conf}; printf '\\0'\n{DNS_POD_LISTS}  cat $list\ndone")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         current, _, copies = output.decode(errors="replace").partition("\0")

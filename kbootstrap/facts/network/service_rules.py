@@ -1,12 +1,12 @@
 """What kube-proxy has put into a node's kernel. Its own health check and metrics do not show a lost watch."""
 
-import shlex
 from collections.abc import Hashable
 from dataclasses import dataclass
 from functools import lru_cache
 
 from kbootstrap.facts.fact import CommandFact, pause
 from kbootstrap.kube.requests import decompressed
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 ANY_MODE = "any"
@@ -44,10 +44,10 @@ class ServiceRules(CommandFact[frozenset[str]]):
         return self
 
     @property
-    def command(self) -> str:
-        rules = f'timeout {scaled(TIMEOUT_SECONDS)} sh -c "$list"; [ $? = 124 ] || echo ::'
-        listed = f"{{ {rules}; }} | grep -oE '{_ADDRESS}' | sort -u | gzip -1"
-        return f"{pause(self.delay)}list={shlex.quote(_RULES[self.mode])}\n{listed}"
+    def command(self) -> Script:
+        rules = sh(t'timeout {scaled(TIMEOUT_SECONDS)} sh -c "$list"; [ $? = 124 ] || echo ::')
+        listed = sh(t"{{ {rules}; }} | grep -oE '{_ADDRESS}' | sort -u | gzip -1")
+        return sh(t"{pause(self.delay)}list={_RULES[self.mode]}\n{listed}")
 
     def value(self, output: bytes) -> frozenset[str]:
         return _addresses(output)

@@ -10,13 +10,14 @@ from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.network.firewall import Firewall, Rule, port_ranges
 from kbootstrap.model.reference.openings import ANYWHERE
 from kbootstrap.model.reference.ports import IP_PROTOCOLS
+from kbootstrap.shell import Script, sh
 
-_SCRIPT = """\
+_SCRIPT = sh(t"""\
 if grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf; then
   grep '^DEFAULT_INPUT_POLICY=' /etc/default/ufw
   grep -hE '^-A ufw-(before|user|after)-input ' /etc/ufw/before.rules /etc/ufw/user.rules /etc/ufw/after.rules
 fi
-"""
+""")
 _SUPPORTED_OPTIONS = {"-A", "-s", "-d", "-i", "-p", "-m", "-j", "--dport", "--dports", "--comment"}
 _PROTOCOLS = {"all": "", **IP_PROTOCOLS, **dict.fromkeys(("ipencap", "ipv4"), IP_PROTOCOLS["ipip"])}
 """The names that iptables prints for protocol numbers, depending on /etc/protocols."""
@@ -44,13 +45,13 @@ class UfwLoaded(CommandFact[frozenset[str] | None]):
     """The IP family, as it appears in the names of ip6tables and of ufw's files and chains."""
 
     @property
-    def command(self) -> str:
-        ufw, show = f"ufw{self.infix}", f"ip{self.infix}tables -w -S"
-        return f"""\
+    def command(self) -> Script:
+        ufw, show = f"ufw{self.infix}", (f"ip{self.infix}tables", "-w", "-S")
+        return sh(t"""\
 grep -qs '^ENABLED=yes' /etc/ufw/ufw.conf && {show} {ufw}-user-input >/dev/null || exit 0
 echo loaded
 for chain in {ufw}-after-input {ufw}-after-forward kbootstrap-input kbootstrap-pods; do {show} $chain; done
-"""
+""")
 
     def value(self, output: bytes) -> frozenset[str] | None:
         text = re.sub(r"(?<= -p )\S+", lambda name: _PROTOCOLS.get(name[0], name[0]), output.decode(errors="replace"))

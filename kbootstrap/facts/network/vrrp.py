@@ -4,7 +4,6 @@ Router IDs must be unique: two routers with the same ID take over each other's a
 """
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
@@ -12,6 +11,7 @@ from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.resources import source
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 LISTEN_SECONDS = 3
@@ -37,8 +37,8 @@ class VrrpAdverts(CommandFact[tuple[Advert, ...]]):
     address: IPv4Address
 
     @property
-    def command(self) -> str:
-        return f"perl -e {shlex.quote(_LISTEN)} {self.address} {LISTEN_SECONDS}"
+    def command(self) -> Script:
+        return sh(t"perl -e {_LISTEN} {self.address} {LISTEN_SECONDS}")
 
     def value(self, output: bytes) -> tuple[Advert, ...]:
         rows = (line.split() for line in output.decode(errors="replace").splitlines())
@@ -53,8 +53,8 @@ class VirtualAddress(CommandFact[IPv4Address | None]):
     instance: str
 
     @property
-    def command(self) -> str:
-        return f"sed -n '/^vrrp_instance {self.instance} /,/^}}/s/^ *\\([0-9.]*\\)\\/32.*/\\1/p' {self.config}"
+    def command(self) -> Script:
+        return sh(t"sed -n '/^vrrp_instance {self.instance} /,/^}}/s/^ *\\([0-9.]*\\)\\/32.*/\\1/p' {self.config}")
 
     def value(self, output: bytes) -> IPv4Address | None:
         text = output.decode().strip()
@@ -83,8 +83,8 @@ class VrrpStates(CommandFact[VrrpStatus | None]):
     unit: str
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 eval "$(systemctl show --property=ActiveState,MainPID {self.unit})"
 [ "$ActiveState" = active ] && [ "$MainPID" -gt 0 ] || exit 0
 dump=/proc/$MainPID/root/tmp/keepalived.data
@@ -94,7 +94,7 @@ until grep -qF '< Interfaces >' "$dump"; do  # the section after those that are 
   [ $((tries -= 1)) -gt 0 ] || exit 0
   sleep 0.02
 done
-grep -E '^ (VRRP Instance|VRRP Script|Track file) = |^   (State|Status) = ' "$dump\""""
+grep -E '^ (VRRP Instance|VRRP Script|Track file) = |^   (State|Status) = ' "$dump\"""")
 
     def value(self, output: bytes) -> VrrpStatus | None:
         text = output.decode(errors="replace")

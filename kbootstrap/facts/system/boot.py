@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.python import ZIPAPP
 from kbootstrap.resources import plain_script
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -38,7 +39,7 @@ _REPLACED_CODE = r" ..x. .* /(usr|lib|lib64|bin|sbin)/.* \(deleted\)$"
 class BootId(CommandFact[str]):
     """The ID of the host's current boot."""
 
-    command = f"cat {BOOT_ID}"
+    command = sh(t"cat {BOOT_ID}")
 
     def value(self, output: bytes) -> str:
         return output.decode(errors="replace").strip()
@@ -53,17 +54,17 @@ class ShuttingDown(CommandFact[bool]):
     """
 
     concurrent = True
-    command = (
-        f"timeout {scaled(2)} systemctl is-system-running\n"
-        f"timeout {scaled(2)} busctl --auto-start=no call org.freedesktop.login1 /org/freedesktop/login1"
-        " org.freedesktop.DBus.Properties Get ss org.freedesktop.login1.Manager PreparingForShutdown"
+    command = sh(
+        t"timeout {scaled(2)} systemctl is-system-running\n"
+        t"timeout {scaled(2)} busctl --auto-start=no call org.freedesktop.login1 /org/freedesktop/login1"
+        t" org.freedesktop.DBus.Properties Get ss org.freedesktop.login1.Manager PreparingForShutdown"
     )
 
     def value(self, output: bytes) -> bool:
         return not {b"stopping", b"v b true"}.isdisjoint(output.splitlines())
 
 
-def reboot_reasons_script() -> str:
+def reboot_reasons_script() -> Script:
     """Return shell code that prints a line for each reason why the host's updates need a reboot to take effect."""
     return plain_script(
         __package__,
@@ -81,10 +82,10 @@ def reboot_reasons_script() -> str:
     )
 
 
-def runs_replaced_code(units: Iterable[str]) -> str:
+def runs_replaced_code(units: Iterable[str]) -> Script:
     """Return a shell test for whether an update has replaced the binary or a library of one of these services."""
-    pids = f"systemctl show --property=MainPID --value {' '.join(units)}"
-    return f"grep -qsE '{_REPLACED_CODE}' $({pids} | sed 's|.*|{_PROCESSES}/&/maps|') /dev/null"
+    pids = sh(t"systemctl show --property=MainPID --value {[*units]}")
+    return sh(t"grep -qsE '{_REPLACED_CODE}' $({pids} | sed 's|.*|{_PROCESSES}/&/maps|') /dev/null")
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,8 +101,8 @@ class RebootDue(CommandFact[BootState]):
     """Whether the host needs a reboot."""
 
     @property
-    def command(self) -> str:
-        return f'run=; read -r run <{REBOOT_MARKER}; echo "run=$run"\n{reboot_reasons_script()}'
+    def command(self) -> Script:
+        return sh(t'run=; read -r run <{REBOOT_MARKER}; echo "run=$run"\n{reboot_reasons_script()}')
 
     def value(self, output: bytes) -> BootState:
         run, *reasons = output.decode(errors="replace").splitlines() or [""]

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Self
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.shell import Script, joined, sh
 
 _TEST = r"(! )?\[ [^][$`;&|()<>\n]* \]"
 _PLAIN = re.compile(rf"{_TEST}( (&&|\|\|) {_TEST})*")
@@ -16,14 +17,14 @@ _PLAIN = re.compile(rf"{_TEST}( (&&|\|\|) {_TEST})*")
 class Succeeds(Fact[bool]):
     """Whether `command` exits with code 0. The command must not change anything."""
 
-    command: str
+    command: Script
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         tests = (
-            fact.command if _PLAIN.fullmatch(fact.command) else f"( {fact.command}\n) >/dev/null" for fact in facts
+            fact.command if _PLAIN.fullmatch(fact.command) else sh(t"( {fact.command}\n) >/dev/null") for fact in facts
         )
-        return "\n".join(f"if {test}; then echo yes; else echo no; fi" for test in tests)
+        return joined(sh(t"if {test}; then echo yes; else echo no; fi") for test in tests)
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, bool]:

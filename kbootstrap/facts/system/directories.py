@@ -1,12 +1,12 @@
 """What directories contain, how large they are, and what is mounted below them."""
 
-import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.resources import plain_script
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 LIST_MOUNTS = plain_script(__package__, "mounts")
@@ -22,8 +22,8 @@ class DirectoryEntries(CommandFact[tuple[str, ...]]):
     path: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"find -H {shlex.quote(str(self.path))} -mindepth 1 -maxdepth 1 -printf '%f\\0'"
+    def command(self) -> Script:
+        return sh(t"find -H {self.path} -mindepth 1 -maxdepth 1 -printf '%f\\0'")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         return tuple(sorted(filter(None, output.decode(errors="replace").split("\0"))))
@@ -41,8 +41,8 @@ class DiskUsage(CommandFact[int | None]):
     path: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"timeout {scaled(_MEASURE_SECONDS)} du -Hsxk {shlex.quote(str(self.path))}"
+    def command(self) -> Script:
+        return sh(t"timeout {scaled(_MEASURE_SECONDS)} du -Hsxk {self.path}")
 
     def value(self, output: bytes) -> int | None:
         kib = output.partition(b"\t")[0]
@@ -56,8 +56,8 @@ class MountsIn(CommandFact[tuple[str, ...]]):
     paths: tuple[PurePosixPath, ...]
 
     @property
-    def command(self) -> str:
-        return f"{LIST_MOUNTS}mounts_in {shlex.join(map(str, self.paths))}"
+    def command(self) -> Script:
+        return sh(t"{LIST_MOUNTS}mounts_in {self.paths}")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         return tuple(dict.fromkeys(output.decode(errors="replace").split()))

@@ -1,12 +1,12 @@
 """Free space on the file systems that hold given paths."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Self
 
 from kbootstrap.facts.fact import Fact
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,17 +29,6 @@ class FileSystem:
 
 UNKNOWN = FileSystem("", 0, 0, None, False, False)
 
-_SCRIPT = """\
-find -H {paths} -maxdepth 0 ! -empty -printf 'occupied %p\\n'
-set --
-for path in {paths}; do
-  while [ ! -e "$path" ]; do path=${{path%/*}}; path=${{path:-/}}; done
-  set -- "$@" "$path"
-done
-df --block-size=1 --output=size,avail,itotal,iavail,target "$@"
-awk '$4 ~ /^ro(,|$)/ {{ print "ro", $2 }} $4 ~ /(^|,)noexec(,|$)/ {{ print "noexec", $2 }}' /proc/self/mounts
-"""
-
 
 @dataclass(frozen=True, slots=True)
 class DiskSpace(Fact[FileSystem]):
@@ -48,8 +37,18 @@ class DiskSpace(Fact[FileSystem]):
     path: PurePosixPath
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
-        return _SCRIPT.format(paths=" ".join(shlex.quote(str(fact.path)) for fact in facts))
+    def script(cls, facts: Sequence[Self]) -> Script:
+        paths = [fact.path for fact in facts]
+        return sh(t"""\
+find -H {paths} -maxdepth 0 ! -empty -printf 'occupied %p\\n'
+set --
+for path in {paths}; do
+  while [ ! -e "$path" ]; do path=${{path%/*}}; path=${{path:-/}}; done
+  set -- "$@" "$path"
+done
+df --block-size=1 --output=size,avail,itotal,iavail,target "$@"
+awk '$4 ~ /^ro(,|$)/ {{ print "ro", $2 }} $4 ~ /(^|,)noexec(,|$)/ {{ print "noexec", $2 }}' /proc/self/mounts
+""")
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, FileSystem]:

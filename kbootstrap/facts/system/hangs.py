@@ -1,13 +1,13 @@
 """Daemons that hang now, and those that a watchdog has restarted."""
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 WINDOW_HOURS = 24
 
@@ -37,10 +37,10 @@ class HungUnits(CommandFact[Hangs]):
     directory: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 stopped=$(grep -ls '^State:.T' /proc/[0-9]*/status)
-for unit in {shlex.join(self.units)}; do
+for unit in {self.units}; do
   [ ! -e {self.directory}/"$unit" ] || echo "unresponsive $unit"
   for status in $stopped; do
     grep -qs "/$unit\\$" "${{status%/*}}/cgroup" || continue
@@ -49,7 +49,7 @@ for unit in {shlex.join(self.units)}; do
   done
 done
 journalctl --quiet --no-pager --since=-{WINDOW_HOURS}h --output=short-unix \\
-  _SYSTEMD_UNIT={self.watchdog} + UNIT_RESULT=watchdog || true"""
+  _SYSTEMD_UNIT={self.watchdog} + UNIT_RESULT=watchdog || true""")
 
     def value(self, output: bytes) -> Hangs:
         text = output.decode(errors="replace")

@@ -6,11 +6,12 @@ from functools import cache
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network, IPv6Interface
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script
 
 KIB = 1024
 _MEMORY = ("MemTotal:", "SwapTotal:")
 
-_SCRIPT = """\
+_SCRIPT = Script("""\
 . /etc/os-release
 echo "os=$ID"
 echo "os_like=${ID_LIKE:-}"
@@ -43,7 +44,7 @@ for tool in tar cmp base64 sha256sum systemctl apt-get modprobe ip sysctl; do
 done
 echo "addresses=$(ip -json address)"
 echo "routes=$(ip -json route)"
-"""
+""")
 
 
 @dataclass(frozen=True, slots=True)

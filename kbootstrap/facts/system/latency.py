@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 SAMPLES = 50
 WRITE_BYTES = 2300
@@ -23,8 +24,8 @@ class SyncLatency(CommandFact[tuple[float, ...]]):
     path: PurePosixPath
 
     @property
-    def command(self) -> str:
-        return f"""\
+    def command(self) -> Script:
+        return sh(t"""\
 dir={self.path}
 while [ ! -d "$dir" ]; do dir=${{dir%/*}}; dir=${{dir:-/}}; done
 file=$(mktemp "$dir/.kbootstrap-latency.XXXXXX") || exit 0
@@ -34,7 +35,7 @@ n=0
 while [ "$n" -lt {SAMPLES} ]; do
   LC_ALL=C dd if=/dev/zero of="$file" bs={WRITE_BYTES} count=1 seek="$n" conv=notrunc oflag=dsync 2>&1
   n=$((n + 1))
-done"""
+done""")
 
     def value(self, output: bytes) -> tuple[float, ...]:
         return tuple(sorted(float(seconds) for seconds in _SECONDS.findall(output.decode(errors="replace"))))

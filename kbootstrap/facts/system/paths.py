@@ -1,6 +1,5 @@
 """Files, directories and symlinks: kind, owner, mode and content."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
@@ -8,6 +7,7 @@ from typing import Literal, Self
 
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.system import tar
+from kbootstrap.shell import Script, sh
 
 STATE_DIR = PurePosixPath("/var/lib/kbootstrap")
 """Where kbootstrap keeps its state on a host."""
@@ -49,7 +49,9 @@ class PathStat:
 
 ABSENT = PathStat("absent")
 
-_TAR = "tar --create --file=- --format=gnu --blocking-factor=1 --no-recursion --absolute-names --ignore-failed-read"
+_TAR = sh(
+    t"tar --create --file=- --format=gnu --blocking-factor=1 --no-recursion --absolute-names --ignore-failed-read"
+)
 _KINDS: Mapping[bytes, Kind] = {tar.FILE: "file", tar.SYMLINK: "link", tar.DIRECTORY: "directory"}
 _FOLLOWED_KIB = 1024
 """Links to larger files, such as those to binaries, are not followed."""
@@ -62,11 +64,11 @@ class PathState(Fact[PathStat]):
     path: PurePosixPath
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """Return a script that prints a tar archive of the existing paths, then one of their symlink targets."""
-        names = " ".join(shlex.quote(str(fact.path)) for fact in facts)
-        links = f"find -L {names} -maxdepth 0 -xtype l \\( -type d -o -type f -size -{_FOLLOWED_KIB}k \\) -print0"
-        return f"{_TAR} -- {names}\n{links} | {_TAR} --dereference --hard-dereference --null --files-from=-"
+        names = [fact.path for fact in facts]
+        links = sh(t"find -L {names} -maxdepth 0 -xtype l \\( -type d -o -type f -size -{_FOLLOWED_KIB}k \\) -print0")
+        return sh(t"{_TAR} -- {names}\n{links} | {_TAR} --dereference --hard-dereference --null --files-from=-")
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, PathStat]:

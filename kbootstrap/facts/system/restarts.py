@@ -1,12 +1,12 @@
 """Units that systemd has restarted in the last minutes, and the error that each last exited with."""
 
 import re
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 WINDOW_MINUTES = 5
 LOOP_RESTARTS = 5
@@ -50,22 +50,22 @@ class RecentRestarts(CommandFact[Mapping[str, Restarts]]):
     units: tuple[str, ...]
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         # No --lines: before systemd 255, it counts from --since, and selects the oldest lines.
-        journal = f"journalctl --quiet --no-pager --boot --since=-{WINDOW_MINUTES}min"
-        matches = " ".join(shlex.quote(f"UNIT={unit}") for unit in self.units)
-        return f"""\
+        journal = sh(t"journalctl --quiet --no-pager --boot --since=-{WINDOW_MINUTES}min")
+        matches = [f"UNIT={unit}" for unit in self.units]
+        return sh(t"""\
 restarts=$({journal} --output=short-unix MESSAGE_ID={_RESTART_SCHEDULED} {matches})
 [ -n "$restarts" ] || exit 0
 date +%s.%N
 printf '%s\\n' "$restarts"
-for unit in {shlex.join(self.units)}; do
+for unit in {self.units}; do
   case $restarts in *" $unit: "*) ;; *) continue ;; esac
-  {journal} --output=cat --unit="$unit" | grep -E {shlex.quote(_FATAL)} | tail -n 1 |
+  {journal} --output=cat --unit="$unit" | grep -E {_FATAL} | tail -n 1 |
     cut -c1-400 | sed "s/^/error $unit /"
-  {journal} --output=cat _SYSTEMD_UNIT="$unit" | tail -n 50 | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1 |
+  {journal} --output=cat _SYSTEMD_UNIT="$unit" | tail -n 50 | grep -iE {_COMPLAINT} | tail -n 1 |
     cut -c1-400 | sed "s/^/complaint $unit /"
-done"""
+done""")
 
     def value(self, output: bytes) -> Mapping[str, Restarts]:
         now, *lines = output.decode(errors="replace").splitlines() or [""]
@@ -90,11 +90,11 @@ class LastError(CommandFact[str]):
     about: str = ""
 
     @property
-    def command(self) -> str:
-        journal = f"journalctl --quiet --no-pager --since=-{self.minutes}min --output=cat _SYSTEMD_UNIT={self.unit}"
-        journal += f" _SYSTEMD_INVOCATION_ID=$(systemctl show --value --property=InvocationID {self.unit})"
-        journal += f" | grep -wF -e {shlex.quote(self.about)}" if self.about else ""
-        return f"{journal} | grep -iE {shlex.quote(_COMPLAINT)} | tail -n 1"
+    def command(self) -> Script:
+        journal = sh(t"journalctl --quiet --no-pager --since=-{self.minutes}min --output=cat _SYSTEMD_UNIT={self.unit}")
+        journal += sh(t" _SYSTEMD_INVOCATION_ID=$(systemctl show --value --property=InvocationID {self.unit})")
+        journal += sh(t" | grep -wF -e {self.about}") if self.about else Script()
+        return sh(t"{journal} | grep -iE {_COMPLAINT} | tail -n 1")
 
     def value(self, output: bytes) -> str:
         line = re.sub(r'^[IWE]\d{4} [^\]]*\] | (logger|reflector)="[^"]*"', "", output.decode(errors="replace").strip())

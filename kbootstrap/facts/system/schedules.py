@@ -1,12 +1,12 @@
 """When a host's systemd would start a timer."""
 
 import re
-import shlex
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, sh
 
 _RUNS = 370
 """A year of a daily schedule."""
@@ -37,10 +37,10 @@ class SkippedRun(CommandFact[datetime | None]):
     event: str
 
     @property
-    def command(self) -> str:
-        analyze = f"LC_ALL=C systemd-analyze calendar --iterations={_RUNS} --"
-        in_utc = shlex.quote(f"{_ZONE.sub('', self.event)} UTC")
-        return f"{analyze} {in_utc}\necho {_SEPARATOR}\n{analyze} {shlex.quote(self.event)}"
+    def command(self) -> Script:
+        analyze = sh(t"LC_ALL=C systemd-analyze calendar --iterations={_RUNS} --")
+        in_utc = f"{_ZONE.sub('', self.event)} UTC"
+        return sh(t"{analyze} {in_utc}\necho {_SEPARATOR}\n{analyze} {self.event}")
 
     def value(self, output: bytes) -> datetime | None:
         regular, _, local = output.decode(errors="replace").partition(f"\n{_SEPARATOR}\n")

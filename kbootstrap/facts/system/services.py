@@ -1,11 +1,11 @@
 """Services that run on a host, and whether kbootstrap started them."""
 
-import shlex
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.paths import MARK
 from kbootstrap.facts.system.units import STAMPS, parse_properties
+from kbootstrap.shell import Script, sh
 
 _MARKER = "kbootstrap"
 """A string that appears in the unit, drop-ins or command line of a service managed by kbootstrap."""
@@ -26,14 +26,14 @@ class RunningServices(CommandFact[tuple[Service, ...]]):
     units: tuple[str, ...]
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         # Pass the names as patterns: systemd matches those against loaded units only, without searching the disk.
-        names = " ".join(shlex.quote(f"{unit[:-1]}[{unit[-1]}]") for unit in self.units)
-        return (
-            f"systemctl show --property=Id,ActiveState,FragmentPath,DropInPaths,ExecStart {names}\n"
-            f"printf '\\n\\nstamps\\n'; ls {shlex.quote(str(STAMPS))}\n"
+        names = [f"{unit[:-1]}[{unit[-1]}]" for unit in self.units]
+        return sh(
+            t"systemctl show --property=Id,ActiveState,FragmentPath,DropInPaths,ExecStart {names}\n"
+            t"printf '\\n\\nstamps\\n'; ls {STAMPS}\n"
             # A timer has no command, and a killed run may have started it without writing its stamp.
-            f"cd /etc/systemd/system && grep -lsF {shlex.quote(MARK)} {shlex.join(self.units)}"
+            t"cd /etc/systemd/system && grep -lsF {MARK} {self.units}"
         )
 
     def value(self, output: bytes) -> tuple[Service, ...]:
@@ -55,15 +55,15 @@ class EnabledUnits(CommandFact[tuple[str, ...]]):
     units: tuple[str, ...]
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         """A command that prints the units' state. It skips any without an enabling symlink, to avoid a disk search."""
-        return f"""\
+        return sh(t"""\
 set --
-for unit in {" ".join(map(shlex.quote, self.units))}; do
+for unit in {self.units}; do
   for link in /etc/systemd/system/*/"$unit"; do [ ! -L "$link" ] || {{ set -- "$@" "$unit"; break; }}; done
 done
 [ $# = 0 ] || systemctl show --property=Id,UnitFileState "$@"
-"""
+""")
 
     def value(self, output: bytes) -> tuple[str, ...]:
         properties = parse_properties(output.decode(errors="replace"))

@@ -1,10 +1,10 @@
 """What running units would lack at their next start. A process outlives its binary, its libraries and its user."""
 
-import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import Script, joined, sh
 
 _NEEDS = r"""
 BEGIN { RS = ""; FS = "\n" }
@@ -22,7 +22,7 @@ BEGIN { RS = ""; FS = "\n" }
 }"""
 """An awk program that prints "UNIT KIND NAME" for each need in the output of `systemctl show`."""
 
-_MISSING = r"""while read -r unit kind name; do
+_MISSING = Script(r"""while read -r unit kind name; do
   case $kind in
     program)
       case $name in /*) [ -x "$name" ] ;; *) command -v "$name" >/dev/null ;; esac || echo "$unit $name" ;;
@@ -38,7 +38,7 @@ _MISSING = r"""while read -r unit kind name; do
   [ "$name" = "$last" ] || libraries=$(ldd "$name") last=$name
   case $libraries in *' => not found'*) ;; *) continue ;; esac
   printf '%s\n' "$libraries" | sed -n "s/^\s*\(.*\) => not found/$unit \1/p"
-done"""
+done""")
 """Only the distribution's daemons are linked against libraries that an update or `autoremove` can take away."""
 
 
@@ -57,11 +57,11 @@ class MissingAtStart(CommandFact[Mapping[str, tuple[str, ...]]]):
     needs: tuple[tuple[str, str, str], ...] = ()
 
     @property
-    def command(self) -> str:
+    def command(self) -> Script:
         properties = "Id,ExecStartPre,ExecStart,EnvironmentFiles,User,DynamicUser"
-        of_systemd = f"systemctl show --property={properties} {shlex.join(self.units)} | awk {shlex.quote(_NEEDS)}"
-        others = "".join(f"echo {shlex.join(need)}\n" for need in self.needs)
-        return f"{{\n{others}{of_systemd}\n}} | sort -u -k3 -k1,2 | {_MISSING}"
+        of_systemd = sh(t"systemctl show --property={properties} {self.units} | awk {_NEEDS}")
+        others = joined((sh(t"echo {need}\n") for need in self.needs), "")
+        return sh(t"{{\n{others}{of_systemd}\n}} | sort -u -k3 -k1,2 | {_MISSING}")
 
     def value(self, output: bytes) -> Mapping[str, tuple[str, ...]]:
         missing: dict[str, tuple[str, ...]] = {}
@@ -75,12 +75,12 @@ class MissingAtStart(CommandFact[Mapping[str, tuple[str, ...]]]):
 class MissingMounts(CommandFact[Mapping[str, str]]):
     """The sources that /etc/fstab requires and the host lacks, by mount point. A boot would end in emergency mode."""
 
-    command = r"""findmnt --fstab --raw --noheadings --output=SOURCE,TARGET,FSTYPE,OPTIONS |
+    command = sh(rt"""findmnt --fstab --raw --noheadings --output=SOURCE,TARGET,FSTYPE,OPTIONS |
 grep -vE ' (swap|nfs4?|cifs|smb3) |[ ,](nofail|noauto|_netdev|x-systemd.automount|r?bind)(,|$)' |
 while read -r source target _; do
   ! mountpoint --quiet "$(printf %b "$target")" || continue
   case $source in /*) [ -e "$source" ] ;; *=*) findfs "$source" >/dev/null ;; esac || echo "$target $source"
-done"""
+done""")
 
     def value(self, output: bytes) -> Mapping[str, str]:
         return dict(line.partition(" ")[::2] for line in output.decode(errors="replace").splitlines())

@@ -3,11 +3,12 @@
 from dataclasses import dataclass
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import sh
 
 SERVICES = ("zramswap.service", "zram-config.service", "dphys-swapfile.service")
 """Debian and Ubuntu services that call swapon directly, so masking swap.target does not stop them."""
 
-_SCRIPT = f"""\
+_SCRIPT = sh(t"""\
 found=$(
   awk '$1 !~ /^#/ && $3 == "swap" && $4 !~ /noauto/ {{ print FILENAME }}' /etc/fstab
   for unit in /etc/systemd/system/swap.target.*/*.swap /run/systemd/generator/dev-zram*.swap \\
@@ -16,12 +17,12 @@ found=$(
   done
 )
 [ -z "$found" ] || [ "$(systemctl is-enabled swap.target)" = masked ] || echo "$found"
-for unit in {" ".join(SERVICES)}; do
+for unit in {SERVICES}; do
   for link in /etc/systemd/system/*/"$unit" /lib/systemd/system/*/"$unit" /run/systemd/*/*/"$unit"; do
     [ ! -L "$link" ] || ! systemctl is-enabled --quiet "$unit" || echo "$unit"
   done
 done
-"""
+""")
 """Queries systemctl only for units that exist, because it takes longer than the rest of the script."""
 
 

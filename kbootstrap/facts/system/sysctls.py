@@ -1,13 +1,13 @@
 """Kernel parameters: their current values, and what configuration files set them to."""
 
 import re
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
 from typing import Self
 
 from kbootstrap.facts.fact import CommandFact, Fact
+from kbootstrap.shell import Script, sh
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,10 +17,10 @@ class SysctlValue(Fact[str | None]):
     key: str
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """Return a script that prints the values. As in sysctl(8), a slash in a key is a dot in an interface name."""
-        names = " ".join(shlex.quote(proc_path(fact.key)) for fact in facts)
-        return f'set --; for f in {names}; do [ ! -w "$f" ] || set -- "$@" "$f"; done; grep -H "" "$@" /dev/null'
+        names = [proc_path(fact.key) for fact in facts]
+        return sh(t'set --; for f in {names}; do [ ! -w "$f" ] || set -- "$@" "$f"; done; grep -H "" "$@" /dev/null')
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, str | None]:
@@ -48,7 +48,7 @@ SYSCTL_CONF = PurePosixPath("/etc/sysctl.conf")
 UFW_SYSCTL_CONF = PurePosixPath("/etc/ufw/sysctl.conf")
 
 # A file hides those of the same name in later directories (sysctl.d(5)). 99-sysctl.conf is a link to sysctl.conf.
-_FILES = f"""\
+_FILES = sh(t"""\
 set --; names=/
 for file in /etc/sysctl.d/*.conf /run/sysctl.d/*.conf /usr/local/lib/sysctl.d/*.conf /usr/lib/sysctl.d/*.conf; do
   case $names in *"/${{file##*/}}/"*) continue ;; esac
@@ -56,7 +56,7 @@ for file in /etc/sysctl.d/*.conf /run/sysctl.d/*.conf /usr/local/lib/sysctl.d/*.
   [ "$file" -ef {SYSCTL_CONF} ] || [ "$file" -ef {SYSCTL_FILE} ] || set -- "$@" "$file"
 done
 ! grep -qx ENABLED=yes /etc/ufw/ufw.conf || set -- "$@" {UFW_SYSCTL_CONF}
-grep -H = "$@" {SYSCTL_CONF}"""
+grep -H = "$@" {SYSCTL_CONF}""")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from pathlib import PurePosixPath
 
 from kbootstrap.facts.fact import CommandFact
+from kbootstrap.shell import joined, sh
 
 _ROOTS = ("/lib", "/usr/lib", "/usr/local/lib", "/run", "/etc")
 """A drop-in hides those of the same name below the earlier roots (systemd.unit(5))."""
@@ -13,8 +14,8 @@ _ROOTS = ("/lib", "/usr/lib", "/usr/local/lib", "/run", "/etc")
 class CommandOverrides(CommandFact[tuple[PurePosixPath, ...]]):
     """The effective drop-ins that set ExecStart. Read from the disk: systemd lists none for a unit that it lacks."""
 
-    command = "grep -sHc '^[[:space:]]*ExecStart[[:space:]]*=' " + " ".join(
-        f"{root}/systemd/system/*.service.d/*.conf" for root in _ROOTS
+    command = sh(t"grep -sHc '^[[:space:]]*ExecStart[[:space:]]*=' ") + joined(
+        (sh(t"{root}/systemd/system/*.service.d/*.conf") for root in _ROOTS), " "
     )
 
     def value(self, output: bytes) -> tuple[PurePosixPath, ...]:

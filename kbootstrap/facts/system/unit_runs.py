@@ -1,6 +1,5 @@
 """Whether systemd units have stayed up since they were last started."""
 
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
@@ -8,6 +7,7 @@ from datetime import UTC, datetime
 
 from kbootstrap.facts.fact import CommandFact
 from kbootstrap.facts.system.units import parse_properties
+from kbootstrap.shell import Script, sh
 
 _PROPERTIES = "ActiveState,SubState,UnitFileState,NRestarts,Job,ExecMainStartTimestamp"
 
@@ -41,8 +41,8 @@ class UnitRuns(CommandFact[Mapping[str, UnitRun]]):
     units: tuple[str, ...]
 
     @property
-    def command(self) -> str:
-        return f"date +%s; TZ=UTC systemctl show --property={_PROPERTIES} {shlex.join(self.units)}"
+    def command(self) -> Script:
+        return sh(t"date +%s; TZ=UTC systemctl show --property={_PROPERTIES} {self.units}")
 
     def value(self, output: bytes) -> Mapping[str, UnitRun]:
         seconds, _, shown = output.decode(errors="replace").partition("\n")

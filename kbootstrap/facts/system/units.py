@@ -1,7 +1,6 @@
 """The state of systemd units: whether they are running, enabled, and started with their current inputs."""
 
 import hashlib
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePosixPath
@@ -9,6 +8,7 @@ from typing import Self
 
 from kbootstrap.facts.fact import Fact
 from kbootstrap.facts.system.paths import STATE_DIR
+from kbootstrap.shell import Script, joined, quote, sh
 
 STAMPS = STATE_DIR / "stamps"
 """A file per unit: the digest of the unit's inputs, taken just before it was last started."""
@@ -57,20 +57,20 @@ class UnitState(Fact[UnitStatus]):
     inputs: tuple[PurePosixPath, ...] = ()
 
     @classmethod
-    def script(cls, facts: Sequence[Self]) -> str:
+    def script(cls, facts: Sequence[Self]) -> Script:
         """Return a script that prints the units' states and input digests, using few processes for any number."""
-        names = " ".join(shlex.quote(fact.unit) for fact in facts)
-        inputs = " ".join(dict.fromkeys(shlex.quote(str(path)) for fact in facts for path in fact.inputs))
+        names = [fact.unit for fact in facts]
+        inputs = joined(dict.fromkeys(quote(path) for fact in facts for path in fact.inputs), " ")
         lines = [
-            f"systemctl show --property={','.join(_PROPERTIES)} {names}",
-            f"printf '\\n\\nstamps\\n'; cd {shlex.quote(str(STAMPS))} && grep -H '' {names} /dev/null",
+            sh(t"systemctl show --property={','.join(_PROPERTIES)} {names}"),
+            sh(t"printf '\\n\\nstamps\\n'; cd {STAMPS} && grep -H '' {names} /dev/null"),
         ]
         if inputs:
             lines += [
-                f"printf '\\nlinks\\n'; find {inputs} -maxdepth 0 -type l -printf '%p\\t%l\\n'",
-                f"printf '\\nfiles\\n'; find {inputs} -maxdepth 0 -type f -exec sha256sum {{}} +",
+                sh(t"printf '\\nlinks\\n'; find {inputs} -maxdepth 0 -type l -printf '%p\\t%l\\n'"),
+                sh(t"printf '\\nfiles\\n'; find {inputs} -maxdepth 0 -type f -exec sha256sum {{}} +"),
             ]
-        return "\n".join(lines)
+        return joined(lines)
 
     @classmethod
     def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, UnitStatus]:
@@ -90,14 +90,13 @@ class UnitState(Fact[UnitStatus]):
         }
 
 
-def inputs_digest(inputs: Sequence[PurePosixPath]) -> str:
+def inputs_digest(inputs: Sequence[PurePosixPath]) -> Script:
     """Return a script that prints one digest of a unit's input files: their contents, or symlink targets (versions)."""
     if not inputs:
-        return f"echo {_NO_INPUTS}"
-    names = " ".join(shlex.quote(str(path)) for path in inputs)
-    return (
-        f'set -- {names}; for f; do if [ -L "$f" ]; then readlink "$f"; elif [ -f "$f" ]; then sha256sum <"$f"; '
-        f"else echo {_MISSING}; fi; done | sha256sum | cut -c1-64"
+        return sh(t"echo {_NO_INPUTS}")
+    return sh(
+        t'set -- {inputs}; for f; do if [ -L "$f" ]; then readlink "$f"; elif [ -f "$f" ]; then sha256sum <"$f"; '
+        t"else echo {_MISSING}; fi; done | sha256sum | cut -c1-64"
     )
 
 

@@ -13,12 +13,15 @@ from kbootstrap.facts.system.services import EnabledUnits
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki.paths import CA_CERTIFICATE, KUBERNETES
+from kbootstrap.shell import sh
 
 ENFORCING = Succeeds(SELINUX_ENFORCES)
 CONFLICTS = EnabledUnits(tuple(unit for distro in DISTROS for unit in distro.conflicting_units))
 CURL_CAN_READ = Succeeds(
-    "! grep -qsxE '(/usr/bin/)?curl [(]enforce[)]' /sys/kernel/security/apparmor/profiles"
-    f" || {CURL} file://{CA_CERTIFICATE}"
+    sh(
+        t"! grep -qsxE '(/usr/bin/)?curl [(]enforce[)]' /sys/kernel/security/apparmor/profiles"
+        t" || {CURL} file://{CA_CERTIFICATE}"
+    )
 )
 """Whether AppArmor enforces no profile of curl, or one that allows the cluster's files."""
 DISTRO_FACTS = (ENFORCING, CURL_CAN_READ, CONFLICTS)

@@ -17,6 +17,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.openings import host_openings, manages_firewall, uses_ipv6
 from kbootstrap.model.reference.ports import IP_PROTOCOLS, declared_ports
 from kbootstrap.model.values.families import collapse_networks
+from kbootstrap.shell import sh
 from kbootstrap.steps.firewall import FACTS, RECORD, OpenPorts
 from kbootstrap.steps.firewalld import needs_reload
 
@@ -26,7 +27,7 @@ _ALLOW = {
     "firewalld": "for p in --permanent ''; do firewall-cmd $p --zone=trusted --change-source=$from; done",
 }
 """Shell that accepts everything from the address `$from`, now and after a reboot."""
-UFW_HAS_IPV6 = Succeeds("grep -qiE '^IPV6=.?yes' /etc/default/ufw")
+UFW_HAS_IPV6 = Succeeds(sh(t"grep -qiE '^IPV6=.?yes' /etc/default/ufw"))
 """Without this setting, ufw drops all IPv6 packets."""
 
 

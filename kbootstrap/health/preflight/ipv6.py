@@ -9,12 +9,13 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.identity import HostIdentity, Identity
 from kbootstrap.model.cluster import Cluster, Host, holds_vip
+from kbootstrap.shell import sh
 
-HAS_DEFAULT_ROUTE = Succeeds("ip -6 route show default | grep -q .")
+HAS_DEFAULT_ROUTE = Succeeds(sh(t"ip -6 route show default | grep -q ."))
 
-_ADVERTISED = "ip -6 route show default proto ra | sed -n 's/.* dev \\([^ ]*\\).*/\\1/p'"
+_ADVERTISED = sh(t"ip -6 route show default proto ra | sed -n 's/.* dev \\([^ ]*\\).*/\\1/p'")
 KEEPS_DEFAULT_ROUTE = Succeeds(
-    f"for link in $({_ADVERTISED}); do ! grep -qx 1 /proc/sys/net/ipv6/conf/$link/accept_ra || exit 1; done"
+    sh(t"for link in $({_ADVERTISED}); do ! grep -qx 1 /proc/sys/net/ipv6/conf/$link/accept_ra || exit 1; done")
 )
 """With accept_ra 1, the kernel drops advertised routes once forwarding is on (ip-sysctl). systemd-networkd and
 NetworkManager set it to 0, and process the advertisements themselves."""

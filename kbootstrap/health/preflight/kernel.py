@@ -14,6 +14,7 @@ from kbootstrap.health.preflight.software import IS_MANAGED
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.artifacts import release_of
+from kbootstrap.shell import sh
 
 KUBELET_PARAMETERS = {**KUBELET_SYSCTLS, "kernel.keys.root_maxkeys": "1000000", "kernel.keys.root_maxbytes": "25000000"}
 """The kubelet exits if one of these has another value and cannot be set (setupKernelTunables)."""
@@ -27,16 +28,16 @@ STACKING = "kernel.apparmor_restrict_unprivileged_unconfined"
 FIRST_CONTAINERD_WITH_STACKING = Version(2, 3, 8)
 """The first version whose default profile lets processes with that label signal each other (contrib/apparmor)."""
 
-READS_KERNEL_LOG = Succeeds("true </dev/kmsg")
-IN_INITIAL_USER_NAMESPACE = Succeeds("[ ! -e /proc/self/uid_map ] || grep -qw 4294967295 /proc/self/uid_map")
-SETS_CONNTRACK_MAX = Succeeds(f"[ ! -e {proc_path(CONNTRACK_MAX)} ] || [ -w {proc_path(CONNTRACK_MAX)} ]")
-HAS_PLAIN_LABELS = Succeeds(f"! grep -qsx 1 {proc_path(STACKING)} || [ ! -d /sys/kernel/security/apparmor ]")
+READS_KERNEL_LOG = Succeeds(sh(t"true </dev/kmsg"))
+IN_INITIAL_USER_NAMESPACE = Succeeds(sh(t"[ ! -e /proc/self/uid_map ] || grep -qw 4294967295 /proc/self/uid_map"))
+SETS_CONNTRACK_MAX = Succeeds(sh(t"[ ! -e {proc_path(CONNTRACK_MAX)} ] || [ -w {proc_path(CONNTRACK_MAX)} ]"))
+HAS_PLAIN_LABELS = Succeeds(sh(t"! grep -qsx 1 {proc_path(STACKING)} || [ ! -d /sys/kernel/security/apparmor ]"))
 """Also true in a container that cannot load profiles, such as a lab host."""
 
 
 def can_have(key: str, value: str) -> Succeeds:
     """Return a fact: whether a kernel parameter has the value or can be set."""
-    return Succeeds(f"[ -w {proc_path(key)} ] || grep -qx {value} {proc_path(key)}")
+    return Succeeds(sh(t"[ -w {proc_path(key)} ] || grep -qx {value} {proc_path(key)}"))
 
 
 def kernel_facts(host: Host) -> Sequence[Fact[Any]]:

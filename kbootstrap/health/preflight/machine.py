@@ -16,6 +16,7 @@ from kbootstrap.health.preflight.distro import release_number
 from kbootstrap.health.preflight.software import IN_CONTAINER, IS_MANAGED
 from kbootstrap.model.cluster import Cluster, Host, has_application_proxy
 from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.shell import sh
 
 FIRST_UBUNTU_WITH_EDGE = (24, 4)
 """The first Ubuntu release whose Nginx has `ssl_reject_handshake` (1.19.4). Ubuntu 22.04 has 1.18."""
@@ -50,10 +51,10 @@ TOOL_PACKAGES = {
 """The package of each tool whose package has a different name."""
 
 _LOADED = {
-    "overlay": "grep -qw overlay /proc/filesystems",
-    "br_netfilter": "[ -d /proc/sys/net/bridge ]",
-    "ip_vs": "[ -e /proc/net/ip_vs ]",
-    "wireguard": "[ -d /sys/module/wireguard ]",
+    "overlay": sh(t"grep -qw overlay /proc/filesystems"),
+    "br_netfilter": sh(t"[ -d /proc/sys/net/bridge ]"),
+    "ip_vs": sh(t"[ -e /proc/net/ip_vs ]"),
+    "wireguard": sh(t"[ -d /sys/module/wireguard ]"),
 }
 """Commands that detect a loaded module, even in a container. For other modules, a container relies on the
 underlying kernel to load them on demand."""
@@ -65,9 +66,9 @@ _WITHOUT_LVS = ", or remove load_balancer: {lvs: …}: Nginx also works without 
 _WITHOUT_TUNNEL = ", or use a method other than tunnel in load_balancer: {lvs: …}"
 
 
-IS_64_BIT = Succeeds('[ "$(getconf LONG_BIT)" != 32 ]')
+IS_64_BIT = Succeeds(sh(t'[ "$(getconf LONG_BIT)" != 32 ]'))
 """The 32-bit Raspberry Pi OS boots a 64-bit kernel, so `uname -m` does not tell."""
-HAS_MEMORY_CGROUP = Succeeds("! grep -vqsw memory /sys/fs/cgroup/cgroup.controllers")
+HAS_MEMORY_CGROUP = Succeeds(sh(t"! grep -vqsw memory /sys/fs/cgroup/cgroup.controllers"))
 """Also true with cgroup v1, which has no such file."""
 ARCHITECTURE_FACTS = (IS_64_BIT, HAS_MEMORY_CGROUP)
 SWAP_FACTS = (SwapAtBoot(), IS_MANAGED, IN_CONTAINER)
@@ -151,14 +152,14 @@ def _kernel(cluster: Cluster, host: Host, identity: HostIdentity) -> Iterator[Pr
 
 
 def _module_guard(name: str) -> Succeeds:
-    loaded = _LOADED.get(name, "systemd-detect-virt --quiet --container")
+    loaded = _LOADED.get(name, sh(t"systemd-detect-virt --quiet --container"))
     if name == _BRIDGE_FILTER:
-        return Succeeds(f"{loaded} || {{ ! {IN_CONTAINER.command} && modprobe --dry-run --quiet {name}; }}")
-    return Succeeds(f"{loaded} || {_is_available(name).command}")
+        return Succeeds(sh(t"{loaded} || {{ ! {IN_CONTAINER.command} && modprobe --dry-run --quiet {name}; }}"))
+    return Succeeds(sh(t"{loaded} || {_is_available(name).command}"))
 
 
 def _is_available(module: str) -> Succeeds:
-    return Succeeds(f"[ -d /sys/module/{module} ] || modprobe --dry-run --quiet {module}")
+    return Succeeds(sh(t"[ -d /sys/module/{module} ] || modprobe --dry-run --quiet {module}"))
 
 
 def _missing_own_modules(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:

@@ -18,6 +18,7 @@ from kbootstrap.facts.system.latency import SyncLatency
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference import ports
 from kbootstrap.model.reference.openings import manages_firewall
+from kbootstrap.shell import sh
 
 PINGED_PEERS = 3
 """The number of hosts that the MTU is tested against: the next ones in the inventory."""
@@ -109,7 +110,7 @@ def abbreviate(names: Sequence[str]) -> str:
 def _name_guards(cluster: Cluster, host: Host) -> dict[str, Succeeds]:
     if cluster.settings_for(host).host.manage_hosts_file:
         return {}
-    return {peer.name: Succeeds(f"getent ahostsv4 {peer.name}") for peer in (*cluster.control_planes, host)}
+    return {peer.name: Succeeds(sh(t"getent ahostsv4 {peer.name}")) for peer in (*cluster.control_planes, host)}
 
 
 def _vrrp_conflicts(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:

@@ -28,7 +28,7 @@ from kbootstrap.model.reference.ports import listening_ports
 from kbootstrap.model.sections.host_files import STATIC_POD_DIRECTORY
 from kbootstrap.model.sections.runtimes import Runtime
 from kbootstrap.records.restore_record import ETCD_DROP_IN
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import quote, sh
 
 OTHER_DISTRIBUTIONS = (
     "k3s.service",
@@ -55,15 +55,15 @@ TIME_SERVICES = (
 RUNNING = RunningServices((*ALL_UNITS, *OTHER_DISTRIBUTIONS, NGINX, KEEPALIVED, DOCKER, *TIME_SERVICES))
 AT_BOOT = EnabledUnits((*OTHER_DISTRIBUTIONS, NGINX, KEEPALIVED))
 STATIC_PODS = Succeeds(
-    "ls /etc/kubernetes/manifests | grep -Ex '(etcd|kube-(apiserver|controller-manager|scheduler)).yaml'"
+    sh(t"ls /etc/kubernetes/manifests | grep -Ex '(etcd|kube-(apiserver|controller-manager|scheduler)).yaml'")
 )
 """A control plane in static pods, as kubeadm installs it. Other static pods are the user's own."""
 CONTAINERD_DATA = DiskSpace(PurePosixPath("/var/lib/containerd"))
-IS_MANAGED = Succeeds("[ -d /var/lib/kbootstrap/stamps ]")
+IS_MANAGED = Succeeds(sh(t"[ -d /var/lib/kbootstrap/stamps ]"))
 """Whether kbootstrap has run on the host. If so, services that packages have started since are not the user's."""
 NGINX_IN_USE = Succeeds(disable_package_unit("nginx", NGINX).unless)
 """Whether the distribution's Nginx is in use by the user. Otherwise `up` disables it."""
-IN_CONTAINER = Succeeds("[ -e /run/systemd/container ]")
+IN_CONTAINER = Succeeds(sh(t"[ -e /run/systemd/container ]"))
 """Whether the host is a container, which has no clock of its own to set."""
 SOFTWARE_FACTS = (
     *(Listeners(), RUNNING, AT_BOOT, STATIC_PODS, IS_FOREIGN, CommandOverrides()),
@@ -72,7 +72,7 @@ SOFTWARE_FACTS = (
 
 
 MANIFESTS = DirectoryEntries(STATIC_POD_DIRECTORY)
-RUNS_STATIC_PODS = Succeeds(f"grep -qs staticPodPath {kubelet.CONFIG}")
+RUNS_STATIC_PODS = Succeeds(sh(t"grep -qs staticPodPath {kubelet.CONFIG}"))
 
 
 def check_software(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Problem]:
@@ -220,15 +220,16 @@ def _runtimes(cluster: Cluster, host: Host) -> dict[str, Runtime]:
 
 
 def _is_installed(runtime: Runtime) -> Succeeds:
-    return Succeeds(f'file=$(PATH={PATH}; command -v {quote(runtime.executable)}) && [ -f "$file" ] && [ -x "$file" ]')
+    return Succeeds(sh(t'file=$(PATH={PATH}; command -v {runtime.executable}) && [ -f "$file" ] && [ -x "$file" ]'))
 
 
 def can_be_written(path: str) -> Succeeds:
     """Return a fact: whether the path is a file or absent, and the nearest existing parent a writable directory."""
-    file = quote(path)
     return Succeeds(
-        f'dir={quote(PurePosixPath(path).parent)}; while [ ! -e "$dir" ]; do dir=$(dirname "$dir"); done\n'
-        f'[ -d "$dir" ] && [ -w "$dir" ] && {{ [ -f {file} ] || [ ! -e {file} ]; }}'
+        sh(
+            t'dir={PurePosixPath(path).parent}; while [ ! -e "$dir" ]; do dir=$(dirname "$dir"); done\n'
+            t'[ -d "$dir" ] && [ -w "$dir" ] && {{ [ -f {path} ] || [ ! -e {path} ]; }}'
+        )
     )
 
 

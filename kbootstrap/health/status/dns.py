@@ -1,6 +1,5 @@
 """The DNS queries of `status`, which test the whole data path. The API names the pods; each node queries them."""
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -24,6 +23,7 @@ from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.dns import PORT, server_address
 from kbootstrap.model.values.families import IpAddress
+from kbootstrap.shell import joined, sh
 
 SERVERS = (DnsEndpoints(), LabeledDns())
 """The facts that name the DNS pods: in kbootstrap's clusters, and in those of another tool."""
@@ -122,9 +122,9 @@ def _upstream(cluster: Cluster, host: Host) -> ResolvesOutside | None:
         return None
     if dns.upstream_servers:
         ipv4 = (server.partition(":") for server in dns.upstream_servers if server_address(server).version == 4)
-        return ResolvesOutside(" ".join(f"{address} {port or PORT}" for address, _, port in ipv4))
-    file = shlex.quote(resolv_conf_of(cluster, host))
-    return ResolvesOutside(f"$(sed -n 's/^nameserver[[:space:]]*\\([0-9.]*\\)[[:space:]]*$/\\1 {PORT}/p' {file})")
+        return ResolvesOutside(joined((sh(t"{address} {port or PORT}") for address, _, port in ipv4), " "))
+    file = resolv_conf_of(cluster, host)
+    return ResolvesOutside(sh(t"$(sed -n 's/^nameserver[[:space:]]*\\([0-9.]*\\)[[:space:]]*$/\\1 {PORT}/p' {file})"))
 
 
 def _newest(cluster: Cluster) -> NewestService:

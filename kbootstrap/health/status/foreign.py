@@ -1,6 +1,5 @@
 """What `status` reads, in place of its runtime checks, from a cluster that another tool manages."""
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.validation.consistency import design_flaws
 from kbootstrap.pki import paths
 from kbootstrap.pki.encryption import IDENTITY, SECRETS, parse_encryption
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.timeouts import scaled
 
 _ENCRYPTION = ClusterKey(paths.ENCRYPTION_CONFIG)
@@ -53,8 +53,8 @@ class Addresses(CommandFact[frozenset[str]]):
     name: str
 
     @property
-    def command(self) -> str:
-        return f"timeout {scaled(STATUS_TIMEOUT)} getent ahostsv4 {shlex.quote(self.name)} | cut -d' ' -f1"
+    def command(self) -> Script:
+        return sh(t"timeout {scaled(STATUS_TIMEOUT)} getent ahostsv4 {self.name} | cut -d' ' -f1")
 
     def value(self, output: bytes) -> frozenset[str]:
         return frozenset(output.decode(errors="replace").split())

@@ -17,6 +17,7 @@ from kbootstrap.facts.kubernetes.dns import DnsEndpoints
 from kbootstrap.facts.network.dns import NOERROR, ClusterDns, DnsResponse
 from kbootstrap.grouping import named
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import heredoc, sh
 from kbootstrap.transport.connection import Connection
 
 LABEL = "kbootstrap-dns-check"
@@ -33,7 +34,8 @@ def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Call
     def check() -> list[Problem]:
         name = f"try-{next(numbers)}"  # CoreDNS caches the absence of the last one
         objects = _objects(namespace, name, str(cluster.host(connection.name).address))
-        if not connection.run_script(f"{kubectl('apply --server-side --filename=-')} <<'END'\n{objects}\nEND").ok:
+        apply = kubectl(sh(t"apply --server-side --filename=-"))
+        if not connection.run_script(sh(t"{apply} {heredoc('END', f'{objects}\n')}")).ok:
             return []
         domain = f"{name}.{namespace}.svc.{cluster.settings.network.domain}"
         pods = (read_fact(connection, DnsEndpoints()) or {}).get(4)
@@ -44,7 +46,7 @@ def new_service_check(cluster: Cluster, connection: Connection) -> Iterator[Call
         yield check
     finally:
         with suppress(KbootstrapError):
-            connection.run_script(kubectl(f"delete namespaces --selector={LABEL} --wait=false"))
+            connection.run_script(kubectl(sh(t"delete namespaces --selector={LABEL} --wait=false")))
 
 
 def stale_pods(responses: Iterable[DnsResponse]) -> list[Problem]:

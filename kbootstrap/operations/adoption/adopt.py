@@ -49,10 +49,11 @@ from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
 from kbootstrap.planning.planner import PlanContext, build_plan
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.transport.parallel import on_all
 
 BACKUP_AGE = timedelta(days=1)
-_LACKS_UP = Succeeds(f"[ -d {ARCHIVE} ] && [ ! -e {BASELINE} ]")
+_LACKS_UP = Succeeds(sh(t"[ -d {ARCHIVE} ] && [ ! -e {BASELINE} ]"))
 
 
 @dataclass(frozen=True, slots=True)

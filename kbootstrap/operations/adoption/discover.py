@@ -33,6 +33,7 @@ from kbootstrap.model.values.fields import InvalidValue, host_name
 from kbootstrap.model.values.section import Section
 from kbootstrap.model.versions import API_VERSION
 from kbootstrap.model.yaml.nodes import Plain
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 HEADER = """\
@@ -46,8 +47,8 @@ _ADVERTISED = "kubeadm.kubernetes.io/kube-apiserver.advertise-address.endpoint"
 _ETCD_URLS = "kubeadm.kubernetes.io/etcd.advertise-client-urls"
 _PLUGIN_ADDRESSES = ("projectcalico.org/IPv4Address", "flannel.alpha.coreos.com/public-ip")
 _NO_ADDRESS = "no IPv4 address of its own is known; add it to `hosts`"
-_IS_OURS = Succeeds("grep -qs kbootstrap /etc/systemd/system/kube-apiserver.service")
-_HAS_CURL = Succeeds("command -v curl")
+_IS_OURS = Succeeds(sh(t"grep -qs kbootstrap /etc/systemd/system/kube-apiserver.service"))
+_HAS_CURL = Succeeds(sh(t"command -v curl"))
 
 Hosts = dict[str, dict[str, Any]]
 

@@ -24,6 +24,7 @@ from kbootstrap.operations.adoption.survey import DONE, SAVED_ETCD_KEY, apiserve
 from kbootstrap.pki import paths
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.resources import plain_script
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command, after_change
 from kbootstrap.steps.deletion import FUNCTIONS as DELETION
 from kbootstrap.steps.deletion import delete_replaceable
@@ -36,7 +37,7 @@ from kbootstrap.transport.timeouts import scaled
 
 FINAL = ADOPTION / "final"
 """Marks the beginning of the last step."""
-IS_FINAL = Succeeds(f"[ -e {FINAL} ] || [ -e {ARCHIVE / FINAL.name} ] || [ -e {unit_path(kube_proxy.UNIT)} ]")
+IS_FINAL = Succeeds(sh(t"[ -e {FINAL} ] || [ -e {ARCHIVE / FINAL.name} ] || [ -e {unit_path(kube_proxy.UNIT)} ]"))
 STOP_SECONDS = 120
 
 _DROP_IN = UNIT_DIRECTORY / "kubelet.service.d/10-kubeadm.conf"
@@ -92,27 +93,27 @@ def _components(ctx: HostContext, *names: str) -> list[Step]:
 def _kubelet_certificate(ctx: HostContext) -> list[Step]:
     """Replace the kubelet's self-signed serving certificate, which kbootstrap's apiservers would reject."""
     certificate, _ = key_pair(kubelet.SERVING)
-    restart = after_change("restart the kubelet", "systemctl restart kubelet", certificate, STAMPS / "adopted.crt")
+    restart = after_change("restart the kubelet", sh(t"systemctl restart kubelet"), certificate, STAMPS / "adopted.crt")
     return [kubelet.serving_certificate(ctx), restart]
 
 
 def _save(ctx: HostContext) -> list[Step]:
     """Copy what the turn replaces. The directory appears only when it is complete."""
     new = ADOPTION.with_suffix(".new")
-    of_member = f"""\
+    of_member = sh(t"""\
 stat --format=%U:%G {etcd.DATA}/member >{new}/{_ETCD_OWNER.name}
-(set +e; umask 077; {FUNCTIONS}cluster_key {paths.ETCD_CA_KEY} >{new}/{SAVED_ETCD_KEY.name}) || true"""
-    script = f"""\
+(set +e; umask 077; {FUNCTIONS}cluster_key {paths.ETCD_CA_KEY} >{new}/{SAVED_ETCD_KEY.name}) || true""")
+    script = sh(t"""\
 rm -rf {new}; (umask 077; mkdir -p {new}/{_FILES.name})
 (set +e; {PRINT_SETUP}) >{new}/{SAVED_SETUP.name} 2>/dev/null
-{of_member if ctx.host.is_etcd else ""}
+{of_member if ctx.host.is_etcd else Script()}
 cd / # elsewhere, `cp --archive --parents` of coreutils 9.1 fails
-for path in $(find {paths.KUBERNETES} -mindepth 1 -maxdepth 1 ! -name tmp) {CERTS} {" ".join(map(str, _REPLACED))}; do
+for path in $(find {paths.KUBERNETES} -mindepth 1 -maxdepth 1 ! -name tmp) {CERTS} {_REPLACED}; do
   [ ! -e "$path" ] || cp --archive --parents "$path" {new}/{_FILES.name}
 done
 sync --file-system {new}
-mv {new} {ADOPTION}"""
-    save = _quiet(f"copy kubeadm's files to {ADOPTION}", script, f"[ -d {ADOPTION} ]")
+mv {new} {ADOPTION}""")
+    save = _quiet(f"copy kubeadm's files to {ADOPTION}", script, sh(t"[ -d {ADOPTION} ]"))
     kept = Keeps((paths.KUBERNETES,), "a copy of kubeadm's files, units and commands", _FILES)
     return [replace(save, effects=frozenset({kept}))]
 
@@ -147,30 +148,34 @@ def _units(ctx: HostContext, *names: str) -> list[Step]:
 def _stop_pods(*units: str) -> Command:
     """Delete the manifests of static pods, and wait until their processes have exited."""
     names = [unit.removesuffix(".service") for unit in units]
-    manifests = " ".join(f"{MANIFESTS}/{name}.yaml" for name in names)
-    finders = "; ".join(map(find_processes, names))
-    running = f"{{ {finders}; }} 2>/dev/null | while read -r process; do cat $process/cgroup; done | grep -q kubepods"
-    script = f"""{FUNCTIONS}
+    manifests = [f"{MANIFESTS}/{name}.yaml" for name in names]
+    finders = joined(map(find_processes, names), "; ")
+    running = sh(
+        t"{{ {finders}; }} 2>/dev/null | while read -r process; do cat $process/cgroup; done | grep -q kubepods"
+    )
+    script = sh(t"""{FUNCTIONS}
 rm -f {manifests}
 deadline=$(($(date +%s) + {scaled(STOP_SECONDS)}))
 while {running}; do
   [ "$(date +%s)" -lt $deadline ] || {{ echo 'they do not stop; see: journalctl -u kubelet' >&2; exit 1; }}
   sleep 0.2
-done"""
+done""")
     return _quiet(
-        f"stop the static pods {', '.join(names)}", script, f"{FUNCTIONS}! ls {manifests} | grep -q . && ! {running}"
+        f"stop the static pods {', '.join(names)}",
+        script,
+        sh(t"{FUNCTIONS}! ls {manifests} | grep -q . && ! {running}"),
     )
 
 
 def _etcd(ctx: HostContext) -> list[Step]:
     """Stop the member's static pod or former unit, and start it on the same data and peer URL."""
-    own = f"chown -R {etcd.USER}:{etcd.USER} {etcd.DATA}"
-    is_owned = f'[ "$(stat --format=%U {etcd.DATA}/member)" = {etcd.USER} ] && [ -e {STAMPS / etcd.UNIT} ]'
-    is_stopped = f"[ -e {STAMPS / etcd.UNIT} ] || ! systemctl is-active --quiet {etcd.UNIT}"
+    own = sh(t"chown -R {etcd.USER}:{etcd.USER} {etcd.DATA}")
+    is_owned = sh(t'[ "$(stat --format=%U {etcd.DATA}/member)" = {etcd.USER} ] && [ -e {STAMPS / etcd.UNIT} ]')
+    is_stopped = sh(t"[ -e {STAMPS / etcd.UNIT} ] || ! systemctl is-active --quiet {etcd.UNIT}")
     restarts = frozenset({Restarts(etcd.UNIT)})
     return [
         replace(_stop_pods(etcd.UNIT), effects=restarts),
-        Command(f"stop the former {etcd.UNIT}", f"systemctl stop {etcd.UNIT}", unless=is_stopped, effects=restarts),
+        Command(f"stop the former {etcd.UNIT}", sh(t"systemctl stop {etcd.UNIT}"), unless=is_stopped, effects=restarts),
         Command(f"give {etcd.DATA} to the user {etcd.USER}", own, unless=is_owned),
         *_units(ctx, etcd.UNIT),
     ]
@@ -186,30 +191,32 @@ def _done(ctx: HostContext) -> list[Step]:
     """A dedicated etcd host no longer needs its standalone kubelet, unless that has other static pods."""
     setup = ctx.facts[HostSetup()]
     is_idle = not ctx.host.is_node and setup.container("etcd") and not setup.other_static_pods
-    is_off = "! systemctl is-enabled kubelet && ! systemctl is-active kubelet"
-    stop = Command("disable the standalone kubelet", "systemctl disable --quiet --now kubelet", unless=is_off)
+    is_off = sh(t"! systemctl is-enabled kubelet && ! systemctl is-active kubelet")
+    stop = Command("disable the standalone kubelet", sh(t"systemctl disable --quiet --now kubelet"), unless=is_off)
     return [*([stop] if is_idle else []), File(DONE, b"")]
 
 
 def _delete_daemon_set(ctx: HostContext) -> list[Step]:
-    mark = _quiet("mark the beginning of the last step", f"touch {FINAL}", f"[ -e {FINAL} ] || [ ! -d {ADOPTION} ]")
+    mark = _quiet(
+        "mark the beginning of the last step", sh(t"touch {FINAL}"), sh(t"[ -e {FINAL} ] || [ ! -d {ADOPTION} ]")
+    )
     return [mark, *kubeadm_proxy(ctx, wait=True)]
 
 
 def _archive(ctx: HostContext) -> list[Step]:
     """Move away kubeadm's credentials that nothing uses or renews any more."""
-    rotated = f"{KUBELET_PKI}/kubelet-client-* {KUBELET_PKI}/kubelet-server-*"
-    unused = f"{KUBEADM_FLAGS} {rotated} {paths.KUBERNETES}/super-admin.conf"
-    unused += "" if ctx.host.is_control_plane else f" {paths.ETCD_CA_KEY}"
-    script = f"""\
+    rotated = sh(t"{KUBELET_PKI}/kubelet-client-* {KUBELET_PKI}/kubelet-server-*")
+    unused = sh(t"{KUBEADM_FLAGS} {rotated} {paths.KUBERNETES}/super-admin.conf")
+    unused += Script() if ctx.host.is_control_plane else sh(t" {paths.ETCD_CA_KEY}")
+    script = sh(t"""\
 for path in {unused}; do [ ! -e "$path" ] && [ ! -L "$path" ] || mv --backup=numbered "$path" {ADOPTION}; done
 {delete_replaceable(etcd_tools.FALLBACK.current.parent, STAMPS / "adopted.crt", SAVED_ETCD_KEY)}
-mv --backup=numbered --no-target-directory {ADOPTION} {ARCHIVE}"""
+mv --backup=numbered --no-target-directory {ADOPTION} {ARCHIVE}""")
     kept = frozenset({Keeps((ADOPTION,), "kubeadm's files", ARCHIVE)})
-    return [Command(f"move kubeadm's files to {ARCHIVE}", script, unless=f"[ ! -d {ADOPTION} ]", effects=kept)]
+    return [Command(f"move kubeadm's files to {ARCHIVE}", script, unless=sh(t"[ ! -d {ADOPTION} ]"), effects=kept)]
 
 
-def _quiet(title: str, script: str, unless: str) -> Command:
+def _quiet(title: str, script: Script, unless: Script) -> Command:
     return Command(title, script, unless, shown=False)
 
 
@@ -231,7 +238,7 @@ _PHASES: Mapping[str, Callable[[HostContext], list[Step]]] = {
 }
 
 
-def undo_script(host: Host) -> str:
+def undo_script(host: Host) -> Script:
     """Return the script that hands a host back to kubeadm, from any point of its turn. It can be run again."""
     undo = plain_script(
         __package__,
@@ -250,4 +257,4 @@ def undo_script(host: Host) -> str:
         etcd_owner=_ETCD_OWNER,
         is_node="yes" if host.is_node else None,
     )
-    return f"{DELETION}registry_files() {{\n{RegistryFiles().command}\n}}\n{undo}"
+    return sh(t"{DELETION}registry_files() {{\n{RegistryFiles().command}\n}}\n{undo}")

@@ -47,13 +47,14 @@ from kbootstrap.pki.encryption import SECRETS
 from kbootstrap.pki.recover import PKI_PATHS, PkiScan, recover_pki
 from kbootstrap.pki.rotation import parse_valid
 from kbootstrap.planning.initial_facts import facts_of, gather_initial_facts
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 HEADER = (
     "# Written by `kbootstrap adopt`, with the settings that kubeadm had; see `kbootstrap manual kubeadm adoption`.\n"
 )
 DONE = ADOPTION / "done"
-IS_DONE = Succeeds(f"[ -e {DONE} ]")
+IS_DONE = Succeeds(sh(t"[ -e {DONE} ]"))
 SAVED_ETCD_KEY = ADOPTION / "etcd-ca.key"
 """An external etcd's CA key is found through the flags of its member, which the host's turn replaces."""
 

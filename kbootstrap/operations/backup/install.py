@@ -44,12 +44,13 @@ from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.installed import InstalledArtifacts
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.request import Request
+from kbootstrap.shell import sh
 from kbootstrap.steps.package import Packages
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-_HAS_BACKUPS = Succeeds(f"[ -x {SCRIPT} ]")
+_HAS_BACKUPS = Succeeds(sh(t"[ -x {SCRIPT} ]"))
 _SIGNING = "openssl"
 """The package that signs backups. On kbootstrap's own hosts, it comes with the basic ones."""
 PHASE = "backup-tools"

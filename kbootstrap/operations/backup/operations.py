@@ -38,6 +38,7 @@ from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.records.signers import known_signers
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all, raise_failures
 
@@ -236,7 +237,7 @@ def backup_needs(cluster: Cluster, hosts: Sequence[Host], *, lock: bool = False)
 def prune_volumes(run: Run, *, dry_run: bool) -> list[tuple[str, str]]:
     """Delete expired snapshots and repositories, and return their targets and names. Raises CommandFailed or Locked."""
     cluster, targets = run.cluster, run.cluster.settings.backup.targets
-    expired = run_on_nodes(cluster, "prune --dry-run" if dry_run else "prune", run.emit)
+    expired = run_on_nodes(cluster, sh(t"prune --dry-run") if dry_run else sh(t"prune"), run.emit)
     dropped = [line for line in expired if not targets[line[0]].append_only]
     if dropped != expired:
         with target_sources(cluster, run.emit, pruning=True) as sources:

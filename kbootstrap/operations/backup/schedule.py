@@ -23,7 +23,7 @@ from kbootstrap.operations.up import Converge
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.private import private_dir
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 _NEXT = "Next elapse: "
@@ -89,7 +89,7 @@ class ScheduleBackups:
 
 def _next_run(host: Connection, schedule: str) -> str:
     """Return the schedule's next run according to a host's systemd. Raises InvalidInput if systemd rejects it."""
-    result = host.run(f"LC_ALL=C systemd-analyze calendar -- {quote(calendar_expression(schedule))}")
+    result = host.run(sh(t"LC_ALL=C systemd-analyze calendar -- {calendar_expression(schedule)}"))
     if not result.ok:
         raise InvalidInput(f"{schedule!r} is not a calendar event: {result.errors}", hint="see man systemd.time")
     return next((line.strip().removeprefix(_NEXT) for line in result.text.splitlines() if _NEXT in line), "never")

@@ -12,6 +12,7 @@ from kbootstrap.facts.installed.signing import SIGNING_KEY
 from kbootstrap.operations.runner.proposal import Stage, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.backup_signing import current_key, new_signing_key, successor_of
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -48,10 +49,10 @@ def _read(run: Run) -> KeyFile | None:
 
 def _write(run: Run, key: KeyFile) -> None:
     lines = (
-        f"({drop_from_baseline([SIGNING_KEY])})",
-        f"set -eu\n(umask 022; mkdir -p {SIGNING_KEY.parent.parent})",
+        sh(t"({drop_from_baseline([SIGNING_KEY])})"),
+        sh(t"set -eu\n(umask 022; mkdir -p {SIGNING_KEY.parent.parent})"),
         write_file(SIGNING_KEY, key.content, 0o600, "root", "root"),
-        f"sync {SIGNING_KEY}",
+        sh(t"sync {SIGNING_KEY}"),
     )
-    script = "\n".join(lines)
+    script = joined(lines)
     on_all(_members(run), lambda _name, host: host.run_script(script).require("the signing key cannot be written"))

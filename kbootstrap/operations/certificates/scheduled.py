@@ -53,6 +53,7 @@ from kbootstrap.pki.rotation_record import PAIRS
 from kbootstrap.planning.order import batch_groups, with_batch_settings
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.steps.renewal import ReloadedCredentials, RenewedCertificate, RestartForCredentials
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -114,7 +115,7 @@ def record_renewal(cluster: Cluster, error: str = "", who: str | None = None) ->
 
 def forget_renewal(cluster: Cluster) -> list[str]:
     """Remove the record of the schedule from the hosts. Return those that could not be reached."""
-    outcomes = query_hosts(cluster, lambda host: host.run(f"rm -f {LAST_RENEWAL}").require())
+    outcomes = query_hosts(cluster, lambda host: host.run(sh(t"rm -f {LAST_RENEWAL}")).require())
     return [name for name, outcome in outcomes.items() if isinstance(outcome, KbootstrapError)]
 
 

@@ -35,6 +35,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import steps_stage
 from kbootstrap.records.maintenance import record_maintenance
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.steps.effects import Evicts
 from kbootstrap.transport.parallel import on_all
 
@@ -171,9 +172,9 @@ def _steps(ctx: GuardContext, guards: ExitStack) -> Iterator[tuple[str, Callable
 
 def _disable(ctx: GuardContext, *units: str) -> None:
     seconds = ctx.cluster.settings.kube_apiserver.shutdown_delay_seconds + 2 * kube_apiserver.STOP_MARGIN_SECONDS
-    names = " ".join(units)
+    names = sh(t"{units}")
     # Synced, because the power may be cut next.
-    command = f"systemctl disable --now --quiet {names} && sync --file-system /etc/systemd/system"
+    command = sh(t"systemctl disable --now --quiet {names} && sync --file-system /etc/systemd/system")
     ctx.connection.run(command, timeout=seconds * ctx.scale).require(f"could not disable {names}")
 
 

@@ -11,6 +11,7 @@ from kbootstrap.guards.context import GuardContext
 from kbootstrap.hosts.gather import gather_facts_over
 from kbootstrap.kube.requests import ApiRequest, send
 from kbootstrap.layouts.catalogue import layout_of
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.waiting import retry
 
@@ -57,8 +58,8 @@ def _taint(ctx: GuardContext, *, wanted: bool) -> None:
     api, detail = read_node(ctx)
     if detail.node and detail.node.is_fenced != wanted:
         change = str(OUT_OF_SERVICE) if wanted else f"{OUT_OF_SERVICE.key}:{OUT_OF_SERVICE.effect}-"
-        kubectl = f"{layout_of(ctx.cluster).kubectl} --request-timeout={REQUEST_TIMEOUT * ctx.scale:g}s"
-        api.run(f"{kubectl} taint node {ctx.host.name} {change}").require("the node's taints cannot be changed")
+        kubectl = sh(t"{layout_of(ctx.cluster).kubectl} --request-timeout={REQUEST_TIMEOUT * ctx.scale:g}s")
+        api.run(sh(t"{kubectl} taint node {ctx.host.name} {change}")).require("the node's taints cannot be changed")
 
 
 def wait_for_pods(ctx: GuardContext, *, force: bool) -> None:

@@ -1,6 +1,5 @@
 """PersistentVolumeClaims whose volumes were on the disks of lost hosts."""
 
-import shlex
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -11,6 +10,7 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.shell import joined, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.timeouts import scale_assignment, scaled
 
@@ -56,8 +56,8 @@ def lost_claims(
 
 def _has_data(host: Connection, volume: LocalVolume) -> bool:
     """Whether the volume's data is still on the host, e.g. on a kept disk. True for a volume without a path."""
-    path = shlex.quote(volume.path)
-    is_empty = Succeeds(f'[ ! -e {path} ] || {{ [ -d {path} ] && files=$(ls -A {path}) && [ -z "$files" ]; }}')
+    path = volume.path
+    is_empty = Succeeds(sh(t'[ ! -e {path} ] || {{ [ -d {path} ] && files=$(ls -A {path}) && [ -z "$files" ]; }}'))
     return not volume.path or not read_facts(host, (is_empty,))[is_empty]
 
 
@@ -85,7 +85,7 @@ def recreate_claims(
     api_host = next(host.name for host in cluster.control_planes if host.name in connections)
     api = connections[api_host]
     commands = (with_retries(command) for volume in volumes for command in _delete_commands(volume))
-    script = "\n".join((scale_assignment(api.scale), *commands))
+    script = joined((scale_assignment(api.scale), *commands))
     with reported_phase(emit, "lost-volumes", api_host):
         result = api.run_script(script, timeout=len(volumes) * 2 * DELETION_SECONDS * api.scale)
         result.require("the add-ons' lost claims cannot be deleted", hint="run the same command again")
@@ -96,9 +96,9 @@ def _delete_commands(volume: LocalVolume) -> list[str]:
 
     The pod goes last: it waits for the lost volume, and its successor gets a new claim.
     """
-    delete = f"--namespace={volume.namespace} delete --ignore-not-found"
+    delete = sh(t"--namespace={volume.namespace} delete --ignore-not-found")
     return [
-        kubectl(f"{delete} pvc {volume.claim} --timeout={scaled(DELETION_SECONDS)}s", timeout=DELETION_SECONDS),
-        kubectl(f"delete --ignore-not-found pv {shlex.quote(volume.name)} --wait=false"),
-        kubectl(f"{delete} pod {volume.claim.removeprefix('data-')} --wait=false"),
+        kubectl(sh(t"{delete} pvc {volume.claim} --timeout={scaled(DELETION_SECONDS)}s"), timeout=DELETION_SECONDS),
+        kubectl(sh(t"delete --ignore-not-found pv {volume.name} --wait=false")),
+        kubectl(sh(t"{delete} pod {volume.claim.removeprefix('data-')} --wait=false")),
     ]

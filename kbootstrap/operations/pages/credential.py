@@ -13,6 +13,8 @@ from kbootstrap.operations.pages.catalogue import AddonPage
 from kbootstrap.operations.pages.service import Service, is_refused
 from kbootstrap.pki import paths
 from kbootstrap.pki.stores import StoreCredential
+from kbootstrap.shell import sh
+from kbootstrap.steps.deletion import Pattern
 from kbootstrap.transport.connection import Connection
 
 
@@ -43,8 +45,8 @@ def _tokens_of(node: Connection) -> list[str]:
     tokens = []
     with suppress(Unreachable):
         with suppress(ValueError):
-            tokens.append(StoreCredential.of(node.run(f"cat {paths.CA_KEY}").stdout).token)
+            tokens.append(StoreCredential.of(node.run(sh(t"cat {paths.CA_KEY}")).stdout).token)
         # Any pod may have a volume of that name.
-        tokens += re.findall(r"(?m)^[0-9a-f]{64}$", node.run(f"awk 1 {mounted_token('*')}").text)
+        tokens += re.findall(r"(?m)^[0-9a-f]{64}$", node.run(sh(t"awk 1 {Pattern(mounted_token('*'))}")).text)
     register_secrets(tokens)
     return list(dict.fromkeys(tokens))

@@ -17,6 +17,7 @@ from kbootstrap.operations.pages.catalogue import AddonPage
 from kbootstrap.operations.pages.credential import find_token
 from kbootstrap.operations.pages.login import create_token
 from kbootstrap.operations.pages.service import Service, find_service
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection, DialFailed
 from kbootstrap.transport.forward import LOOPBACK, close_stream, forward, listen
 
@@ -49,7 +50,7 @@ class OpenPage:
             try:
                 close_stream(self.service.dial())
             except DialFailed:
-                node.run("true")  # behind a bastion, a dead node looks like a dead pod until a command fails too
+                node.run(sh(t"true"))  # behind a bastion, a dead node looks like a dead pod until a command fails too
                 return False
         except Unreachable as error:
             hint = "run the command again: it uses any node that is up"

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.errors import Advice, CheckFailed, Unreachable
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Connection
 from kbootstrap.transport.timeouts import scale_assignment
 
@@ -15,7 +16,7 @@ def create_token(control_planes: Sequence[Connection], namespace: str, account: 
 
     The token passes only through kubectl's standard output and is never stored.
     """
-    command = kubectl(f"--namespace={namespace} create token {account} --duration={TOKEN_MINUTES}m")
+    command = kubectl(sh(t"--namespace={namespace} create token {account} --duration={TOKEN_MINUTES}m"))
     errors = []
     for host in control_planes:
         try:

@@ -21,7 +21,7 @@ from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.maintenance import maintenance_error
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import joined, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import poll_until_empty
@@ -35,15 +35,15 @@ SCAN_DELAY_SECONDS = 3.0
 
 _NO_SPACE = "insufficient space"
 """Part of Syncthing's error. It retries at growing intervals, of up to an hour, but at once after a restart."""
-_REGISTRY = f'"$(command -v {REGISTRY.path()} || echo docker-registry)"'
+_REGISTRY = sh(t'"$(command -v {REGISTRY.path()} || echo docker-registry)"')
 """Until its next `up`, a cluster of an earlier release runs the distribution's package."""
-_BLOCK_PUSHES = (
-    f"trap 'rm -f {registry.READ_ONLY_MARKER}' EXIT; touch {registry.READ_ONLY_MARKER} && echo closed && cat"
+_BLOCK_PUSHES = sh(
+    t"trap 'rm -f {registry.READ_ONLY_MARKER}' EXIT; touch {registry.READ_ONLY_MARKER} && echo closed && cat"
 )
 """Blocks pushes. Exits if this machine or the connection is lost, which allows pushes again."""
 
 
-LISTING = f"""\
+LISTING = sh(t"""\
 cd {REGISTRY_STORAGE}/docker/registry/v2 2>/dev/null || exit 0
 find repositories -path '*/_manifests/tags/*/current/link' | while read -r link; do
   printf 'tag %s %s\\n' "$link" "$(cat "$link")"
@@ -54,7 +54,7 @@ find repositories -path '*/_manifests/revisions/sha256/*/link' | sed 's|.*/\\([0
     data=blobs/sha256/$(printf %.2s "$digest")/$digest/data
     ! grep -qs '"manifests"' "$data" || echo "index $digest $(grep -o 'sha256:[0-9a-f]*' "$data" | tr '\\n' ' ')"
   done
-"""
+""")
 """Lists tags, images and indexes, following the storage layout of Docker's registry (registry/storage/paths.go)."""
 
 
@@ -101,7 +101,7 @@ class Clean:
             before = _size(first)
             if self.untagged is not None:
                 _delete_untagged(first, self.untagged)
-            command = f"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null"
+            command = sh(t"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null")
             first.run(command, timeout=COLLECT_SECONDS).require()
             _require_in_sync(connections)
             summary.freed = before - _size(first)
@@ -112,7 +112,7 @@ def _require_in_sync(connections: Mapping[str, Connection]) -> None:
     message = "cannot clean the registry: its hosts do not all have the same images"
 
     def lagging() -> list[str]:
-        results = on_all(connections, lambda _name, host: host.run(f"{replication.PROGRAM} in-step"))
+        results = on_all(connections, lambda _name, host: host.run(sh(t"{replication.PROGRAM} in-step")))
         lines = [f"{name}: {result.text or 'not in sync'}" for name, result in results.items() if not result.ok]
         if full := [line for line in lines if _NO_SPACE in line]:
             hint = f"on these hosts, free disk space, then: systemctl restart {replication.UNIT}"
@@ -126,7 +126,7 @@ def _require_in_sync(connections: Mapping[str, Connection]) -> None:
 
 
 def _size(connection: Connection) -> int:
-    return int(connection.run(f"du -H --summarize --bytes {REGISTRY_STORAGE} | cut -f 1").require().text)
+    return int(connection.run(sh(t"du -H --summarize --bytes {REGISTRY_STORAGE} | cut -f 1")).require().text)
 
 
 def _list_untagged(connection: Connection, before: datetime) -> list[tuple[str, str]]:
@@ -137,11 +137,13 @@ def _list_untagged(connection: Connection, before: datetime) -> list[tuple[str, 
 def _delete_untagged(connection: Connection, before: datetime) -> None:
     """Delete the manifests of old untagged images through the registry API."""
     lines = [
-        f"{CURL} --show-error --fail --max-time 30 --request DELETE --unix-socket {registry.SOCKET}"
-        f" {quote(f'http://registry/v2/{repository}/manifests/{digest}')}"
+        sh(
+            t"{CURL} --show-error --fail --max-time 30 --request DELETE --unix-socket {registry.SOCKET}"
+            t" {f'http://registry/v2/{repository}/manifests/{digest}'}"
+        )
         for repository, digest in _list_untagged(connection, before)
     ]
-    connection.run_script("\n".join(["set -e", *lines]), timeout=COLLECT_SECONDS).require()
+    connection.run_script(joined([sh(t"set -e"), *lines]), timeout=COLLECT_SECONDS).require()
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.proposal import Needs, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 
 SECONDS = 12 * 3600.0
 """Enough for half a terabyte at 12 MB/s."""
@@ -35,7 +35,7 @@ class RestoreImages:
             require_all(run.unreachable)
 
         def fetch(_run: Run) -> None:
-            hosts[0].run(f"{SCRIPT} fetch-images {quote(self.target)}", timeout=SECONDS).require()
+            hosts[0].run(sh(t"{SCRIPT} fetch-images {self.target}"), timeout=SECONDS).require()
 
         return Proposal(run, [action("images", f"copy the images from {self.target}", fetch, host=hosts[0].name)])
 

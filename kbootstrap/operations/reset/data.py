@@ -15,6 +15,7 @@ from kbootstrap.model.validation.directory_checks import user_directories
 from kbootstrap.operations.reset.contents import BACKUPS, CONTENTS, DATA, Content, Worth
 from kbootstrap.operations.reset.target import Purpose, ResetOptions, Target
 from kbootstrap.records.record import RECORD
+from kbootstrap.shell import joined, quote, sh
 from kbootstrap.steps.deletion import FUNCTIONS, Deleted, MovedAside, deletion_loss, words
 from kbootstrap.steps.effects import Deletes, Effect, Keeps, Wipes
 from kbootstrap.steps.step import Change, fingerprint
@@ -28,8 +29,10 @@ _RECORDS = "kbootstrap's records and saved files"
 _BACKUPS = BACKUPS.directory / BACKUPS.names
 
 IS_RELEASED = Succeeds(
-    f"[ ! -d {STATE_DIR} ] || {{ {{ [ -L {STATE_DIR} ] || mountpoint -q {STATE_DIR}; }} &&"
-    f' [ -z "$(ls -A {STATE_DIR})" ]; }}'
+    sh(
+        t"[ ! -d {STATE_DIR} ] || {{ {{ [ -L {STATE_DIR} ] || mountpoint -q {STATE_DIR}; }} &&"
+        t' [ -z "$(ls -A {STATE_DIR})" ]; }}'
+    )
 )
 """Whether kbootstrap's directory is gone, or is an empty mount point or link."""
 
@@ -111,10 +114,10 @@ def release(target: Target, directories: Sequence[PurePosixPath]) -> Change:
         copy = options.kept / "records"
         effects.add(Keeps((STATE_DIR,), _RECORDS, copy))
         lines += [
-            f"require_unmounted {STATE_DIR}/*",
-            f"(umask 077; mkdir -p {options.kept})",
-            f"[ ! -d {STATE_DIR} ] || cp -aT {STATE_DIR}/ {copy}",
-            f"sync -f {options.kept}",
+            sh(t"require_unmounted {STATE_DIR}/*"),
+            sh(t"(umask 077; mkdir -p {options.kept})"),
+            sh(t"[ ! -d {STATE_DIR} ] || cp -aT {STATE_DIR}/ {copy}"),
+            sh(t"sync -f {options.kept}"),
         ]
     else:
         effects.add(Deletes(_RECORDS))
@@ -122,18 +125,20 @@ def release(target: Target, directories: Sequence[PurePosixPath]) -> Change:
         spared += [_BACKUPS, ARCHIVE]
     elif options.purpose == Purpose.REMOVE:  # the host's first backup may have begun since the plan was made
         lines.append(MovedAside((_BACKUPS,), BACKUPS.holds, options.kept).command)
-    lines.append(f"""\
+    lines.append(
+        sh(t"""\
 set --
 for path in {STATE_DIR}/* {STATE_DIR}/.[!.]*; do
-  case $path in {" | ".join(map(str, spared))}) ;; *) set -- "$@" "$path" ;; esac
+  case $path in {joined(map(quote, spared), " | ")}) ;; *) set -- "$@" "$path" ;; esac
 done
 delete_paths "$@"
 rmdir {words(directories)} 2>/dev/null || true
 rm -f {RECORD.path} {IDENTITY}
 rmdir {STATE_DIR} 2>/dev/null || true""")
+    )
     return Change(
         "remove kbootstrap's records",
-        "\n".join(lines),
+        joined(lines),
         fingerprint("release", options.purpose),
         diff=str(STATE_DIR),
         effects=frozenset(effects),

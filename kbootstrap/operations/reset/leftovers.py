@@ -14,14 +14,15 @@ from kbootstrap.model.cluster import volumes_dir
 from kbootstrap.operations.reset.contents import DATA, RUN_ID
 from kbootstrap.operations.reset.steps import own_directories
 from kbootstrap.operations.reset.target import Purpose, Target
+from kbootstrap.shell import sh
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.transport.connection import Connection
 
 _JOURNAL = PurePosixPath(HOST_JOURNAL).parent
 _OTHERS = {
-    f"{_JOURNAL} (the journal)": Succeeds(f"[ -d {_JOURNAL} ]"),
-    "packages that kbootstrap installed (`reset --packages` removes them)": Succeeds(f"[ -s {INSTALLED} ]"),
-    **{f"{one.path} (a separate file system)": Succeeds(f"mountpoint -q {one.path}") for one in disks.DIRECTORIES},
+    f"{_JOURNAL} (the journal)": Succeeds(sh(t"[ -d {_JOURNAL} ]")),
+    "packages that kbootstrap installed (`reset --packages` removes them)": Succeeds(sh(t"[ -s {INSTALLED} ]")),
+    **{f"{one.path} (a separate file system)": Succeeds(sh(t"mountpoint -q {one.path}")) for one in disks.DIRECTORIES},
 }
 _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
 

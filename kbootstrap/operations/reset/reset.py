@@ -26,11 +26,12 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-_HAS_PACKAGES = Succeeds(f"[ -s {INSTALLED} ]")
+_HAS_PACKAGES = Succeeds(sh(t"[ -s {INSTALLED} ]"))
 
 
 @dataclass(slots=True)

@@ -4,7 +4,7 @@ Every step detects whether there is anything to do, so a reset can be planned, r
 own files are touched: a unit or command with the same name that another installation has written is left alone.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import PurePosixPath
 
 from kbootstrap.agent.endpoint.config import TABLE as SERVICE_TABLE
@@ -46,15 +46,16 @@ from kbootstrap.operations.reset.adopted import RESTORE_FORMER_FILES
 from kbootstrap.operations.reset.contents import BINARIES, CACHE, CONTENTS, PROGRAMS, STATE, Content, Owner
 from kbootstrap.operations.reset.data import disposals
 from kbootstrap.operations.reset.target import Purpose, Target, own_units
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
-from kbootstrap.steps.deletion import Deleted
+from kbootstrap.steps.deletion import Deleted, Pattern
 from kbootstrap.steps.effects import Keeps
 from kbootstrap.steps.file import Absent
 from kbootstrap.steps.firewall import REMOVE_RULES
 from kbootstrap.steps.host_files import ReleasedFiles
 from kbootstrap.steps.originals import restore_originals, saved_originals
 from kbootstrap.steps.package import INSTALLED
-from kbootstrap.steps.step import Step, quote
+from kbootstrap.steps.step import Step
 
 _KILL_ATTEMPTS = 100
 _SHUTDOWN_INHIBITOR = PurePosixPath("/etc/systemd/logind.conf.d/99-kubelet.conf")
@@ -70,32 +71,32 @@ def services(_target: Target) -> list[Step]:
     return [
         _run_if_found(
             "stop the services",
-            f"""\
+            sh(t"""\
 set --
 for file in $({_OWN_UNITS}); do set -- "$@" "${{file##*/}}"; done
 [ $# -gt 0 ] || exit 0
 systemctl disable --quiet "$@"
 systemctl stop --no-block "$@"
 case " $* " in *" {apiserver} "*) systemctl kill --signal=KILL {apiserver} 2>/dev/null || true ;; esac
-systemctl stop "$@\"""",
+systemctl stop "$@\""""),
             _OWN_UNITS,
         )
     ]
 
 
-_OUR_PROCESSES = f"""\
+_OUR_PROCESSES = sh(t"""\
 root=$(sed -nE 's/^(0::|[0-9]+:name=systemd:)//p' /proc/1/cgroup | head -n 1); root=${{root%/init.scope}}
 leftover() {{
   grep -lsF ":${{root%/}}/kubepods" /proc/[0-9]*/cgroup | cut -d/ -f3
   ls -l /proc/[0-9]*/exe 2>/dev/null | sed -n 's|.* /proc/\\([0-9]*\\)/exe -> {OPT}/.*|\\1|p'
 }}
-"""
+""")
 """Shell that lists the processes in pods (below this host's cgroup) and any that still run one of our binaries."""
 
 _POD_SLICE = "kubepods.slice"
 
-_POD_MOUNTS = f"$(realpath -m {kubelet.DIRECTORY})/(pods|plugins)/|/run/netns/cni-"
-_CONTAINER_MOUNTS = f"$(realpath -m {disks.CONTAINERD.path})/(io[.]containerd[.]|tmpmounts/)|/run/containerd/"
+_POD_MOUNTS = sh(t"$(realpath -m {kubelet.DIRECTORY})/(pods|plugins)/|/run/netns/cni-")
+_CONTAINER_MOUNTS = sh(t"$(realpath -m {disks.CONTAINERD.path})/(io[.]containerd[.]|tmpmounts/)|/run/containerd/")
 """Patterns for the mounts of pods and containers. The directories may be links, or disks that stay mounted."""
 
 
@@ -103,13 +104,13 @@ def workloads(target: Target) -> list[Step]:
     """Kill the containers and unmount their volumes. While the host can start pods, both steps are always due."""
     if not target.is_owner(Owner.NODE):
         return []
-    pattern = f"{_POD_MOUNTS}|{_CONTAINER_MOUNTS}" if target.is_owner(Owner.RUNTIME) else _POD_MOUNTS
-    mounted = f"awk '{{ print $2 }}' /proc/self/mounts | sort -r | grep -E \"^({pattern})\""
-    is_stopped = f'{_OUR_PROCESSES}[ -z "$(leftover)" ] && ! systemctl is-active --quiet {_POD_SLICE}'
+    pattern = sh(t"{_POD_MOUNTS}|{_CONTAINER_MOUNTS}") if target.is_owner(Owner.RUNTIME) else _POD_MOUNTS
+    mounted = sh(t"awk '{{ print $2 }}' /proc/self/mounts | sort -r | grep -E \"^({pattern})\"")
+    is_stopped = sh(t'{_OUR_PROCESSES}[ -z "$(leftover)" ] && ! systemctl is-active --quiet {_POD_SLICE}')
     return [
         Command(
             "stop the containers",
-            f"""\
+            sh(t"""\
 {_OUR_PROCESSES}
 tries=0
 while processes=$(leftover) && [ -n "$processes" ]; do
@@ -117,18 +118,18 @@ while processes=$(leftover) && [ -n "$processes" ]; do
   kill -KILL $processes 2>/dev/null || true
   tries=$((tries + 1)); sleep 0.1
 done
-systemctl stop {_POD_SLICE} 2>/dev/null || true""",
-            unless="false" if target.runs_pods else is_stopped,
+systemctl stop {_POD_SLICE} 2>/dev/null || true"""),
+            unless=sh(t"false") if target.runs_pods else is_stopped,
         ),
         Command(
             "unmount the pods' volumes",
-            f"""\
+            sh(t"""\
 {{ {mounted} || true; }} | while read -r path; do
   path=$(printf '%b' "$path"); umount "$path" 2>/dev/null || umount --lazy "$path"
 done
 rm -f /run/netns/cni-*
-! {mounted} >&2""",
-            unless="false" if target.runs_pods else f"! {mounted}",
+! {mounted} >&2"""),
+            unless=sh(t"false") if target.runs_pods else sh(t"! {mounted}"),
         ),
     ]
 
@@ -144,8 +145,8 @@ def network(target: Target) -> list[Step]:
         *(
             _run_if_found(
                 "remove the routes to pods",
-                f"ip -{cidr.version} route flush root {cidr}",
-                f"ip -{cidr.version} route show root {cidr} | grep .",
+                sh(t"ip -{cidr.version} route flush root {cidr}"),
+                sh(t"ip -{cidr.version} route show root {cidr} | grep ."),
             )
             for cidr in cluster.settings.network.pod_cidrs
         ),
@@ -156,19 +157,21 @@ def network(target: Target) -> list[Step]:
 
 
 def _remove_pod_network() -> list[Step]:
-    links = " ".join((*flannel.LINKS, BRIDGE, kube_proxy.IPVS_LINK, *cilium.LINKS))
+    links = (*flannel.LINKS, BRIDGE, kube_proxy.IPVS_LINK, *cilium.LINKS)
     return [
         _run_if_found(
             "remove the network interfaces",
-            f"[ ! -e /sys/class/net/{kube_proxy.IPVS_LINK} ] || ipvsadm --clear\n"
-            f"for link in {links}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done",
-            f"ls -d {' '.join(f'/sys/class/net/{link}' for link in links.split())}",
+            sh(
+                t"[ ! -e /sys/class/net/{kube_proxy.IPVS_LINK} ] || ipvsadm --clear\n"
+                t"for link in {links}; do [ ! -e /sys/class/net/$link ] || ip link delete $link; done"
+            ),
+            sh(t"ls -d {[f'/sys/class/net/{link}' for link in links]}"),
         ),
         cilium.REMOVE,
         _run_if_found(
             "remove the iptables rules",
             delete_chains(_CHAINS),
-            f"{{ iptables-save; ip6tables-save; }} | grep -E '{_CHAINS}'",
+            sh(t"{{ iptables-save; ip6tables-save; }} | grep -E '{_CHAINS}'"),
         ),
         _run_if_found("remove the IP sets", delete_ipsets(_SETS), list_ipsets(_SETS)),
     ]
@@ -187,12 +190,12 @@ def _remove_ipvs_service(cluster: Cluster, host: Host) -> list[Step]:
     if not host.is_load_balancer or endpoint.vip is None:
         return []
     service = f"{endpoint.vip}:{endpoint.port}"
-    table = "[ ! -e /proc/net/ip_vs ] || ipvsadm --save --numeric"  # ipvsadm would load the module
+    table = sh(t"[ ! -e /proc/net/ip_vs ] || ipvsadm --save --numeric")  # ipvsadm would load the module
     return [
         _run_if_found(
             f"remove the IPVS service {service}",
-            f"ipvsadm --delete-service --tcp-service {service}",
-            f"{{ {table}; }} | grep -F -- '-A -t {service} '",
+            sh(t"ipvsadm --delete-service --tcp-service {service}"),
+            sh(t"{{ {table}; }} | grep -F -- '-A -t {service} '"),
         )
     ]
 
@@ -200,9 +203,9 @@ def _remove_ipvs_service(cluster: Cluster, host: Host) -> list[Step]:
 def _release_vips(cluster: Cluster) -> list[Step]:
     steps: list[Step] = []
     for vip in cluster.with_vips6(cluster.vips):
-        shown = f"ip -{vip.version} -o address show to {vip}/{vip.max_prefixlen}"
-        drop = f'{shown} | while read -r _ device _ address _; do ip address delete "$address" dev "$device"; done'
-        steps.append(_run_if_found(f"release the VIP {vip}", drop, f"{shown} | grep ."))
+        shown = sh(t"ip -{vip.version} -o address show to {vip}/{vip.max_prefixlen}")
+        drop = sh(t'{shown} | while read -r _ device _ address _; do ip address delete "$address" dev "$device"; done')
+        steps.append(_run_if_found(f"release the VIP {vip}", drop, sh(t"{shown} | grep .")))
     return steps
 
 
@@ -221,25 +224,27 @@ def _delete(title: str, contents: Sequence[Content]) -> Step:
 
 def programs(target: Target) -> list[Step]:
     """Remove the units, configuration, credentials, binaries and links to them."""
-    commands = (
-        f"find {_joined((*LOCAL_COMMANDS, *cni_plugins.PATHS))} -maxdepth 0 \\( -type l -lname '{OPT}/*'"
-        f" -o -type f -size -{_SCRIPT_KIB}k -exec grep -qF '{MARK}' {{}} \\; \\) -print 2>/dev/null;"
-        f" {cni_plugins.LIST_COPIES}"
+    commands = sh(
+        t"find {(*LOCAL_COMMANDS, *cni_plugins.PATHS)} -maxdepth 0 \\( -type l -lname '{OPT}/*'"
+        t" -o -type f -size -{_SCRIPT_KIB}k -exec grep -qF '{MARK}' {{}} \\; \\) -print 2>/dev/null;"
+        t" {cni_plugins.LIST_COPIES}"
     )
-    files = f"{containerd.LIST_OWN_FILES}; ls -d {_joined(_plain_files(target))} 2>/dev/null"
+    files = sh(t"{containerd.LIST_OWN_FILES}; ls -d {_plain_files(target)} 2>/dev/null")
     binaries = Deleted("delete the binaries", BINARIES.patterns, BINARIES.holds, named_as=BINARIES.directory)
     return [
         _run_if_found(
             "remove the units",
-            f"rm -f $({_OWN_UNITS})\nsystemctl daemon-reload\n"
-            f"systemctl reset-failed {' '.join(ALL_UNITS)} 2>/dev/null || true",
+            sh(
+                t"rm -f $({_OWN_UNITS})\nsystemctl daemon-reload\n"
+                t"systemctl reset-failed {ALL_UNITS} 2>/dev/null || true"
+            ),
             _OWN_UNITS,
         ),
         _run_if_found(
-            "remove the commands", f"rm -f $(set +e; {commands}) {cni_plugins.CNI_BIN}/.*.kbootstrap", commands
+            "remove the commands", sh(t"rm -f $(set +e; {commands}) {cni_plugins.CNI_BIN}/.*.kbootstrap"), commands
         ),
         PruneRegistries(()),
-        _run_if_found("remove the configuration", f"rm -f $(set +e; {files})", files),
+        _run_if_found("remove the configuration", sh(t"rm -f $(set +e; {files})"), files),
         _delete("delete the credentials", PROGRAMS),
         *([binaries] if target.options.allows(BINARIES.holds) else ()),
     ]
@@ -255,12 +260,12 @@ _REPLACED = (
     *map(unit_path, ALL_UNITS),
     *LOCAL_COMMANDS,
     *cni_plugins.PATHS,
-    *(containerd.CONFIG, containerd.CRICTL_CONFIG, containerd.CNI_CONFIG / "*", CERTS / "*/*"),
+    *(containerd.CONFIG, containerd.CRICTL_CONFIG, Pattern(containerd.CNI_CONFIG / "*"), Pattern(CERTS / "*/*")),
 )
 _RESTORE_ORIGINALS = Command(
     "restore the files that kbootstrap has replaced",
-    f"{restore_originals(_REPLACED)}\nsystemctl daemon-reload",
-    unless=f'[ -z "$(ls -d {saved_originals(_REPLACED)})" ]',
+    sh(t"{restore_originals(_REPLACED)}\nsystemctl daemon-reload"),
+    unless=sh(t'[ -z "$(ls -d {saved_originals(_REPLACED)})" ]'),
 )
 
 
@@ -281,18 +286,18 @@ def system(target: Target) -> list[Step]:
         Absent(SERVICES_FILE),
         _run_if_found(
             "remove kernel and journal settings",
-            f"rm -f {_joined(files)}\nsystemctl restart systemd-journald",
-            f"ls -d {_joined(files)}",
+            sh(t"rm -f {files}\nsystemctl restart systemd-journald"),
+            sh(t"ls -d {files}"),
         ),
         _run_if_found(
             "remove NetworkManager's settings",
-            f"rm {NETWORK_MANAGER_FILE}\n{RELOAD_NETWORK_MANAGER}",
-            f"ls {NETWORK_MANAGER_FILE}",
+            sh(t"rm {NETWORK_MANAGER_FILE}\n{RELOAD_NETWORK_MANAGER}"),
+            sh(t"ls {NETWORK_MANAGER_FILE}"),
         ),
         _run_if_found(
             "remove the exemptions from needrestart",
-            f"rm {needrestart.CONFIG}\nrmdir {_joined(needrestart.CONFIG.parents[:2])} 2>/dev/null || true",
-            f"ls {needrestart.CONFIG}",
+            sh(t"rm {needrestart.CONFIG}\nrmdir {needrestart.CONFIG.parents[:2]} 2>/dev/null || true"),
+            sh(t"ls {needrestart.CONFIG}"),
         ),
         RESET_CPU_WEIGHT,
         RESTORE_SELINUX,
@@ -302,8 +307,8 @@ def system(target: Target) -> list[Step]:
         steps.append(
             Command(
                 "allow swap again",
-                f"systemctl unmask --quiet {' '.join(('swap.target', *SWAP_SERVICES))}",
-                unless='[ "$(systemctl is-enabled swap.target)" != masked ]',
+                sh(t"systemctl unmask --quiet {('swap.target', *SWAP_SERVICES)}"),
+                unless=sh(t'[ "$(systemctl is-enabled swap.target)" != masked ]'),
             )
         )
     if target.options.packages:
@@ -311,8 +316,8 @@ def system(target: Target) -> list[Step]:
         steps.append(
             _run_if_found(
                 "remove the packages that kbootstrap installed",
-                f"{remove}\nrm -f {INSTALLED} {PRESET}\nrmdir {PRESET.parent} 2>/dev/null || true",
-                f"ls {INSTALLED}",
+                sh(t"{remove}\nrm -f {INSTALLED} {PRESET}\nrmdir {PRESET.parent} 2>/dev/null || true"),
+                sh(t"ls {INSTALLED}"),
             )
         )
     if target.options.purpose == Purpose.REPLACE:  # other installations' files must stay out of the way
@@ -322,8 +327,8 @@ def system(target: Target) -> list[Step]:
 
 def _remove_user(name: str, home: PurePosixPath) -> Step:
     """Remove a system user that kbootstrap created. A user with the same name but another home directory is kept."""
-    ours = f"getent passwd {name} | grep -qF ':{home}:/usr/sbin/nologin'"
-    return Command(f"remove the user {name}", f"userdel {name}", unless=f"! {ours}")
+    ours = sh(t"getent passwd {name} | grep -qF ':{home}:/usr/sbin/nologin'")
+    return Command(f"remove the user {name}", sh(t"userdel {name}"), unless=sh(t"! {ours}"))
 
 
 def marks(_target: Target) -> list[Step]:
@@ -360,10 +365,6 @@ PHASES: Mapping[str, Callable[[Target], list[Step]]] = {
 """Step builders by phase in playbooks/reset.yml."""
 
 
-def _run_if_found(title: str, script: str, found: str) -> Command:
+def _run_if_found(title: str, script: Script, found: Script) -> Command:
     """Return a step that runs `script` only if the shell command `found` prints something."""
-    return Command(title, script, unless=f'[ -z "$( {found} )" ]')
-
-
-def _joined(values: Iterable[object]) -> str:
-    return " ".join(quote(value) for value in values)
+    return Command(title, script, unless=sh(t'[ -z "$( {found} )" ]'))

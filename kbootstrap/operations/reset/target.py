@@ -18,21 +18,21 @@ from kbootstrap.facts.system.directories import DirectoryEntries
 from kbootstrap.facts.system.paths import KEPT_DATA, MARK, STATE_DIR
 from kbootstrap.model.cluster import Cluster, Host, volumes_are_shared, volumes_dir
 from kbootstrap.operations.reset.contents import CONTENTS, Content, Owner
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 
 
-def own_units(*units: str) -> str:
+def own_units(*units: str) -> Script:
     """Return a command that prints those of the units' files that kbootstrap has written."""
-    return f"grep -lsF '{MARK}' {' '.join(str(unit_path(unit)) for unit in units)}"
+    return sh(t"grep -lsF '{MARK}' {[unit_path(unit) for unit in units]}")
 
 
-IS_MANAGED = Succeeds(f'[ -e {STATE_DIR} ] || [ -e {LIBEXEC} ] || [ -n "$({own_units(*ALL_UNITS)})" ]')
+IS_MANAGED = Succeeds(sh(t'[ -e {STATE_DIR} ] || [ -e {LIBEXEC} ] || [ -n "$({own_units(*ALL_UNITS)})" ]'))
 """Whether kbootstrap has changed the host, which starts with creating STATE_DIR."""
 
-_HAS_ETCD = Succeeds(f"[ -L {ETCD.current} ] || {own_units(etcd.UNIT)}")
-_HAS_KUBELET = Succeeds(f"[ -L {KUBELET.current} ] || {own_units(kubelet.UNIT)}")
-_HAS_CONTAINERD = Succeeds(f"[ -L {CONTAINERD.current} ] || {own_units(containerd.UNIT)}")
-_HAS_DOCKER = Succeeds("[ -d /var/lib/docker ]")
+_HAS_ETCD = Succeeds(sh(t"[ -L {ETCD.current} ] || {own_units(etcd.UNIT)}"))
+_HAS_KUBELET = Succeeds(sh(t"[ -L {KUBELET.current} ] || {own_units(kubelet.UNIT)}"))
+_HAS_CONTAINERD = Succeeds(sh(t"[ -L {CONTAINERD.current} ] || {own_units(containerd.UNIT)}"))
+_HAS_DOCKER = Succeeds(sh(t"[ -d /var/lib/docker ]"))
 
 
 class Purpose(Enum):
@@ -66,7 +66,7 @@ class ResetOptions:
 
 
 def _is_local(directory: PurePosixPath) -> Succeeds:
-    return Succeeds(f"[ ! -e {quote(directory)} ] || df --local {quote(directory)}")
+    return Succeeds(sh(t"[ ! -e {directory} ] || df --local {directory}"))
 
 
 def _own_volumes(cluster: Cluster, host: Host) -> PurePosixPath | None:
@@ -74,7 +74,7 @@ def _own_volumes(cluster: Cluster, host: Host) -> PurePosixPath | None:
 
 
 def _is_on_disk(directory: disks.DataDirectory) -> Succeeds:
-    return Succeeds(f"[ -s {disks.RECORDS / directory.name} ] && mountpoint -q {directory.path}")
+    return Succeeds(sh(t"[ -s {disks.RECORDS / directory.name} ] && mountpoint -q {directory.path}"))
 
 
 def target_facts(cluster: Cluster, host: Host) -> Sequence[Fact[Any]]:

@@ -16,6 +16,7 @@ from kbootstrap.operations.restore.steps import FENCE
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.record import holds_record
 from kbootstrap.records.restore_record import DONE, IN_PROGRESS, RECORD_FACTS, RestoreRecord, last_restore, read_record
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -23,8 +24,10 @@ ATTEMPT = "restore"
 """The key in a run's memory for the ID of its RestoreRecord."""
 
 _CANNOT_SERVE = Succeeds(
-    f'{find_manifest(kube_apiserver.UNIT)}[ ! -e "$manifest" ] &&'
-    f" {{ [ -e {FENCE} ] || [ ! -e {unit_path(kube_apiserver.UNIT)} ]; }}"
+    sh(
+        t'{find_manifest(kube_apiserver.UNIT)}[ ! -e "$manifest" ] &&'
+        t" {{ [ -e {FENCE} ] || [ ! -e {unit_path(kube_apiserver.UNIT)} ]; }}"
+    )
 )
 
 
@@ -92,7 +95,7 @@ def read_earlier(run: Run) -> Earlier | None:
     members = member_setups(run.cluster, hosts)
 
     def existing(name: str, host: Connection) -> set[PurePosixPath]:
-        tests = {path: Succeeds(f"[ -e {members[name].data / path} ]") for path in paths}
+        tests = {path: Succeeds(sh(t"[ -e {members[name].data / path} ]")) for path in paths}
         facts = read_facts(host, [*tests.values()])
         return {path for path, test in tests.items() if facts[test]}
 

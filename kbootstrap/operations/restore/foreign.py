@@ -73,12 +73,13 @@ from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.initial_facts import gather_initial_facts
 from kbootstrap.planning.planner import PlanContext
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
-_START_KUBELET = f"! systemctl cat {kubelet.UNIT} >/dev/null 2>&1 || systemctl start --no-block {kubelet.UNIT}"
+_START_KUBELET = sh(t"! systemctl cat {kubelet.UNIT} >/dev/null 2>&1 || systemctl start --no-block {kubelet.UNIT}")
 
 
 STATIC_POD_SECONDS = 180
@@ -191,9 +192,9 @@ class ForeignInstallation:
         return [start, action("backups", "point the backups at the fork's directory", _install_backups, reported=False)]
 
 
-def _former_line(cluster: Cluster) -> str:
+def _former_line(cluster: Cluster) -> Script:
     """Return the shell condition that a fork's host had backups set up before, which would go to its parent's."""
-    return f"[ -e {JOB.config} ] && ! grep -q {line_of(cluster.forks)} {JOB.config}"
+    return sh(t"[ -e {JOB.config} ] && ! grep -q {line_of(cluster.forks)} {JOB.config}")
 
 
 def _has_former_line(run: Run) -> bool:
@@ -204,8 +205,8 @@ def _has_former_line(run: Run) -> bool:
 def _disable_former_line(ctx: HostContext) -> list[Step]:
     if not (ctx.cluster.forks and ctx.host.is_etcd):
         return []
-    script = f"for unit in {TIMER} {RECORDER}; do systemctl disable $unit 2>/dev/null || true; done"
-    return [Command("disable the backups of the parent", script, unless=f"! {{ {_former_line(ctx.cluster)}; }}")]
+    script = sh(t"for unit in {TIMER} {RECORDER}; do systemctl disable $unit 2>/dev/null || true; done")
+    return [Command("disable the backups of the parent", script, unless=sh(t"! {{ {_former_line(ctx.cluster)}; }}"))]
 
 
 def _install_backups(run: Run) -> None:
@@ -220,16 +221,16 @@ def _stop_static_pods(ctx: HostContext) -> list[Step]:
 
 def _start_etcd(ctx: HostContext) -> Step:
     """A new kubelet has also forgotten the back-off of a member that kept crashing."""
-    reset = f"systemctl reset-failed {etcd.UNIT} 2>/dev/null || true"
+    reset = sh(t"systemctl reset-failed {etcd.UNIT} 2>/dev/null || true")
     return always("start etcd", reset, layout_of(ctx.cluster).start(etcd.UNIT), _START_KUBELET)
 
 
 def _start_stopped(ctx: HostContext) -> Step:
     pods = map(layout_of(ctx.cluster).start, CONTROL_PLANE_UNITS if ctx.host.is_control_plane else ())
-    enabled = f"""\
-for unit in {" ".join(STOPPED_UNITS)}; do
+    enabled = sh(t"""\
+for unit in {STOPPED_UNITS}; do
   [ "$(systemctl is-enabled $unit 2>/dev/null)" != enabled ] || systemctl start --no-block $unit
-done"""
+done""")
     return always("start what was stopped", *pods, _START_KUBELET, enabled)
 
 
@@ -244,8 +245,8 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
     files = credential_facts(cluster.host(name), facts)
     member: dict[Fact[Any], Fact[Any]] = {}
     if (config := facts.get(ETCD_CONFIG, None)) and (data := config.data_directory):
-        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: Succeeds(f"[ -d {data}/member ]")}
-        member |= {HAS_WAL: Succeeds(f"[ -d {data}/member/wal ]")}
+        member = {STATUS: layout_of(cluster).etcd_status, HAS_DATA: Succeeds(sh(t"[ -d {data}/member ]"))}
+        member |= {HAS_WAL: Succeeds(sh(t"[ -d {data}/member/wal ]"))}
         member |= {SPACES[etcd.DATA]: DiskSpace(data), SPACES[STAGE]: SPACES[STAGE]}
     added = read_facts(connection, (*files, *member.values()))
     return facts.merged(added).merged(Facts({own: added[fact] for own, fact in member.items()}))
@@ -282,12 +283,12 @@ def _restart_agents(cluster: Cluster, host: Connection, emit: Sink, *, undone: b
     with reported_phase(emit, "agents", host.name):
         listed = fetch(host, ApiRequest(f"/apis/apps/v1/{query}"), "the DaemonSets cannot be listed").items
         agents = [
-            "--namespace={namespace} daemonset/{name}".format(**item["metadata"])
+            sh(t"--namespace={item['metadata']['namespace']} daemonset/{item['metadata']['name']}")
             for item in listed
             if item["spec"]["template"]["spec"].get("hostNetwork")
         ]
         for agent in agents:
-            host.run(f"{kubectl} rollout restart {agent}").require(f"{agent} cannot be restarted")
+            host.run(sh(t"{kubectl} rollout restart {agent}")).require(f"{agent} cannot be restarted")
         for agent in agents:
-            if not host.run(f"{kubectl} rollout status {agent} --timeout={seconds}s", timeout=2 * seconds).ok:
+            if not host.run(sh(t"{kubectl} rollout status {agent} --timeout={seconds}s"), timeout=2 * seconds).ok:
                 emit(Note(f"some pods have not restarted yet: kubectl rollout status {agent}", level="warning"))

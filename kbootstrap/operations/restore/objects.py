@@ -31,7 +31,7 @@ from kbootstrap.operations.restore.claims import volume_stage
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, Stage, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 
 _MOMENT = "moment:{}"
 """The key of the run's memory with the `--to` that was chosen for a deleted namespace, by its name."""
@@ -191,7 +191,7 @@ class RestoredObjects:
         held = {}
         for restore in self.volumes:
             with suppress(KbootstrapError):
-                if run.connections[restore.host].run(f"test -e {quote(restore.volume.path)}").ok:
+                if run.connections[restore.host].run(sh(t"test -e {restore.volume.path}")).ok:
                     continue
             claim = f"{restore.volume.namespace}/{restore.volume.claim}"
             held[Key(*VOLUME, "", restore.volume.name)] = (

@@ -65,6 +65,7 @@ from kbootstrap.planning.transitions.immutable import require_immutable_unchange
 from kbootstrap.planning.versions import VERSIONS
 from kbootstrap.records.access.store import sync_records
 from kbootstrap.records.restore_record import ETCD_DROP_IN, RestoreRecord
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.step import Step
 from kbootstrap.steps.unit import Unit
@@ -76,7 +77,7 @@ ELECTION_SECONDS = 20
 """Timeout for the controllers to elect leaders; they try to acquire the lease every 2 s."""
 API_SECONDS = 5
 """Timeout for the first response of an API server that has started."""
-HAS_APISERVER = Succeeds(f"[ -e {STAMPS / kube_apiserver.UNIT} ]")
+HAS_APISERVER = Succeeds(sh(t"[ -e {STAMPS / kube_apiserver.UNIT} ]"))
 
 
 class OwnInstallation:
@@ -155,7 +156,7 @@ class OwnInstallation:
                 if marker in archive.markers:
                     host.put(marker.content, str(marker.path), mode=marker.mode)
                 else:
-                    host.run(f"rm -f {marker.path}").require(f"cannot remove {marker.path}")
+                    host.run(sh(t"rm -f {marker.path}")).require(f"cannot remove {marker.path}")
 
         if archive.markers == markers_of(run.cluster, facts):
             return []
@@ -206,7 +207,7 @@ def _delete_leader_leases(ctx: HostContext) -> list[Step]:
     This must precede their start: a leader whose lease is deleted goes on working beside its successor.
     """
     keys = (f"/registry/leases/kube-system/{name}" for name in ELECTED)
-    deletions = (f"{etcdctl_command(OWN.etcdctl, 'del', key, seconds=10)} >/dev/null" for key in keys)
+    deletions = (sh(t"{etcdctl_command(OWN.etcdctl, 'del', key, seconds=10)} >/dev/null") for key in keys)
     return [always("delete stale leader leases", *deletions)] if ctx.host.is_etcd else []
 
 
@@ -221,13 +222,13 @@ def _skip_corruption_check() -> Step:
     Members that start together respond to each other only after that check, so each would wait 6 s per peer (etcd 3.6,
     InitialCheck; 13 s measured). The phase `in-step` compares their hashes instead.
     """
-    script = f"""\
+    script = sh(t"""\
 mkdir -p {ETCD_DROP_IN.parent}
 {{ printf '[Service]\\nExecStart=\\n'
   sed -n '/^ExecStart=/,/[^\\\\]$/p' {unit_path(etcd.UNIT)} |
     sed 's/\\(InitialCorruptCheck\\|initial-corrupt-check\\)=true/\\1=false/'
 }} >{ETCD_DROP_IN}
-systemctl daemon-reload"""
+systemctl daemon-reload""")
     return Command("start etcd's members together", script, unless=ALWAYS)
 
 
@@ -265,16 +266,16 @@ def _start_apiservers(cluster: Cluster, connections: Mapping[str, Connection], e
     """
     hosts = {host.name: connections[host.name] for host in cluster.control_planes if host.name in connections}
     first = next(iter(hosts.values()))
-    leases = " ".join(f"lease/{name}" for name in ELECTED)
-    seconds, option = (ELECTION_SECONDS, "") if leading else (API_SECONDS, " --ignore-not-found")
-    get = kubectl(f"--namespace=kube-system get {leases}{option}")
+    leases = [f"lease/{name}" for name in ELECTED]
+    seconds, option = (ELECTION_SECONDS, Script()) if leading else (API_SECONDS, sh(t" --ignore-not-found"))
+    get = kubectl(sh(t"--namespace=kube-system get {leases}{option}"))
     with reported_phase(emit, "leaders", first.name):
-        on_all(hosts, lambda _name, host: host.run(f"systemctl start {kube_apiserver.UNIT}", timeout=START_SECONDS))
-        first.run(f"for try in $(seq {seconds}); do {get} >/dev/null 2>&1 && exit; sleep 1; done")
+        on_all(hosts, lambda _name, host: host.run(sh(t"systemctl start {kube_apiserver.UNIT}"), timeout=START_SECONDS))
+        first.run(sh(t"for try in $(seq {seconds}); do {get} >/dev/null 2>&1 && exit; sleep 1; done"))
         if not leading:
             sync_records(cluster, connections, emit, restored=True)
 
 
 def _has_data(connection: Connection) -> bool:
     """Whether a host has etcd data, either current or moved aside by a restore."""
-    return connection.run(f"ls -d {etcd.DATA}/member {etcd.DATA}/*/member 2>/dev/null | grep -q .").ok
+    return connection.run(sh(t"ls -d {etcd.DATA}/member {etcd.DATA}/*/member 2>/dev/null | grep -q .")).ok

@@ -59,6 +59,7 @@ from kbootstrap.private import private_dir
 from kbootstrap.records.admission import RESTORES
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.records.restore_record import RestoreRecord
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -232,7 +233,7 @@ def _examining(
 
 def _require_scratch_space(host: Connection, facts: Facts, member: PurePosixPath) -> None:
     """Raise PreflightFailed unless a host has space for a copy of its member's directory, and for a snapshot of it."""
-    sizes = host.run(f"du --summarize --bytes {member}; stat --format=%s {member}/snap/db").text
+    sizes = host.run(sh(t"du --summarize --bytes {member}; stat --format=%s {member}/snap/db")).text
     needed = SPARE_BYTES + sum(int(line.split()[0]) for line in sizes.splitlines())
     space = facts[SPACES[STAGE]]
     if space.free_bytes < needed:
@@ -246,7 +247,7 @@ def _require_scratch_space(host: Connection, facts: Facts, member: PurePosixPath
 def _etcd_binaries(run: Run, scratch: HostScratch) -> PurePath:
     """Return a directory on the host with working etcd binaries: the installed ones, or else uploaded ones."""
     installed = ETCD.path().parent
-    if scratch.connection.run(f"cd {installed} && ./etcd --version && ./etcdctl version && ./etcdutl version").ok:
+    if scratch.connection.run(sh(t"cd {installed} && ./etcd --version && ./etcdctl version && ./etcdutl version")).ok:
         return installed
     wanted = [release_of(run.cluster).ref(name) for name in ETCD_BINARIES]
     for name, file in binaries_for_host(run.cluster, scratch.connection, wanted, run.emit).items():

@@ -26,7 +26,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.planning.artifacts import release_of
 from kbootstrap.planning.versions import UpgradePath
 from kbootstrap.private import private_dir
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 _KINDS = rf"(?:before|after)-(?:[0-9.]+[0-9]|rotation)|{SCHEDULED}"
@@ -49,7 +49,7 @@ def open_snapshot(run: Run, name: str) -> OpenBackup:
     listed = list_snapshots(run.connections_to(run.cluster.etcd_members))
     for snapshot in _candidates(listed, name):
         source = HostDirectory(run.connections[snapshot.host], DIRECTORY)
-        check = f"cd {DIRECTORY} && sha256sum --check --status {quote(snapshot.id)}.sha256"
+        check = sh(t"cd {DIRECTORY} && sha256sum --check --status {snapshot.id}.sha256")
         if source.connection.run(check, timeout=READ_SECONDS).ok:
             with reported_phase(run.emit, "fetch"):
                 archive = _fetch(run, source, snapshot.id, run.resources.enter_context(private_dir()))
@@ -100,7 +100,7 @@ def _fetch(run: Run, source: HostDirectory, name: str, directory: Path) -> Archi
             "files": {},
         }
     )
-    markers = tuple(marker for marker in MARKERS if source.connection.run(f"[ -e {marker.path} ]").ok)
+    markers = tuple(marker for marker in MARKERS if source.connection.run(sh(t"[ -e {marker.path} ]")).ok)
     return Archive(manifest, directory, select_keys(read_members(directory / "keys")), markers)
 
 
@@ -108,7 +108,7 @@ def _version_before(host: Connection, name: str, made: datetime) -> str:
     """Return the version that the upgrade which took a snapshot started from; empty if no upgrade took it."""
     origins = {
         abs(datetime.fromisoformat(entry.at) - made): str(path.origin)
-        for entry in parse_entries(host.run(f"grep -F 'upgrade ' {HOST_JOURNAL}").text)
+        for entry in parse_entries(host.run(sh(t"grep -F 'upgrade ' {HOST_JOURNAL}")).text)
         if (path := UpgradePath.parse(entry.command))
         and path.origin != path.target
         and name.startswith(f"before-{path.target}-")

@@ -37,6 +37,7 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.admission import RESTORES
 from kbootstrap.records.maintenance import end_maintenance
 from kbootstrap.records.restore_record import RestoreRecord
+from kbootstrap.shell import sh
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -196,10 +197,12 @@ def _send_snapshot(name: str, connection: Connection, database: Path, emit: Sink
     """Upload the snapshot to an etcd host, readable only by root."""
     with reported_phase(emit, "send", name):
         digest = sha256_of(database)
-        checksum = f"printf '%s  %s\\n' {digest} {SNAPSHOT} | sha256sum --check --status"
+        checksum = sh(t"printf '%s  %s\\n' {digest} {SNAPSHOT} | sha256sum --check --status")
         if connection.run(checksum, timeout=SEND_SECONDS).ok:
             return
-        connection.run(f"mkdir -p -m 700 {STAGE} && chmod 700 {STAGE}").require("cannot create the snapshot directory")
+        connection.run(sh(t"mkdir -p -m 700 {STAGE} && chmod 700 {STAGE}")).require(
+            "cannot create the snapshot directory"
+        )
         connection.put_file(str(database), str(SNAPSHOT), mode=0o600)
         connection.run(checksum, timeout=SEND_SECONDS).require(
             "the uploaded snapshot is corrupt: its SHA-256 differs from the original's", hint="run the command again"

@@ -14,12 +14,12 @@ from kbootstrap.events import Sink, reported_phase
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
 
-def record_end(hosts: Mapping[str, Connection], end: str) -> None:
+def record_end(hosts: Mapping[str, Connection], end: Script) -> None:
     """Run `end`, which is FINISHED or UNDONE, on the hosts."""
     on_all(hosts, lambda _name, host: host.run(end).require("cannot record the end of the restore"))
 
@@ -38,7 +38,7 @@ def restart_system_workloads(
     def restart(phase: str, check: Check, workloads: Sequence[tuple[str, str]]) -> None:
         with reported_phase(emit, phase, first.name):
             for namespace, workload in workloads:
-                command = f"{layout_of(cluster).kubectl} --namespace={quote(namespace)} rollout restart {workload}"
+                command = sh(t"{layout_of(cluster).kubectl} --namespace={namespace} rollout restart {workload}")
                 connections[first.name].run(command).require(f"{workload} cannot be restarted")
             wait_for_check(check, first.name, connections, cluster.settings.timeouts.scale)
 

@@ -16,9 +16,10 @@ from kbootstrap.facts.system.paths import STATE_DIR
 from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.records.restore_record import DONE, ETCD_DROP_IN, IN_PROGRESS, RestoreRecord
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.file import File
-from kbootstrap.steps.step import Step, quote, write_file
+from kbootstrap.steps.step import Step, write_file
 
 STAGE = STATE_DIR / "restore"
 SNAPSHOT = STAGE / "etcd.db"
@@ -30,7 +31,7 @@ STOPPED_UNITS = tuple(
 )
 """The units that cache API objects, and those that would back up a half-restored cluster."""
 
-ALWAYS = "false"
+ALWAYS = sh(t"false")
 """The `unless` condition of steps that must always run, because earlier phases of the plan make them necessary."""
 
 
@@ -41,7 +42,6 @@ PhaseSteps = Callable[[HostContext, RestoreRecord, Members], list[Step]]
 
 def fence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
     """Return the steps that stop the API server and keep it down until the restore finishes, even across a reboot."""
-    units = " ".join(STOPPED_UNITS)
     steps: list[Step] = []
     if ctx.host.is_control_plane or ctx.host.is_etcd:
         steps.append(File(IN_PROGRESS, record.model_dump_json().encode(), 0o600))
@@ -50,26 +50,26 @@ def fence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[St
         steps.append(
             Command(
                 "fence the apiserver",
-                f"{write_file(FENCE, text.encode(), 0o644, 'root', 'root')}\nsystemctl daemon-reload",
-                unless=f"[ -e {FENCE} ]",
+                sh(t"{write_file(FENCE, text.encode(), 0o644, 'root', 'root')}\nsystemctl daemon-reload"),
+                unless=sh(t"[ -e {FENCE} ]"),
             )
         )
     # Stopping a running backup starts FAILURE_SERVICE, which would stay failed after the loop has killed it.
-    stop = f"""\
-systemctl stop --no-block {units} 2>/dev/null || true
+    stop = sh(t"""\
+systemctl stop --no-block {STOPPED_UNITS} 2>/dev/null || true
 systemctl kill --signal=KILL {kube_apiserver.UNIT} 2>/dev/null || true
-for unit in {units}; do
+for unit in {STOPPED_UNITS}; do
   [ "$(systemctl show --property=LoadState --value $unit)" = not-found ] || systemctl stop $unit
 done
-systemctl reset-failed {FAILURE_SERVICE} 2>/dev/null || true"""
-    active = f"systemctl show --property=ActiveState --value {units} | grep -qvxE '(inactive|failed|)'"
-    steps.append(Command("stop the services that use the API", stop, unless=f"! {active}"))
+systemctl reset-failed {FAILURE_SERVICE} 2>/dev/null || true""")
+    active = sh(t"systemctl show --property=ActiveState --value {STOPPED_UNITS} | grep -qvxE '(inactive|failed|)'")
+    steps.append(Command("stop the services that use the API", stop, unless=sh(t"! {active}")))
     return steps
 
 
-def always(title: str, *lines: str) -> Step:
+def always(title: str, *lines: Script) -> Step:
     """Return a step whose script always runs, and is not shown."""
-    return Command(title, "\n".join(lines), unless=ALWAYS, shown=False)
+    return Command(title, joined(lines), unless=ALWAYS, shown=False)
 
 
 def move_data_aside(ctx: HostContext, record: RestoreRecord, members: Members) -> list[Step]:
@@ -80,15 +80,15 @@ def move_data_aside(ctx: HostContext, record: RestoreRecord, members: Members) -
     """
     data = members[ctx.host.name].data
     directory, moved = data / record.aside, data / record.moved
-    script = f"""\
+    script = sh(t"""\
 {layout_of(ctx.cluster).halt(etcd.UNIT)}
 umask 077; mkdir -p {directory}
 [ ! -d {directory}/restored ] || mv -T {directory}/restored {directory}/restored-{record.id}
 if [ -e {directory}/moved ] || [ -d {directory}/member ]; then name=unused-{record.id}; else name=member; fi
 [ ! -d {data}/member ] || mv -T {data}/member {directory}/$name
 sync {directory}
-touch {directory}/moved {moved}"""
-    return [Command(f"move etcd's data to {directory}", script, unless=f"[ -e {moved} ]", effects=etcd.STOPS)]
+touch {directory}/moved {moved}""")
+    return [Command(f"move etcd's data to {directory}", script, unless=sh(t"[ -e {moved} ]"), effects=etcd.STOPS)]
 
 
 def restore_snapshot(ctx: HostContext, record: RestoreRecord, members: Members) -> Step:
@@ -96,23 +96,23 @@ def restore_snapshot(ctx: HostContext, record: RestoreRecord, members: Members) 
     member = members[ctx.host.name]
     data, work = member.data, member.data / ".restoring"
     token = f"{ctx.cluster.name}-{record.id}"  # distinguishes the new cluster's members from earlier ones
-    script = f"""\
+    script = sh(t"""\
 if [ -d {data}/member ]; then exit 0; fi
 rm -rf {work}
-{member.etcdutl} snapshot restore {SNAPSHOT} --data-dir={work} --name={quote(member.name)} \\
-  --initial-cluster={quote(initial_cluster(members))} --initial-advertise-peer-urls={quote(member.peer_urls)} \\
-  --initial-cluster-token={quote(token)} \\
+{member.etcdutl} snapshot restore {SNAPSHOT} --data-dir={work} --name={member.name} \\
+  --initial-cluster={initial_cluster(members)} --initial-advertise-peer-urls={member.peer_urls} \\
+  --initial-cluster-token={token} \\
   --bump-revision={record.bump} --mark-compacted >/dev/null
-chown -R {quote(member.owner)} {work}
-chown {quote(member.owner)} {data}
+chown -R {member.owner} {work}
+chown {member.owner} {data}
 sync {work}/member/snap/db
 mv -T {work}/member {data}/member
 rm -rf {work}
-sync {data}"""
+sync {data}""")
     return Command(
         f"restore {record.arguments}",
         script,
-        unless=f"[ -e {data / record.moved} ] && [ -d {data}/member ]",
+        unless=sh(t"[ -e {data / record.moved} ] && [ -d {data}/member ]"),
     )
 
 
@@ -120,7 +120,7 @@ def move_data_back(ctx: HostContext, record: RestoreRecord, members: Members) ->
     """Return the step that puts back etcd's data from before the restore, and keeps the restored data aside."""
     data = members[ctx.host.name].data
     directory = data / record.aside
-    script = f"""\
+    script = sh(t"""\
 {layout_of(ctx.cluster).halt(etcd.UNIT)}
 umask 077
 if [ -e {directory}/moved ] || [ -d {directory}/member ]; then
@@ -128,20 +128,20 @@ if [ -e {directory}/moved ] || [ -d {directory}/member ]; then
   if [ -d {directory}/member ]; then mv -T {directory}/member {data}/member; fi
   sync {data}
   rm -f {directory}/moved
-fi"""
+fi""")
     return Command(f"put etcd's data back from {directory}", script, unless=ALWAYS, effects=etcd.STOPS)
 
 
 def unfence(ctx: HostContext, record: RestoreRecord, _members: Members) -> list[Step]:
     """Allow the API server to start, restore etcd's normal startup, and delete the unencrypted snapshot."""
-    steps: list[Step] = [Command("remove the snapshot", f"rm -rf {STAGE}", unless=ALWAYS)]
+    steps: list[Step] = [Command("remove the snapshot", sh(t"rm -rf {STAGE}"), unless=ALWAYS)]
     if ctx.host.is_etcd:
         steps.append(_delete_apiserver_leases(ctx))
         steps.append(
-            Command("reset etcd's start options", f"rm -f {ETCD_DROP_IN}\nsystemctl daemon-reload", unless=ALWAYS)
+            Command("reset etcd's start options", sh(t"rm -f {ETCD_DROP_IN}\nsystemctl daemon-reload"), unless=ALWAYS)
         )
     if ctx.host.is_control_plane:
-        script = f"rm -f {FENCE}\nrmdir {FENCE.parent} 2>/dev/null || true\nsystemctl daemon-reload"
+        script = sh(t"rm -f {FENCE}\nrmdir {FENCE.parent} 2>/dev/null || true\nsystemctl daemon-reload")
         steps.append(Command("unfence the apiserver", script, unless=ALWAYS))
     return steps
 
@@ -153,10 +153,10 @@ def _delete_apiserver_leases(ctx: HostContext) -> Step:
     their leases are restored with the backup, and a restore can finish before they expire.
     """
     delete = etcdctl_command(layout_of(ctx.cluster).etcdctl, "del", "--prefix", APISERVER_LEASES, seconds=10)
-    return Command("delete stale apiserver leases", f"{delete} >/dev/null", unless=ALWAYS)
+    return Command("delete stale apiserver leases", sh(t"{delete} >/dev/null"), unless=ALWAYS)
 
 
-FINISHED = f"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}"
+FINISHED = sh(t"[ ! -e {IN_PROGRESS} ] || mv -fT {IN_PROGRESS} {DONE}")
 """Shell command that records a restore as finished."""
-UNDONE = f"rm -f {IN_PROGRESS} {DONE}"
+UNDONE = sh(t"rm -f {IN_PROGRESS} {DONE}")
 """Shell command that removes the records of a restore."""

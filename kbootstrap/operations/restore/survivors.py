@@ -27,7 +27,7 @@ from kbootstrap.kube.etcd import EtcdClient
 from kbootstrap.operations.restore.earlier import Earlier
 from kbootstrap.operations.restore.wal import LogEnd, read_log_end
 from kbootstrap.operations.runner.run import Run
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 
 SNAPSHOT = "survivor.db"
@@ -75,7 +75,7 @@ class Survivor:
 
 def read_survivor(host: Connection, member: PurePosixPath) -> Survivor:
     """Read how far the WAL in a host's `member` directory goes, without writing anything. Raises CommandFailed."""
-    files = host.run(f"stat --format='%n %Y' {quote(member)}/snap/db {quote(member)}/wal/*.wal").text.splitlines()
+    files = host.run(sh(t"stat --format='%n %Y' {member}/snap/db {member}/wal/*.wal")).text.splitlines()
     times = {PurePosixPath(path).name: int(time) for path, _, time in (line.rpartition(" ") for line in files)}
     name = max(times.keys() - {"db"}, default="")
     log = read_log_end(name, b"".join(_read_file(host, member / "wal" / name))) if name else LogEnd()
@@ -86,7 +86,7 @@ def read_survivor(host: Connection, member: PurePosixPath) -> Survivor:
 def _read_file(host: Connection, path: PurePosixPath) -> Iterator[bytes]:
     """Yield a WAL file in chunks, up to the zeros that etcd has preallocated."""
     for number in count():
-        read = f"dd if={quote(path)} bs={_CHUNK} skip={number} count=1 iflag=fullblock status=none | gzip -1"
+        read = sh(t"dd if={path} bs={_CHUNK} skip={number} count=1 iflag=fullblock status=none | gzip -1")
         chunk = gzip.decompress(host.run(read, timeout=COPY_SECONDS).require(f"cannot read {path}").stdout)
         yield chunk
         if len(chunk) < _CHUNK or chunk == bytes(_CHUNK):
@@ -100,10 +100,10 @@ def take_snapshot(scratch: HostScratch, binaries: PurePath, member: PurePosixPat
     Raises CommandFailed for problems of the host rather than of the data.
     """
     copy = PurePosixPath(scratch.path("replay/member"))
-    parts = "snap wal"  # in this order, so that the WAL is not older than the database
-    script = f"""\
-set -e; mkdir -p {copy}; cd {quote(member)}
-for part in {parts}; do [ ! -d $part ] || cp -R --preserve=timestamps --sparse=always $part {copy}; done"""
+    parts = sh(t"snap wal")  # in this order, so that the WAL is not older than the database
+    script = sh(t"""\
+set -e; mkdir -p {copy}; cd {member}
+for part in {parts}; do [ ! -d $part ] || cp -R --preserve=timestamps --sparse=always $part {copy}; done""")
     scratch.connection.run(script, timeout=COPY_SECONDS).require(f"cannot copy {member}")
     survivor = read_survivor(scratch.connection, copy)
     if survivor.log.commit_record:

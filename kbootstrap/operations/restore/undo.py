@@ -30,6 +30,7 @@ from kbootstrap.operations.restore.survivors import previous_clusters
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal, action
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.transport.parallel import on_all
 
 STALE_WATCH_WARNING = (
@@ -86,7 +87,7 @@ def _warning_afterward(run: Run) -> Iterator[None]:
 
 
 def _discard_snapshot(run: Run) -> None:
-    on_all(run.connections, lambda _name, host: host.run(f"rm -rf {STAGE}").require(f"cannot remove {STAGE}"))
+    on_all(run.connections, lambda _name, host: host.run(sh(t"rm -rf {STAGE}")).require(f"cannot remove {STAGE}"))
 
 
 def _require_previous_data(run: Run, earlier: Earlier, without: Collection[str]) -> None:

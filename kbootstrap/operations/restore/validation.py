@@ -17,12 +17,13 @@ from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.operations.restore.steps import STAGE
+from kbootstrap.shell import sh
 
 SPARE_BYTES = 256 * 2**20
 """Space needed in addition to the database: etcd preallocates its WAL in 64 MiB files, two at a time."""
 
 STATUS = OWN.etcd_status
-HAS_WAL = Succeeds(f"[ -d {etcd.DATA}/member/wal ]")
+HAS_WAL = Succeeds(sh(t"[ -d {etcd.DATA}/member/wal ]"))
 """A member that has lost its data, and cannot join, creates an empty database at each start, but no WAL."""
 SPACES = {path: DiskSpace(PurePosixPath(path)) for path in (etcd.DATA, STAGE)}
 

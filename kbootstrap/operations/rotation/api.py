@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 from kbootstrap.errors import Advice, CommandFailed
 from kbootstrap.hosts.connected import Hosts
 from kbootstrap.kube.requests import LIST_TIMEOUT, ApiRequest, fetch, merge_patch, send
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import Connection
 
 RESUME_HINT = Advice("{} continues the rotation; {} shows the cluster's health", "resume", "status")
@@ -32,7 +33,7 @@ class RotationHosts(Hosts):
     def etcd(self) -> Connection:
         return self.connections[self.cluster.etcd_members[0].name]
 
-    def output(self, connection: Connection, script: str, failure: str) -> str:
+    def output(self, connection: Connection, script: Script, failure: str) -> str:
         """Return a script's output, which is not logged. Raises CommandFailed if it fails or the output is too long."""
         result = connection.run_script(script, timeout=SCRIPT_SECONDS * self.cluster.settings.timeouts.scale)
         if not result.ok or result.truncated:

@@ -21,11 +21,11 @@ from kbootstrap.pki.pem import certificates, is_signed_by
 from kbootstrap.pki.replacement import replaced_ids, stranded_before
 from kbootstrap.pki.rotation_record import Key, RotationRecord
 from kbootstrap.records.access.store import describe, valid_kubeconfigs
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import sh
 from kbootstrap.transport.parallel import on_all
 
 _TOKEN_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - a type of Secret
-_OTHER_SECRETS = f"type!={_TOKEN_TYPE},type!=helm.sh/release.v1"
+_OTHER_SECRETS = sh(t"type!={_TOKEN_TYPE},type!=helm.sh/release.v1")
 
 
 def clients(hosts: RotationHosts, record: RotationRecord) -> list[str]:
@@ -94,7 +94,7 @@ def _has_started_before(pod: Mapping[str, Any], moment: datetime) -> bool:
 
 def restart_dns(hosts: RotationHosts) -> None:
     """Replace the pods of CoreDNS, so that they read the cluster's CA again."""
-    restart = kubectl(f"--namespace=kube-system rollout restart {DNS_WORKLOADS}")
+    restart = kubectl(sh(t"--namespace=kube-system rollout restart {DNS_WORKLOADS}"))
     hosts.output(hosts.control_plane, restart, "CoreDNS cannot be restarted")
 
 
@@ -118,10 +118,10 @@ def _secrets_with_certificates(hosts: RotationHosts, record: RotationRecord) -> 
     marker = f"secret-{secrets.token_hex(8)}"
     values = '{{range .data}}{{"\\n"}}{{base64decode .}}{{end}}'
     template = f"{{{{range .items}}}}{marker} {{{{.metadata.namespace}}}}/{{{{.metadata.name}}}}{values}\n{{{{end}}}}"
-    get = kubectl(f"get secrets --all-namespaces --field-selector={_OTHER_SECRETS} -o go-template={quote(template)}")
+    get = kubectl(sh(t"get secrets --all-namespaces --field-selector={_OTHER_SECRETS} -o go-template={template}"))
     rules = f'$1 == "{marker}" {{ print "file " $2; inside = 0 }}{PRINT_CERTIFICATES}'
     failure = "secrets cannot be listed"
-    text = hosts.output(hosts.control_plane, f"{{ {get} && echo {marker} end; }} | awk {quote(rules)}", failure)
+    text = hosts.output(hosts.control_plane, sh(t"{{ {get} && echo {marker} end; }} | awk {rules}"), failure)
     if not text.endswith("file end"):
         raise CommandFailed(failure, host=hosts.control_plane.name, hint=RESUME_HINT)
     for secret in parse_printed_certificates(text.encode()):

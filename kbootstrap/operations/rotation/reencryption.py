@@ -13,7 +13,7 @@ from kbootstrap.kube.etcd import etcdctl_command
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.operations.rotation.api import RESUME_HINT, RotationHosts
 from kbootstrap.pki.encryption import IDENTITY, Encryption, Provider, Providers
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import Script, joined, sh
 
 _PREFIX = "/registry/"
 _ALWAYS_THERE = f"{_PREFIX}namespaces/kube-system"
@@ -22,7 +22,7 @@ _PAGE = 200
 """Keys per request: at most 300 MB."""
 _HEADER = "k8s:enc:"
 _FAILED = f"{_HEADER}failed:v0:failed:"
-_KEYS_AND_HEADERS = f"LC_ALL=C grep -aoE '^({_PREFIX}.*|{_HEADER}[a-z]+:v[0-9]:[^:]+:)'"
+_KEYS_AND_HEADERS = sh(t"LC_ALL=C grep -aoE '^({_PREFIX}.*|{_HEADER}[a-z]+:v[0-9]:[^:]+:)'")
 """A filter on the host, unlike for other responses: the values may be Secrets in plain text, and gigabytes."""
 _ROUNDS = 3
 
@@ -107,12 +107,14 @@ def header(key: Provider) -> str:
 def stored_headers(hosts: RotationHosts) -> dict[str, str]:
     """Return the encryption header of each value in etcd, by key; empty for plain text. No value leaves the host."""
     failure = "etcd's data cannot be read"
-    keys = hosts.output(hosts.etcd, f"{_GET} --prefix --keys-only {_PREFIX}", failure).split("\n\n")
+    keys = hosts.output(hosts.etcd, sh(t"{_GET} --prefix --keys-only {_PREFIX}"), failure).split("\n\n")
     if _ALWAYS_THERE not in keys:
         raise CheckFailed(f"etcd has no cluster under {_PREFIX}", hint="`rotate encryption` needs that etcd prefix")
     bounds = [_PREFIX, *keys[_PAGE::_PAGE], f"{_PREFIX[:-1]}0"]
-    requests = (f"{_GET} {quote(first)} {quote(end)} || printf '\\n{_FAILED}\\n'" for first, end in pairwise(bounds))
-    lines = hosts.output(hosts.etcd, "\n".join(("{", *requests, f"}} | {_KEYS_AND_HEADERS}")), failure).split("\n")
+    requests = (sh(t"{_GET} {first} {end} || printf '\\n{_FAILED}\\n'") for first, end in pairwise(bounds))
+    lines = hosts.output(hosts.etcd, joined((Script("{"), *requests, sh(t"}} | {_KEYS_AND_HEADERS}"))), failure).split(
+        "\n"
+    )
     if _FAILED in lines:
         raise CheckFailed(failure, host=hosts.etcd.name, hint=RESUME_HINT)
     known = set(keys)  # a plain-text value may have lines that look like keys

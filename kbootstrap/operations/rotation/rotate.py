@@ -38,6 +38,7 @@ from kbootstrap.pki.rotation import with_new_key
 from kbootstrap.pki.rotation_record import PAIRS, Key, RotationRecord, Stage
 from kbootstrap.records.maintenance import maintenance_error
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.step import REPLACED, write_file
 from kbootstrap.transport.parallel import on_all
 from kbootstrap.waiting import poll_until_empty
@@ -260,7 +261,9 @@ def _store(hosts: RotationHosts, record: RotationRecord) -> None:
             config = without_plugins(config, former_plugins(config, hosts.cluster.settings.kube_apiserver.kms))
         files[paths.ENCRYPTION_CONFIG] = config.content
     writes = (write_file(path, content, SECRET_MODE, "root", "root") for path, content in files.items())
-    script = "\n".join((f"({drop_from_baseline(files)})", "set -eu", *writes, f"sync {paths.PKI} {paths.KUBERNETES}"))
+    script = joined(
+        (sh(t"({drop_from_baseline(files)})"), sh(t"set -eu"), *writes, sh(t"sync {paths.PKI} {paths.KUBERNETES}"))
+    )
     holders = {host.name: hosts.connections[host.name] for host in hosts.cluster.control_planes}
     on_all(holders, lambda _name, host: host.run_script(script).require("the rotation's state cannot be written"))
 
@@ -299,7 +302,7 @@ def back_up(hosts: RotationHosts, name: str, emit: Sink) -> str:
         return f"backup {', '.join(take_backups(hosts.cluster, (), emit).values())}"
     for member in hosts.cluster.etcd_members:
         with reported_phase(emit, "backup", member.name):
-            script = f"set -eu\n{snapshot_script(name)}"
+            script = sh(t"set -eu\n{snapshot_script(name)}")
             hosts.connections[member.name].run_script(script, timeout=RUN_SECONDS).require("the snapshot failed")
     return f"{DIRECTORY}/{name}-* on the etcd hosts"
 
@@ -314,6 +317,6 @@ def delete_old_keys(hosts: RotationHosts, record: RotationRecord) -> None:
     if not record.pairs:
         return
     files = (*(PAIRS[key][1] for key in record.pairs), paths.ROTATION)
-    copies = " ".join(f"{file.parent / REPLACED / file.name}.*" for file in files)
+    copies = joined((sh(t"{file.parent / REPLACED / file.name}.*") for file in files), " ")
     holders = {host.name: hosts.connections[host.name] for host in hosts.cluster.control_planes}
-    on_all(holders, lambda _name, host: host.run(f"rm -f {copies}").require("the old keys cannot be deleted"))
+    on_all(holders, lambda _name, host: host.run(sh(t"rm -f {copies}")).require("the old keys cannot be deleted"))

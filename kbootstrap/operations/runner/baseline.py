@@ -19,6 +19,7 @@ from kbootstrap.facts.installed.baseline import (
 from kbootstrap.facts.installed.renewal import CREDENTIALS, PhaseCredentials, credentials_record, record_credentials
 from kbootstrap.facts.system.paths import PathState
 from kbootstrap.planning.planner import PlanContext
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.delivery import ArtifactFile
 from kbootstrap.steps.file import Directory, File, Link
@@ -54,7 +55,9 @@ def updating_baseline(
         paths = {name: managed_paths(chain(*phases.values())) for name, phases in plan_ctx.steps.items()}
         used = {name: used_credentials(phases) for name, phases in plan_ctx.steps.items()}
         due = (name for name in paths if not _is_current(paths[name], used[name], settled.get(name)))
-        _run(connections, {name: f"{record_baseline(paths[name])}\n{record_credentials(used[name])}" for name in due})
+        _run(
+            connections, {name: sh(t"{record_baseline(paths[name])}\n{record_credentials(used[name])}") for name in due}
+        )
 
 
 def _is_current(paths: set[PurePosixPath], credentials: Mapping[str, PhaseCredentials], facts: Facts | None) -> bool:
@@ -98,7 +101,7 @@ def managed_paths(steps: Iterable[Step]) -> set[PurePosixPath]:
     return paths
 
 
-def _run(connections: Mapping[str, Connection], scripts: Mapping[str, str]) -> None:
+def _run(connections: Mapping[str, Connection], scripts: Mapping[str, Script]) -> None:
     """Run each host's script that updates its drift baseline. A failure, such as a full disk, is ignored."""
 
     def run(name: str, connection: Connection) -> None:

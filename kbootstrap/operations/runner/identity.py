@@ -19,6 +19,7 @@ from kbootstrap.records.generations import current_history
 from kbootstrap.records.inventory_history import inventory_problems
 from kbootstrap.records.record import write_record
 from kbootstrap.records.request import Kind
+from kbootstrap.shell import Script
 
 
 def identify_hosts(run: Run, required: Collection[str]) -> Run:
@@ -69,10 +70,10 @@ def with_backup_identity(run: Run, cluster_uid: str, keys: Mapping[PurePosixPath
     return run
 
 
-def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) -> str:
+def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) -> Script:
     """Return shell code that stores the identity on a host; empty if its `facts` show that it has it."""
     if not identity.id:
-        return ""
+        return Script()
     stored = None if facts is None else Membership.of(facts).stored
     wanted = StoredIdentity(
         id=identity.id,
@@ -81,7 +82,7 @@ def identity_script(identity: ClusterIdentity, host: Host, facts: Facts | None) 
         former_names=identity.former_names,
         forks=stored.forks if stored and identity.forks is None else identity.forks or (),
     )
-    return "" if stored == wanted else write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
+    return Script() if stored == wanted else write_record(IDENTITY, wanted.model_dump_json().encode() + b"\n")
 
 
 def require_current_inventory(run: Run) -> Run:

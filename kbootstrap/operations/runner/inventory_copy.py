@@ -36,6 +36,7 @@ from kbootstrap.records.generations import (
 from kbootstrap.records.inventory_history import Comparison, compare, history_facts
 from kbootstrap.records.record import holds_record
 from kbootstrap.records.request import Kind
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
@@ -124,12 +125,12 @@ def _store_history(run: Run, history: History) -> None:
     _store(run, run.cluster, run.connections_to(filter(holds_record, run.cluster.hosts)), _write_history(run, history))
 
 
-def _write_history(run: Run, history: History) -> str:
+def _write_history(run: Run, history: History) -> Script:
     has_history = any(HISTORY in facts for facts in run.records.values())
-    return _write(HISTORY.path, _history_text(history)) if has_history else ""
+    return _write(HISTORY.path, _history_text(history)) if has_history else Script()
 
 
-def _next_generation(run: Run, cluster: Cluster) -> tuple[str, History]:
+def _next_generation(run: Run, cluster: Cluster) -> tuple[Script, History]:
     """Return shell code that stores the copy, and the history in the run's records with the inventory added.
 
     Hosts that the inventory lacks stay in the history, and the copy that lists them stays too.
@@ -155,11 +156,11 @@ def _next_generation(run: Run, cluster: Cluster) -> tuple[str, History]:
     return script, extended(history, applied, change, leaving)
 
 
-def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: str) -> None:
+def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], with_copy: Script) -> None:
     """Write the copy or the list of its hosts to each host. A failure, such as a full disk, is only a warning."""
     holders = holder_lines(cluster)
-    with_list = f"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, _holder_list(cluster))}"
-    start = f"set -e\n[ -d {INVENTORY.parent} ] || exit 0\n"  # a bare host that this run does not change
+    with_list = sh(t"rm -f {INVENTORY} {REPLACED} {HISTORY.path}\n{_write(INVENTORY_HOSTS, _holder_list(cluster))}")
+    start = sh(t"set -e\n[ -d {INVENTORY.parent} ] || exit 0\n")  # a bare host that this run does not change
 
     def store(name: str, connection: Connection) -> None:
         try:
@@ -173,12 +174,12 @@ def _store(run: Run, cluster: Cluster, connections: Mapping[str, Connection], wi
     on_all(connections, store)
 
 
-def _write(path: PurePosixPath, text: str, *, overwrite: bool = True) -> str:
+def _write(path: PurePosixPath, text: str, *, overwrite: bool = True) -> Script:
     """Return shell code that writes a root-only file, unless it is current or, without `overwrite`, exists."""
     content = text.encode()
     state = f"{hashlib.sha256(content).hexdigest()}  -\n600 root"
-    current = f"""[ -f {path} ] && [ "$(sha256sum <{path}; stat --format='%a %U' {path})" = '{state}' ]"""
-    return (
-        f"if {current if overwrite else f'[ -s {path} ]'}; then :; else\n"
-        f"{write_file(path, content, 0o600, 'root', 'root')}\nsync {path}\nfi\n"
+    current = sh(t"""[ -f {path} ] && [ "$(sha256sum <{path}; stat --format='%a %U' {path})" = '{state}' ]""")
+    return sh(
+        t"if {current if overwrite else sh(t'[ -s {path} ]')}; then :; else\n"
+        t"{write_file(path, content, 0o600, 'root', 'root')}\nsync {path}\nfi\n"
     )

@@ -16,6 +16,7 @@ from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.request import Request
+from kbootstrap.shell import Script
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change, fingerprint
 from kbootstrap.transport.connection import Connection
@@ -84,7 +85,7 @@ def action(
             run.emit(ChangeMade(phase, host, title))
         return result
 
-    change = Change(title, "", fingerprint(title), effects=frozenset(effects), losses=tuple(losses))
+    change = Change(title, Script(), fingerprint(title), effects=frozenset(effects), losses=tuple(losses))
     return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (Task(phase, host, (change,)),)), apply)
 
 

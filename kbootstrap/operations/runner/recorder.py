@@ -19,6 +19,7 @@ from kbootstrap.operations.runner.identity import identity_script
 from kbootstrap.operations.runner.run import Run
 from kbootstrap.records.admission import WITHOUT_RECORD
 from kbootstrap.records.record import RECORD, OperationRecord, Unfinished, current_record, parse_record, write_record
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.effects import Wipes
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
@@ -128,7 +129,7 @@ class Recorder:
         if run.taken_over:
             append_to_journals(run.connections, self._journal_entry("ok", 0))
 
-    def _identity(self, name: str) -> str:
+    def _identity(self, name: str) -> Script:
         return identity_script(self._run.identity, self._run.cluster.host(name), self._run.records.get(name))
 
     def _store(
@@ -150,7 +151,9 @@ class Recorder:
             copies = dict.fromkeys(self._holders, write_record(RECORD.path, record.model_dump_json().encode() + b"\n"))
 
             def store(name: str, connection: Connection) -> str:
-                script = copies.get(name, "") + (f"{RECORD_VERSION}\n{self._identity(name)}" if identify else "")
+                script = copies.get(name, Script()) + (
+                    sh(t"{RECORD_VERSION}\n{self._identity(name)}") if identify else Script()
+                )
                 return _write(connection, script, claim=name in claimed)
 
             reasons = on_all({name: run.connections[name] for name in names}, store)
@@ -216,19 +219,21 @@ def claim_hosts(run: Run, connections: Mapping[str, Connection]) -> None:
     """Give hosts their identity before a plan installs them that was made during the run."""
 
     def claim(name: str, connection: Connection) -> None:
-        script = f"{RECORD_VERSION}\n{identity_script(run.identity, run.cluster.host(name), None)}"
+        script = sh(t"{RECORD_VERSION}\n{identity_script(run.identity, run.cluster.host(name), None)}")
         if reason := _write(connection, script, claim=True):
             run.emit(Note(f"its identity was not stored: {reason}", name, "warning"))
 
     on_all(connections, claim)
 
 
-def _write(connection: Connection, script: str, *, claim: bool) -> str:
+def _write(connection: Connection, script: Script, *, claim: bool) -> str:
     """Run a script that writes to the state directory, which marks a host as kbootstrap's. Return why it failed."""
-    directory = f"(umask 022; mkdir -p {STATE_DIR})" if claim else f"[ -d {STATE_DIR} ] || exit 0"
+    directory = sh(t"(umask 022; mkdir -p {STATE_DIR})") if claim else sh(t"[ -d {STATE_DIR} ] || exit 0")
     try:
         with log_as("store the records"):
-            connection.run_script(f"set -e\n{directory}\n{script}", timeout=WRITE_SECONDS * connection.scale).require()
+            connection.run_script(
+                sh(t"set -e\n{directory}\n{script}"), timeout=WRITE_SECONDS * connection.scale
+            ).require()
     except KbootstrapError as error:
         return error.last_line
     return ""

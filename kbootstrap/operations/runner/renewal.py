@@ -44,9 +44,9 @@ from kbootstrap.pki.certificate import is_issued_for
 from kbootstrap.pki.pem import first_certificate
 from kbootstrap.pki.rotation_record import Stage
 from kbootstrap.planning.planner import PlanContext
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.certificate import Certificate
 from kbootstrap.steps.kubeconfig import Kubeconfig
-from kbootstrap.steps.step import quote
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 from kbootstrap.transport.parallel import on_all
@@ -97,8 +97,8 @@ def registering_certificates(
     current = (name for name in contexts if is_on and name not in absent)
     records = {name: timer_record(contexts[name], plan_ctx.steps[name], names.get(name, "")) for name in current}
     records = {name: record for name, record in records.items() if not _is_current(record, settled.get(name))}
-    reset = f"systemctl reset-failed {SERVICE} 2>/dev/null || true"
-    _run(connections, {name: f"{record_for_timer(record)}\n{reset}" for name, record in records.items()}, emit)
+    reset = sh(t"systemctl reset-failed {SERVICE} 2>/dev/null || true")
+    _run(connections, {name: sh(t"{record_for_timer(record)}\n{reset}") for name, record in records.items()}, emit)
 
 
 def _is_current(record: str, facts: Facts | None) -> bool:
@@ -177,14 +177,14 @@ def _reloads(ctx: HostContext) -> dict[str, str]:
     return {etcd.UNIT: etcd.COPY_CREDENTIALS, kube_apiserver.UNIT: "true", **clients}
 
 
-def changes_script(existing: Sequence[Object], entries: Sequence[Object], absent: set[str]) -> str:
+def changes_script(existing: Sequence[Object], entries: Sequence[Object], absent: set[str]) -> Script:
     """Return the script that leaves only `entries` and the ConfigMaps of the `absent` hosts; empty if that is so."""
     stored = {obj["metadata"]["name"]: obj["data"] for obj in existing if "host" in obj.get("data", {})}
     names = {entry["metadata"]["name"] for entry in entries} | {
         n for n, data in stored.items() if data["host"] in absent
     }
     if not (names or stored):
-        return ""
+        return Script()
 
     def is_current(wanted: Object) -> bool:
         key = (wanted["kind"], wanted["metadata"]["name"])
@@ -198,10 +198,10 @@ def changes_script(existing: Sequence[Object], entries: Sequence[Object], absent
     outdated += [obj for obj in _access(sorted(names)) if not is_current(obj)]
     namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": NAMESPACE}}
     script = [*apply_objects([namespace, *outdated] if outdated else [])]
-    if obsolete := " ".join(map(quote, sorted(stored.keys() - names))):
-        delete = f"delete configmap {obsolete} --namespace={NAMESPACE} --ignore-not-found --wait=false"
+    if obsolete := sorted(stored.keys() - names):
+        delete = sh(t"delete configmap {obsolete} --namespace={NAMESPACE} --ignore-not-found --wait=false")
         script.append(with_retries(kubectl(delete, timeout=APPLY_SECONDS)))
-    return "\n".join(script)
+    return joined(script)
 
 
 def _access(names: Sequence[str]) -> list[Object]:
@@ -228,12 +228,12 @@ def _store_entries(
         if (existing := read_missing(host, (fact,), settled.get(host.name, Facts()))[fact]) is not None:
             if script := changes_script(existing, entries, absent):
                 with log_as("register the certificates for renewal"):
-                    host.run_script(f"set -e\n{script}").require()
+                    host.run_script(sh(t"set -e\n{script}")).require()
             return
     raise CommandFailed("the API did not respond")
 
 
-def _run(connections: Mapping[str, Connection], scripts: Mapping[str, str], emit: Sink) -> None:
+def _run(connections: Mapping[str, Connection], scripts: Mapping[str, Script], emit: Sink) -> None:
     def run(name: str, connection: Connection) -> None:
         try:
             with log_as("store the record of the renewal timer"):

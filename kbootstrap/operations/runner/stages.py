@@ -32,6 +32,7 @@ from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.access.store import sync_records
 from kbootstrap.records.admission import RESTORES
 from kbootstrap.records.signers import listing_signers, record_signers
+from kbootstrap.shell import Script
 from kbootstrap.steps.effects import Effect
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
@@ -78,7 +79,9 @@ def script_stage(
 
     def apply(run: Run, confirmed: Plan) -> None:
         scale, of_task = run.cluster.settings.timeouts.scale, partial(guards, run)
-        Runner(confirmed, run.connections, lambda _host, _digests: "", checks, run.emit, of_task, scale, run.stop).run()
+        Runner(
+            confirmed, run.connections, lambda _host, _digests: Script(), checks, run.emit, of_task, scale, run.stop
+        ).run()
 
     return Stage(plan, apply)
 
@@ -94,7 +97,7 @@ def steps_stage(
                 step()
                 run.emit(ChangeMade(phase, host, title))
 
-    first, *rest = (Change(title, "", title) for title in steps)
+    first, *rest = (Change(title, Script(), title) for title in steps)
     task = Task(phase, host, (replace(first, effects=frozenset(effects)), *rest))
     return Stage(Plan(Playbook(name=phase, phases=(Phase(phase=phase),)), (task,)), apply)
 

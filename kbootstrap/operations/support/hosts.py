@@ -3,7 +3,6 @@
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass
-from shlex import quote
 
 from kbootstrap.components.binaries import OPT
 from kbootstrap.components.cluster.kubectl import kubectl
@@ -18,6 +17,7 @@ from kbootstrap.facts.network.resolver import RESOLV_CONF
 from kbootstrap.facts.system.sysctls import SYSCTL_FILE
 from kbootstrap.masking.text import mask
 from kbootstrap.model.cluster import Host
+from kbootstrap.shell import Script, joined, quote, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
 from kbootstrap.transport.timeouts import scale_assignment, scaled
@@ -35,19 +35,19 @@ CONFIGURATION = (
 """The only configuration files that are read. Never add a file that can hold keys or credentials."""
 
 _SYSTEM = {
-    "versions.txt": f"cat /etc/os-release; uname -a; find {OPT} -maxdepth 2 -name current -printf '%h %l\\n'",
-    "history.jsonl": f"tail -n 60 {HOST_JOURNAL}",
-    "units.txt": f"systemctl list-units --all --no-pager {' '.join(ALL_UNITS)}; systemctl --failed --no-pager",
-    "addresses.txt": "ip address",
-    "routes.txt": "ip rule; ip route show table all",
-    "sockets.txt": "ss --listening --numeric --tcp --udp --processes",
-    "memory.txt": "date --utc; uptime; free --mebi; grep -r . /proc/pressure",
+    "versions.txt": sh(t"cat /etc/os-release; uname -a; find {OPT} -maxdepth 2 -name current -printf '%h %l\\n'"),
+    "history.jsonl": sh(t"tail -n 60 {HOST_JOURNAL}"),
+    "units.txt": sh(t"systemctl list-units --all --no-pager {ALL_UNITS}; systemctl --failed --no-pager"),
+    "addresses.txt": sh(t"ip address"),
+    "routes.txt": sh(t"ip rule; ip route show table all"),
+    "sockets.txt": sh(t"ss --listening --numeric --tcp --udp --processes"),
+    "memory.txt": sh(t"date --utc; uptime; free --mebi; grep -r . /proc/pressure"),
 }
 _API = {
     # Tables only: the objects themselves contain environment variables and annotations.
-    "api/nodes.txt": kubectl("get nodes --output=wide"),
-    "api/pods.txt": kubectl("get pods --all-namespaces --output=wide"),
-    "api/events.txt": kubectl("get events --all-namespaces"),
+    "api/nodes.txt": kubectl(sh(t"get nodes --output=wide")),
+    "api/pods.txt": kubectl(sh(t"get pods --all-namespaces --output=wide")),
+    "api/events.txt": kubectl(sh(t"get events --all-namespaces")),
 }
 
 
@@ -65,12 +65,12 @@ def collect_host(connection: Connection, host: Host, seconds: int, size: int) ->
     Keeps the files that arrived before a failure.
     """
     boundary, commands = secrets.token_hex(16), _commands(host, seconds, size)
-    script = scale_assignment(connection.scale) + "".join(
-        f"printf '\\n%s %s\\n' {boundary} {quote(name)}\n{command}\n" for name, command in commands.items()
+    script = scale_assignment(connection.scale) + joined(
+        (sh(t"printf '\\n%s %s\\n' {boundary} {name}\n{command}\n") for name, command in commands.items()), ""
     )
     try:
         with log_as("collect the support bundle"):
-            result = connection.run_script(f"set -a\n{script}", timeout=HOST_SECONDS * connection.scale)
+            result = connection.run_script(sh(t"set -a\n{script}"), timeout=HOST_SECONDS * connection.scale)
         output, error = result.text, None if result.ok else f"collection ended with exit code {result.exit_code}"
     except KbootstrapError as failure:
         output, error = failure.output or "", failure.message
@@ -79,25 +79,26 @@ def collect_host(connection: Connection, host: Host, seconds: int, size: int) ->
     return HostFiles(files, error)
 
 
-def _commands(host: Host, seconds: int, size: int) -> dict[str, str]:
+def _commands(host: Host, seconds: int, size: int) -> dict[str, Script]:
     """Return the shell command that produces each support-bundle file. Those most likely to hang come last."""
     # Read from the newest entry backward, so that the limits cut off the oldest.
-    journal = f"journalctl --quiet --no-pager --utc --output=short-iso-precise --reverse --since=-{seconds}s"
+    journal = sh(t"journalctl --quiet --no-pager --utc --output=short-iso-precise --reverse --since=-{seconds}s")
     sources = {"kernel": "_TRANSPORT=kernel"} | {unit: f"--unit={unit}" for unit in ALL_UNITS}
     return {
         **{name: _bounded(command, size) for name, command in _SYSTEM.items()},
-        **{f"files{path}": _bounded(f"[ ! -e {path} ] || cat {path}", size) for path in CONFIGURATION},
-        **{f"units/{unit}": _bounded(f"systemctl cat {unit} 2>/dev/null || :", size) for unit in ALL_UNITS},
+        **{f"files{path}": _bounded(sh(t"[ ! -e {path} ] || cat {path}"), size) for path in CONFIGURATION},
+        **{f"units/{unit}": _bounded(sh(t"systemctl cat {unit} 2>/dev/null || :"), size) for unit in ALL_UNITS},
         **{
-            f"journals/{name}.log": f"{_bounded(f'{journal} {source}', size)} | tac" for name, source in sources.items()
+            f"journals/{name}.log": sh(t"{_bounded(sh(t'{journal} {source}'), size)} | tac")
+            for name, source in sources.items()
         },
         **{name: _bounded(command, FILE_BYTES) for name, command in _API.items() if host.is_control_plane},
-        "disks.txt": _bounded("df --local --human-readable; df --local --inodes", size),
+        "disks.txt": _bounded(sh(t"df --local --human-readable; df --local --inodes"), size),
     }
 
 
-def _bounded(command: str, size: int) -> str:
+def _bounded(command: Script, size: int) -> Script:
     """Wrap a command with a timeout and a low priority, and cut its output at a line end before `size` bytes."""
-    run = f"timeout --kill-after=2 {scaled(COMMAND_SECONDS)} nice sh -c {quote(command)} 2>&1 </dev/null"
+    run = sh(t"timeout --kill-after=2 {scaled(COMMAND_SECONDS)} nice sh -c {quote(command)} 2>&1 </dev/null")
     cut = f'(n += length($0) + 1) > {size} {{ print "[cut at {size} bytes]"; exit }} 1'
-    return f"{{ {run} || echo \"[exit code $?]\"; }} | awk '{cut}'"
+    return sh(t"{{ {run} || echo \"[exit code $?]\"; }} | awk '{cut}'")

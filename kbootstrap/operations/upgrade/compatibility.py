@@ -1,6 +1,5 @@
 """Whether the cluster's add-ons, API clients and flags work with the version that an upgrade moves to."""
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -19,6 +18,7 @@ from kbootstrap.model.sections.addons import incompatible_addons
 from kbootstrap.model.versions import Version
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.planning.versions import UpgradePath
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -83,11 +83,13 @@ class TryFlags:
         if facts[PathState(self.daemon.current)].target == self.version:
             return None
         [binary] = map(str, self.daemon.files(self.version).values())
-        reject = """{ printf '%s\\n' "$output" | tail -n 1 >&2; echo 'correct it in the inventory' >&2; exit 1; }"""
-        script = f"output=$({shlex.join((binary, *self.flags, '--version'))} 2>&1) || {reject}"
+        reject = Script(
+            """{ printf '%s\\n' "$output" | tail -n 1 >&2; echo 'correct it in the inventory' >&2; exit 1; }"""
+        )
+        script = sh(t"output=$({(binary, *self.flags, '--version')} 2>&1) || {reject}")
         if self.kubelet_gates:  # it checks them after --version, and before it fails to read this file
-            command = shlex.join((binary, f"--feature-gates={self.kubelet_gates}", "--config=/dev/null/none"))
-            script += f"\n! output=$({command} 2>&1 | grep 'failed to set feature gates') || {reject}"
+            command = (binary, f"--feature-gates={self.kubelet_gates}", "--config=/dev/null/none")
+            script += sh(t"\n! output=$({command} 2>&1 | grep 'failed to set feature gates') || {reject}")
         title = f"validate the flags with {self.daemon.component} {self.version}"
         return Change(title, script, fingerprint("flags", binary))
 

@@ -24,6 +24,7 @@ from kbootstrap.operations.upgrade.updates import UpdateFinder
 from kbootstrap.probes.cluster.reboots import probe_across_reboots
 from kbootstrap.probes.recording import Recording
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import joined, sh
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.package import InstallUpdates
 from kbootstrap.steps.reboot import RebootIfNeeded
@@ -31,17 +32,19 @@ from kbootstrap.steps.step import Step
 
 _RESUME_KEEPALIVED = Command(
     f"start {KEEPALIVED}, which an interrupted run stopped",
-    f"systemctl start {KEEPALIVED}",
-    unless=f"[ ! -e {UNFINISHED} ] || {ACTIVE}",
+    sh(t"systemctl start {KEEPALIVED}"),
+    unless=sh(t"[ ! -e {UNFINISHED} ] || {ACTIVE}"),
 )
 """Without this, only a reboot would start it, and the updates may not need one."""
 _RESTART_AGENT = Command(
     "restart the agent",
-    "\n".join(f"! {runs_replaced_code([unit])} || systemctl restart {unit}" for unit in (*AGENT_UNITS, RECORDER)),
-    unless=f"! {runs_replaced_code((*AGENT_UNITS, RECORDER))}",
+    joined(sh(t"! {runs_replaced_code([unit])} || systemctl restart {unit}") for unit in (*AGENT_UNITS, RECORDER)),
+    unless=sh(t"! {runs_replaced_code((*AGENT_UNITS, RECORDER))}"),
     shown=False,
 )
-_RESTART_AGENT_IF_NEEDED = replace(_RESTART_AGENT, title="restart the agent if the updates require it", unless="false")
+_RESTART_AGENT_IF_NEEDED = replace(
+    _RESTART_AGENT, title="restart the agent if the updates require it", unless=sh(t"false")
+)
 
 
 @dataclass(slots=True)

@@ -3,7 +3,6 @@
 A marker file, which the reboot removes, tells a resumed run which hosts are left.
 """
 
-import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
@@ -21,6 +20,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.operations.upgrade.gates import rollout_stage
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import sh
 from kbootstrap.steps.reboot import Reboot
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.parallel import on_all
@@ -94,6 +94,6 @@ def _resumes(run: Run) -> bool:
 
 def _mark(run: Run) -> None:
     directory = PurePosixPath(REBOOT_MARKER).parent
-    line = f"umask 022; mkdir -p {directory}; echo {shlex.quote(run.owner.run)} >{REBOOT_MARKER}"
+    line = sh(t"umask 022; mkdir -p {directory}; echo {run.owner.run} >{REBOOT_MARKER}")
     on_all(run.targets, lambda _name, host: host.run(line).require("could not write the reboot marker file"))
     del run.memory[_UNMARKED]

@@ -5,7 +5,6 @@ A host that cannot use its own package sources gets its updates from this machin
 
 import os
 import secrets
-import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -27,6 +26,7 @@ from kbootstrap.grouping import grouped, named
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.planning.artifacts import cluster_proxy, hosts_supplied_from_here
 from kbootstrap.planning.local_commands import run_local
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps.package import export_script
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.connection import Connection
@@ -96,18 +96,18 @@ class UpdateFinder:
         self, release: str, arch: str, hosts: Mapping[str, Connection]
     ) -> dict[str, tuple[Updates, Sequence[Artifact]]]:
         """Resolve the updates of hosts with this machine's apt, once for all hosts that have the same packages."""
-        script = f"{REPORT_INTERRUPTED}echo; {DPKG_STATUS}"
+        script = sh(t"{REPORT_INTERRUPTED}echo; {DPKG_STATUS}")
         states = on_all(hosts, lambda _name, host: self._run(host, "list the installed packages", script))
         by_host: dict[str, tuple[Updates, Sequence[Artifact]]] = {}
         cache, offline = default_cache(), self.cluster.settings.artifacts.source == "cache"
         arch = ARCHITECTURES.get(arch, arch)
         with private_apts(release, arch, cache, self.emit, self._environment, offline=offline) as (candidates, work):
             local = self._first_refreshed(candidates)
-            query = query_script(shlex.join(local.options), security_only=self.security_only)
+            query = query_script(sh(t"{local.options}"), security_only=self.security_only)
             for state, names in grouped(states, states.__getitem__).items():
                 status = state.removeprefix("interrupted").lstrip()
                 local.status.write_text(f"{status}\n", encoding="utf-8")
-                fresh = f"rm -f {shlex.quote(str(local.home / 'pkgcache.bin'))}\n"  # apt compares only size and time
+                fresh = sh(t"rm -f {local.home / 'pkgcache.bin'}\n")  # apt compares only size and time
                 output = run_local("apt-get", ("sh", "-c", fresh + query), environment={**os.environ, "LC_ALL": "C"})
                 updates = replace(parse_updates(output), interrupted=state.startswith("interrupted"))
                 debs = [
@@ -149,10 +149,10 @@ class UpdateFinder:
                 host.run(distro.clear_updates)
             raise
 
-    def _run(self, host: Connection, action: str, script: str, hint: str = "fix the cause, then try again") -> str:
+    def _run(self, host: Connection, action: str, script: Script, hint: str = "fix the cause, then try again") -> str:
         """Run a script as a change is run, and return its output. Raises CommandFailed, naming the `action`."""
         change = Change(action, export_script(self._environment) + script, "")
-        task = task_script([change], "", secrets.token_hex(8), scale=host.scale)
+        task = task_script([change], Script(), secrets.token_hex(8), scale=host.scale)
 
         def on_line(line: str) -> None:
             if (message := parse_message(line, task.marker)) and not message.isdigit():

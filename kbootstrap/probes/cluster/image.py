@@ -1,6 +1,5 @@
 """The test image for live checks and probes, imported on nodes that do not pull it from a registry."""
 
-import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -17,6 +16,7 @@ from kbootstrap.model.objects.images import ImageName
 from kbootstrap.planning.artifacts import TEST_IMAGE, architecture_of, release_of
 from kbootstrap.planning.images import ImageChooser
 from kbootstrap.planning.installed import InstalledArtifacts
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
 
@@ -24,19 +24,8 @@ IMPORT_SECONDS = 300.0
 _LISTING = ImportedImages("ctr")
 """With the ctr in PATH, because another tool may have installed containerd."""
 
-Fetch = Callable[[Connection, Sequence[str]], str]
+Fetch = Callable[[Connection, Sequence[str]], Script]
 """Returns the definition of the shell function `fetch DIGEST FILE` for a host."""
-
-_SCRIPT = """\
-set -eu
-if {ctr} images list --quiet name=={reference} | grep -q .; then exit 0; fi
-dir=$(mktemp -d -p /var/tmp)
-trap 'rm -rf "$dir"' EXIT
-fetch {sha256} "$dir/image.tar"
-# containerd 1.6, which another tool may have installed, has no --local.
-{ctr} images import --local "$dir/image.tar" >/dev/null || {ctr} images import "$dir/image.tar" >/dev/null
-{ctr} images list --quiet name=={reference} | grep -q .
-"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,11 +41,19 @@ class Image:
         artifact = self.artifacts.get(connection.name)
         if artifact is None or self.fetch is None:
             return
-        script = _SCRIPT.format(
-            ctr="ctr --namespace k8s.io", reference=shlex.quote(self.reference), sha256=artifact.sha256
-        )
-        fetch = self.fetch(connection, (artifact.sha256,))
-        connection.run_script(f"{fetch}\n{script}", timeout=IMPORT_SECONDS * connection.scale).require(
+        ctr = ("ctr", "--namespace", "k8s.io")
+        script = sh(t"""\
+{self.fetch(connection, (artifact.sha256,))}
+set -eu
+if {ctr} images list --quiet name=={self.reference} | grep -q .; then exit 0; fi
+dir=$(mktemp -d -p /var/tmp)
+trap 'rm -rf "$dir"' EXIT
+fetch {artifact.sha256} "$dir/image.tar"
+# containerd 1.6, which another tool may have installed, has no --local.
+{ctr} images import --local "$dir/image.tar" >/dev/null || {ctr} images import "$dir/image.tar" >/dev/null
+{ctr} images list --quiet name=={self.reference} | grep -q .
+""")
+        connection.run_script(script, timeout=IMPORT_SECONDS * connection.scale).require(
             f"the test image {self.reference} could not be imported into containerd",
             hint="on the host: journalctl -u containerd",
         )

@@ -12,6 +12,7 @@ from kbootstrap.components.node.kubelet import PORT as KUBELET_PORT
 from kbootstrap.errors import Unreachable
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.probes.spec import Target
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.isolated import OpenTunnels, isolated_tunnels
 from kbootstrap.transport.timeouts import Timeouts
@@ -138,5 +139,5 @@ def _is_reachable(host: str, port: int) -> bool:
 def _measure_round_trip(connection: Connection) -> float:
     """Measure the duration of a no-op command, in seconds."""
     began = time.monotonic()
-    connection.run(":")
+    connection.run(sh(t":"))
     return time.monotonic() - began

@@ -28,6 +28,7 @@ from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki.digests import key_ids
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.records.access.issued import RBAC, RECORD, IssuedKubeconfig, rbac_objects
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.step import write_file
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.log import log_as
@@ -54,8 +55,8 @@ class HostRecords(CommandFact[tuple[IssuedKubeconfig, ...]]):
     """The records on a control-plane host. A damaged one is skipped, and later replaced from another copy."""
 
     @property
-    def command(self) -> str:
-        return f"find {DIRECTORY} -name '*.json' -exec awk 1 {{}} +"
+    def command(self) -> Script:
+        return sh(t"find {DIRECTORY} -name '*.json' -exec awk 1 {{}} +")
 
     def value(self, output: bytes) -> tuple[IssuedKubeconfig, ...]:
         return tuple(filter(None, map(IssuedKubeconfig.parse, output.splitlines())))
@@ -162,19 +163,19 @@ def write_to_hosts(
     connections: Mapping[str, Connection], stored: Records, records: Sequence[IssuedKubeconfig]
 ) -> list[str]:
     """Store records on the hosts that lack them, and delete long-expired ones. Return the hosts that succeeded."""
-    expired = [f"rm -f {DIRECTORY}/{record.id}.*" for record in _long_expired(stored)]
+    expired = [sh(t"rm -f {DIRECTORY}/{record.id}.*") for record in _long_expired(stored)]
 
     def store(name: str, present: Collection[IssuedKubeconfig]) -> bool:
         files = {DIRECTORY / _file_name(record): record.to_json() for record in records if record not in present}
         lines = [
-            f"{write_file(path, text.encode(), 0o600, 'root', 'root')}\nsync {path} {DIRECTORY}"
+            sh(t"{write_file(path, text.encode(), 0o600, 'root', 'root')}\nsync {path} {DIRECTORY}")
             for path, text in files.items()
         ]
         if not lines and not expired:
             return True
         try:
             with log_as("store the records of kubeconfigs"):
-                return connections[name].run_script("\n".join(("set -e", *lines, *expired))).ok
+                return connections[name].run_script(joined((sh(t"set -e"), *lines, *expired))).ok
         except KbootstrapError:
             return False
 
@@ -235,21 +236,25 @@ def describe(records: Iterable[IssuedKubeconfig]) -> str:
 
 
 def _delete_expired_bindings(connections: Mapping[str, Connection], stored: Records) -> None:
-    names = " ".join(record.object_name for record in _long_expired(stored) if record.id in (stored.bindings or {}))
+    names = [record.object_name for record in _long_expired(stored) if record.id in (stored.bindings or {})]
     if names:
-        _change_api(connections, stored, [kubectl(f"delete clusterrole,clusterrolebinding --ignore-not-found {names}")])
+        _change_api(
+            connections, stored, [kubectl(sh(t"delete clusterrole,clusterrolebinding --ignore-not-found {names}"))]
+        )
 
 
-def _change_api(connections: Mapping[str, Connection], stored: Records, lines: Iterable[str]) -> None:
+def _change_api(connections: Mapping[str, Connection], stored: Records, lines: Iterable[Script]) -> None:
     """Run a script, unless it is empty, on the first host where it succeeds."""
-    script = "\n".join(lines)
+    script = joined(lines)
     failure: KbootstrapError = CommandFailed("the API does not respond")
     if not script:
         return
     for name in stored.api_hosts:
         try:
             with log_as("change the permissions of kubeconfigs"):
-                result = connections[name].run_script(f"set -eu\n{scale_assignment(connections[name].scale)}{script}")
+                result = connections[name].run_script(
+                    sh(t"set -eu\n{scale_assignment(connections[name].scale)}{script}")
+                )
             result.require("the API did not accept the change")
         except KbootstrapError as error:
             failure = error

@@ -1,6 +1,5 @@
 """A testinfra backend that uses kbootstrap's connection to a host."""
 
-import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -9,6 +8,7 @@ from testinfra.backend.base import BaseBackend, CommandResult
 from testinfra.host import Host
 
 from kbootstrap.errors import CommandFailed
+from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from kbootstrap.verify.remote import Remote
 
@@ -40,7 +40,7 @@ class RecordingRemote:
     def name(self) -> str:
         return self.remote.name
 
-    def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+    def run(self, command: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         result = self._results.get(command) or self.remote.run(command, timeout=timeout)
         if self.cache:
             self._results[command] = result
@@ -53,9 +53,9 @@ class RecordingRemote:
         A command that fails runs again when a test needs it, so that the test gets its exit code and errors.
         """
         wanted = list(dict.fromkeys(commands))
-        each = r"""if (eval "$one") 2>/dev/null; then printf '\0ok\0'; else printf '\0failed\0'; fi"""
+        each = sh(rt"""if (eval "$one") 2>/dev/null; then printf '\0ok\0'; else printf '\0failed\0'; fi""")
         try:
-            batch = self.remote.run(f"for one in {shlex.join(wanted)}; do {each}; done", timeout=timeout)
+            batch = self.remote.run(sh(t"for one in {wanted}; do {each}; done"), timeout=timeout)
         except CommandFailed:  # one of them hangs, and only its own test should fail
             return
         fields = batch.stdout.split(b"\0")[:-1]
@@ -64,7 +64,7 @@ class RecordingRemote:
                 if status == b"ok":
                     self._results[command] = Result(self.name, command, 0, output, b"", 0.0)
 
-    def run_script(self, script: str, *, timeout: float = COMMAND_TIMEOUT) -> Result:
+    def run_script(self, script: Script, *, timeout: float = COMMAND_TIMEOUT) -> Result:
         result = self.remote.run_script(script, timeout=timeout)
         self.log.last = None if "\n" in script else replace(result, command=script)
         return result
@@ -81,7 +81,7 @@ class ConnectionBackend(BaseBackend):  # type: ignore[misc]
         self._remote = remote
 
     def run(self, command: str, *args: str, **kwargs: Any) -> CommandResult:  # noqa: ANN401 - testinfra's
-        line = self.get_command(command, *args)
+        line = Script(self.get_command(command, *args))  # testinfra has quoted the arguments
         result = self._remote.run(line, timeout=self._seconds)
         return self.result(result.exit_code, line.encode(), result.stdout, result.stderr)
 

@@ -7,6 +7,7 @@ from kbootstrap.components.control_plane.etcd import STATUS
 from kbootstrap.facts.installed.etcd import EtcdMembers, ListedMember, MemberStatus
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import Script, sh
 from kbootstrap.verify.support import queries
 from kbootstrap.verify.support.fanout import HostGroup
 
@@ -33,10 +34,10 @@ class EtcdCluster:
 
 def query_members(hosts: HostGroup, cluster: Cluster) -> EtcdCluster:
     """Read the member list and status from every etcd member, with etcdctl on its own host."""
-    etcdctl = f"{queries.etcdctl(cluster)} --write-out=json"
+    etcdctl = sh(t"{queries.etcdctl(cluster)} --write-out=json")
     # A serializable member list and the member's own status: neither needs a quorum.
-    consistency = " --consistency=s" if layout_of(cluster).etcd_members.local_view else ""
-    script = f"{etcdctl} member list{consistency}; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status"
+    consistency = sh(t" --consistency=s") if layout_of(cluster).etcd_members.local_view else Script()
+    script = sh(t"{etcdctl} member list{consistency}; echo; echo '{_BOUNDARY}'; {etcdctl} endpoint status")
     lists, statuses, problems = {}, {}, {}
     for name, output in hosts.run(script, [host.name for host in cluster.etcd_members]).items():
         listed, _, own = output.partition(_BOUNDARY)

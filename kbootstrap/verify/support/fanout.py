@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from kbootstrap.errors import KbootstrapError, Unreachable
+from kbootstrap.shell import Script, sh
 from kbootstrap.verify.remote import MAX_CONCURRENT, Remote
 
 SECONDS = 30.0
@@ -22,11 +23,11 @@ class HostGroup:
     scale: float = 1.0
     """The inventory's timeout scale."""
 
-    def run(self, script: str, among: Collection[str] | None = None) -> dict[str, str]:
+    def run(self, script: Script, among: Collection[str] | None = None) -> dict[str, str]:
         """Run a script and return its output by host, or the error where it could not be run."""
         return self.run_each({name: script for name in self.remotes if among is None or name in among})
 
-    def run_each(self, scripts: Mapping[str, str], seconds: float = SECONDS) -> dict[str, str]:
+    def run_each(self, scripts: Mapping[str, Script], seconds: float = SECONDS) -> dict[str, str]:
         """Run a different script on each host, with a timeout of `seconds` multiplied by `self.scale`."""
 
         def query(name: str) -> str:
@@ -45,7 +46,7 @@ class HostGroup:
 
         def offsets(name: str) -> tuple[float, float]:
             before = time.time()
-            output = self.remotes[name].run_script("date +%s.%N").text
+            output = self.remotes[name].run_script(sh(t"date +%s.%N")).text
             return float(output) - time.time(), float(output) - before
 
         bounds = self._in_parallel(list(self.remotes), offsets).values()

@@ -3,9 +3,10 @@
 import pytest
 
 from kbootstrap.components.node.markers import ISOLATED
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.fanout import HostGroup
 
-HAS_MARKER = f"[ ! -e {ISOLATED.path} ] || echo isolated"
+HAS_MARKER = sh(t"[ ! -e {ISOLATED.path} ] || echo isolated")
 
 
 def skip_if_isolated(hosts: HostGroup, failure: object) -> None:

@@ -1,6 +1,5 @@
 """HTTP probes that hosts send, in one script per host; each is retried until it gets the expected response."""
 
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
@@ -8,6 +7,7 @@ import pytest
 
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.sections.settings import Timeouts
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.manifests import NOBODY
 
@@ -15,18 +15,18 @@ REQUEST_SECONDS = 3
 DEADLINE_SECONDS = 20
 """kube-proxy's rules lag about a second behind a pod's readiness. Both timeouts are before the inventory's scale."""
 
-_PROBE = """\
-probe() {
+_PROBE = sh(t"""\
+probe() {{
   while :; do
-    reply=$(CURL --show-error --max-time "$seconds" ${4:+--header "Host: $4"} ${6:+--header "$6"} "$3" 2>&1)
+    reply=$({CURL} --show-error --max-time "$seconds" ${{4:+--header "Host: $4"}} ${{6:+--header "$6"}} "$3" 2>&1)
     case $reply in *"$2"*)
-      if [ -z "$5" ] || [ "${reply#*"$5"}" = "$reply" ]; then printf '%s\\tok\\n' "$1"; return; fi ;;
+      if [ -z "$5" ] || [ "${{reply#*"$5"}}" = "$reply" ]; then printf '%s\\tok\\n' "$1"; return; fi ;;
     esac
     [ "$(date +%s)" -lt "$deadline" ] || break
     sleep 0.3
   done
   printf '%s\\tfailed\\t%s\\n' "$1" "$(printf %s "$reply" | tr '\\n\\t' '  ' | cut -c1-300)"
-}""".replace("CURL", CURL)
+}}""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,12 +49,12 @@ class Probe:
         return f"{self.kind} {self.target}"
 
 
-def script(probes: Sequence[Probe], timeouts: Timeouts) -> str:
+def script(probes: Sequence[Probe], timeouts: Timeouts) -> Script:
     """Return a shell script that sends all probes in parallel, and prints `ok` or the failure for each."""
     arguments = ((probe.key, probe.expected, probe.url, probe.host, probe.forbidden, probe.header) for probe in probes)
-    lines = [f"probe {shlex.join(words)} &" for words in arguments]
-    deadline = f"deadline=$(( $(date +%s) + {timeouts.scaled(DEADLINE_SECONDS)} ))"
-    return "\n".join((f"seconds={timeouts.scaled(REQUEST_SECONDS)}", deadline, _PROBE, *lines, "wait"))
+    lines = [sh(t"probe {words} &") for words in arguments]
+    deadline = sh(t"deadline=$(( $(date +%s) + {timeouts.scaled(DEADLINE_SECONDS)} ))")
+    return joined((sh(t"seconds={timeouts.scaled(REQUEST_SECONDS)}"), deadline, _PROBE, *lines, sh(t"wait")))
 
 
 def failed_targets(probes: Sequence[Probe], kind: str, output: str) -> Mapping[str, str]:
@@ -80,16 +80,16 @@ class ProbeResults:
         return failed_targets(self.probes[host], kind, self.output[host])
 
 
-def _in_pod(address: str, text: str) -> str:
+def _in_pod(address: str, text: Script) -> Script:
     """Return a script that runs `text` without privileges in the network of a local pod, whose image has no curl."""
-    return f"""\
+    return sh(t"""\
 for network in /run/netns/*; do
   nsenter --net="$network" ip -oneline address 2>/dev/null | grep -qF ' {address}/' || continue
   exec nsenter --net="$network" --setuid={NOBODY} --setgid={NOBODY} sh <<'END'
 {text}
 END
 done
-echo 'no network namespace has the address of the test pod, {address}'"""
+echo 'no network namespace has the address of the test pod, {address}'""")
 
 
 def run_probes(

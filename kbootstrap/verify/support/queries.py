@@ -10,31 +10,32 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.verify import layout
 
 RESPONSE_SECONDS = 5
 """Timeout for a response, before the inventory's timeout scale; a healthy daemon takes milliseconds."""
 
 
-def max_time(cluster: Cluster) -> str:
+def max_time(cluster: Cluster) -> Script:
     """The curl option that sets the timeout."""
-    return f"--max-time {cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}"
+    return sh(t"--max-time {cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}")
 
 
-def status_code(cluster: Cluster) -> str:
+def status_code(cluster: Cluster) -> Script:
     """A curl command, without the URL, that prints the HTTP status, or 000 if there is no response."""
-    return f"{CURL} {max_time(cluster)} --output /dev/null --write-out '%{{http_code}}'"
+    return sh(t"{CURL} {max_time(cluster)} --output /dev/null --write-out '%{{http_code}}'")
 
 
-def etcdctl(cluster: Cluster) -> str:
+def etcdctl(cluster: Cluster) -> Script:
     """An etcdctl command with the timeout set."""
     return etcdctl_command(layout_of(cluster).etcdctl, seconds=cluster.settings.timeouts.scaled(RESPONSE_SECONDS))
 
 
-def readyz(host: Remote, cluster: Cluster, server: str, *options: str) -> str:
+def readyz(host: Remote, cluster: Cluster, server: str, *options: Script) -> str:
     """Query /readyz of the API at `server` (`host:port`) and return `ok` or the error."""
-    words = (f"{CURL} --show-error --fail", max_time(cluster), f"--cacert {paths.CA_CERTIFICATE}", *options)
-    result = host.run(" ".join((*words, f"https://{server}/readyz")))
+    words = (sh(t"{CURL} --show-error --fail"), max_time(cluster), sh(t"--cacert {paths.CA_CERTIFICATE}"), *options)
+    result = host.run(joined((*words, sh(t"https://{server}/readyz")), " "))
     return str(result.stdout or result.stderr).strip()
 
 

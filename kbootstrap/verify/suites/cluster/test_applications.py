@@ -5,7 +5,6 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
-from shlex import quote
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
@@ -14,6 +13,7 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, is_real_server
 from kbootstrap.model.local_files import read_file
 from kbootstrap.model.sections.applications import HTTP_PORT, HTTPS_PORT, Application
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.isolation import skip_if_isolated
 from kbootstrap.verify.support.queries import RESPONSE_SECONDS
@@ -34,15 +34,15 @@ CURL_ERRORS = {
 class Request:
     """A shell command that probes an application, and the HTTP status that it must print, if a specific one."""
 
-    command: str
+    command: Script
     wanted: str = ""
 
 
 def test_answers(hosts: HostGroup, cluster: Cluster, application: str) -> None:
     """The application responds at every virtual IP; over HTTPS, with the TLS key given in the inventory."""
     requests = dict(_requests(cluster, cluster.settings.applications[application]))
-    script = "\n".join(
-        f"reply=$({request.command}); printf '%s\\t%s %s\\n' {quote(label)} \"$reply\" $?"
+    script = joined(
+        sh(t"reply=$({request.command}); printf '%s\\t%s %s\\n' {label} \"$reply\" $?")
         for label, request in requests.items()
     )
     # LVS real servers have the virtual IP themselves, so they would only reach themselves.
@@ -63,7 +63,7 @@ def _requests(cluster: Cluster, application: Application) -> Iterator[tuple[str,
     curl = partial(_curl, seconds)
     for vip in cluster.vips:
         if application.port is not None:
-            opened = f"timeout {seconds} bash -c ': </dev/tcp/{vip}/{application.port}' 2>/dev/null"
+            opened = sh(t"timeout {seconds} bash -c ': </dev/tcp/{vip}/{application.port}' 2>/dev/null")
             yield f"{vip}:{application.port}", Request(opened)
         for name in application.server_names:
             host = name.replace("*", "kbootstrap-verify")
@@ -77,9 +77,9 @@ def _requests(cluster: Cluster, application: Application) -> Iterator[tuple[str,
                 yield f"http://{host} at {vip}", Request(curl("http", host, vip, HTTP_PORT), REDIRECT)
 
 
-def _curl(seconds: int, scheme: str, host: str, vip: object, port: int, *options: str) -> str:
+def _curl(seconds: int, scheme: str, host: str, vip: object, port: int, *options: str) -> Script:
     words = ("--output", "/dev/null", "--max-time", str(seconds), "--write-out", "%{http_code}", *options)
-    return f"{CURL} {' '.join(map(quote, words))} --resolve {host}:{port}:{vip} {scheme}://{host}/"
+    return sh(t"{CURL} {words} --resolve {host}:{port}:{vip} {scheme}://{host}/")
 
 
 def _pinned(application: Application) -> tuple[str, ...]:

@@ -7,6 +7,7 @@ import pytest
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.pki import paths
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.parsers import differing
 
@@ -19,7 +20,9 @@ def test_authority(hosts: HostGroup, cluster: Cluster, path: PurePosixPath) -> N
     """All hosts trust the same CA."""
     _require_known(cluster, path)
     names = [host.name for host in cluster.nodes] if layout_of(cluster).tool else None
-    assert differing(hosts.run(f"sha256sum <{path}", names)) == {}, f"{path} differs on these hosts, or cannot be read"
+    assert differing(hosts.run(sh(t"sha256sum <{path}"), names)) == {}, (
+        f"{path} differs on these hosts, or cannot be read"
+    )
 
 
 @pytest.mark.parametrize("path", SHARED, ids=str)
@@ -27,7 +30,7 @@ def test_shared_key(hosts: HostGroup, cluster: Cluster, path: PurePosixPath) -> 
     """All control-plane hosts have the same CA or service account private key."""
     _require_known(cluster, path)
     control_planes = {host.name for host in cluster.control_planes}
-    digests = hosts.run(f"sha256sum <{path}", control_planes)
+    digests = hosts.run(sh(t"sha256sum <{path}"), control_planes)
     assert sorted(differing(digests)) == [], f"{path} differs on these hosts, or cannot be read"
 
 

@@ -8,6 +8,7 @@ from kbootstrap.facts.kubernetes.leases import lease_age
 from kbootstrap.facts.kubernetes.nodes import LEADER_LEASES
 from kbootstrap.layouts.catalogue import layout_of
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.verify.support import waiting
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
@@ -22,10 +23,10 @@ PAUSE = 2.0
 def test_leader(api: Kube, hosts: HostGroup, cluster: Cluster, daemon: str) -> None:
     """One control-plane host is the leader and renews its lease."""
     # The lease holds the leader's hostname at startup, which may differ from the inventory and may not be unique.
-    query = (
-        f"{layout_of(cluster).kubectl} --request-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
-        f" --server=https://127.0.0.1:{PORTS[daemon]} --insecure-skip-tls-verify get --raw /metrics"
-        " | grep --count '^leader_election_master_status{.*} 1$' || :"
+    query = sh(
+        t"{layout_of(cluster).kubectl} --request-timeout={cluster.settings.timeouts.scaled(RESPONSE_SECONDS)}s"
+        t" --server=https://127.0.0.1:{PORTS[daemon]} --insecure-skip-tls-verify get --raw /metrics"
+        t" | grep --count '^leader_election_master_status{{.*}} 1$' || :"
     )
     names = [host.name for host in cluster.control_planes]
     leading: list[str] = []

@@ -1,10 +1,9 @@
 """The add-on local-path: its StorageClass and the directory of its volumes."""
 
-from shlex import quote
-
 import pytest
 
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 
@@ -29,7 +28,7 @@ def test_shared_folder(hosts: HostGroup, cluster: Cluster) -> None:
     settings = getattr(cluster.settings.addons, "local-path")
     if not settings.shared:
         pytest.skip("each node has its own volumes")
-    command = f"findmnt --noheadings --output SOURCE,TARGET --target {quote(str(settings.path))} || echo none /"
+    command = sh(t"findmnt --noheadings --output SOURCE,TARGET --target {settings.path} || echo none /")
     found = hosts.run(command, [node.name for node in cluster.nodes])
     sources = {name: output.split()[0] for name, output in found.items() if output.split()[1:] != ["/"]}
     unmounted = {name: output for name, output in found.items() if name not in sources}

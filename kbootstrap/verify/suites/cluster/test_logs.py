@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from kbootstrap.components.monitoring.logs import ADDON, STORAGE_PORT
 from kbootstrap.components.reporting import storage_pod_paths
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.stores import with_credential
@@ -20,7 +21,7 @@ HOST_FIELD, POD_FIELD = "_HOSTNAME", "kubernetes.pod_node_name"
 
 def test_logs(api: Kube, cluster: Cluster, hosts: HostGroup) -> None:
     """There are entries from every host's journal, and from pods on every node."""
-    names = {hostname: name for name, hostname in hosts.run("hostname").items()}
+    names = {hostname: name for name, hostname in hosts.run(sh(t"hostname")).items()}
     seconds = FIRST_SECONDS * cluster.settings.timeouts.scale
     store = with_credential(api, ADDON)
     missing = poll_until_empty(lambda: sorted(_missing(store, cluster, names)), seconds, PAUSE)

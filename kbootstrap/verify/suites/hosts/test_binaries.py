@@ -4,12 +4,13 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.queries import has_cluster_version
 
-_VERIFY_DIGESTS = (
-    "cd /opt/kbootstrap/%s/current && test -s SHA256SUMS && if command -v openssl >/dev/null;"
-    " then cut -c67- SHA256SUMS | nice xargs openssl dgst -sha256 -r | tr '*' ' ' | cmp - SHA256SUMS;"
-    " else nice sha256sum --check --quiet SHA256SUMS; fi"
+_VERIFY_DIGESTS = sh(
+    t"cd /opt/kbootstrap/%s/current && test -s SHA256SUMS && if command -v openssl >/dev/null;"
+    t" then cut -c67- SHA256SUMS | nice xargs openssl dgst -sha256 -r | tr '*' ' ' | cmp - SHA256SUMS;"
+    t" else nice sha256sum --check --quiet SHA256SUMS; fi"
 )
 """Prefers OpenSSL, which is several times faster: there is almost a gigabyte to read."""
 

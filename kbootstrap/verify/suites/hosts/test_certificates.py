@@ -10,6 +10,7 @@ from testinfra.host import Host as Remote
 from kbootstrap.pki.ca import CA
 from kbootstrap.pki.certificate import CertificateInfo, days_left, issued_by, parse_certificate
 from kbootstrap.pki.kubeconfig import parse_credentials
+from kbootstrap.shell import sh
 from kbootstrap.verify.layout import CertificateFile
 
 CLOCK_SKEW = timedelta(minutes=5)
@@ -29,7 +30,8 @@ def test_certificate(host: Remote, certificate: CertificateFile, now: datetime, 
 def test_kubeconfig(host: Remote, kubeconfig: CertificateFile, now: datetime, minimum_days: int) -> None:
     """The kubeconfig has a valid certificate and trusts the cluster's CA."""
     public = host.check_output(
-        "grep --extended-regexp '^ +(server|certificate-authority-data|client-certificate-data):' %s", kubeconfig.path
+        sh(t"grep --extended-regexp '^ +(server|certificate-authority-data|client-certificate-data):' %s"),
+        kubeconfig.path,
     )
     credentials = parse_credentials(public.encode())
     ca = host.file(kubeconfig.ca).content

@@ -9,6 +9,7 @@ from kbootstrap.components.control_plane.kube_apiserver import UNIT
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.pki import paths
+from kbootstrap.shell import joined, sh
 from kbootstrap.verify.layout import Flag
 from kbootstrap.verify.support.parsers import flags
 from kbootstrap.verify.support.queries import max_time, status_code
@@ -22,7 +23,7 @@ REFUSED = ("401", "403")
 def test_ready(host: Remote, subject: Host, cluster: Cluster) -> None:
     """The apiserver is ready at the host's own address."""
     url = f"https://{subject.address}:{cluster.apiserver_port}/readyz?verbose"
-    result = host.run(f"{CURL} --show-error {max_time(cluster)} --cacert {paths.CA_CERTIFICATE} '{url}'")
+    result = host.run(sh(t"{CURL} --show-error {max_time(cluster)} --cacert {paths.CA_CERTIFICATE} '{url}'"))
     assert result.succeeded, "the apiserver does not respond; on the host: journalctl -u kube-apiserver"
     failing = [line for line in result.stdout.splitlines() if line.startswith("[-]")]
     assert failing == [], "the apiserver is not ready"
@@ -79,7 +80,7 @@ def test_audit_log(host: Remote, cluster: Cluster) -> None:
 
 
 def _apiserver_flags(host: Remote) -> dict[str, str]:
-    cmdline = host.run("cat /proc/$(systemctl show --value --property=MainPID kube-apiserver)/cmdline")
+    cmdline = host.run(sh(t"cat /proc/$(systemctl show --value --property=MainPID kube-apiserver)/cmdline"))
     if cmdline.failed:
         pytest.skip("it is not running; another test reports it")
     return flags(cmdline.stdout)
@@ -87,5 +88,5 @@ def _apiserver_flags(host: Remote) -> dict[str, str]:
 
 def _codes(host: Remote, cluster: Cluster, urls: dict[str, str]) -> dict[str, str]:
     """The HTTP status of each URL, by key; 000 if there was no response."""
-    probes = "\n".join(f"{status_code(cluster)} --insecure '{url}'; echo" for url in urls.values())
+    probes = joined(sh(t"{status_code(cluster)} --insecure '{url}'; echo") for url in urls.values())
     return dict(zip(urls, host.run(probes).stdout.split(), strict=True))

@@ -4,19 +4,10 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.ports import PROXY_FOR_DIRECTORS
+from kbootstrap.shell import sh
 from kbootstrap.verify.layout import RealServer, real_servers
 from kbootstrap.verify.support.parsers import ipvs_service
 from kbootstrap.verify.support.queries import readyz
-
-TABLE = """\
-for try in 1 2 3 4 5 6 7 8 9 10; do
-  table=$(ipvsadm --save --numeric) || exit
-  [ "$(printf '%s\\n' "$table" | grep -c -- '^-a -t {service} ')" -lt {servers} ] || break
-  sleep 1
-done
-printf '%s\\n' "$table"
-"""
-"""Prints the IPVS table. It retries, because a proxy that responded slowly once is added back within seconds."""
 
 
 def test_service(host: Remote, subject: Host, cluster: Cluster) -> None:
@@ -43,12 +34,20 @@ def test_proxy(host: Remote, subject: Host, cluster: Cluster, control_plane: Hos
     The request uses a separate port on that host: a director that holds the virtual IP reaches only itself at that IP.
     """
     # Any apiserver may respond: its certificate has the endpoint's name, but not the names of other hosts.
-    through = f"--connect-to ::{control_plane.address}:{PROXY_FOR_DIRECTORS}"
+    through = sh(t"--connect-to ::{control_plane.address}:{PROXY_FOR_DIRECTORS}")
     response = readyz(host, cluster, cluster.api_server_for(subject), through)
     assert response == "ok", f"on {control_plane.name}: journalctl -u kube-endpoint-nginx"
 
 
 def _forwarded(host: Remote, subject: Host, cluster: Cluster) -> tuple[str, dict[str, str]]:
     service = cluster.api_server_for(subject)
-    table = TABLE.format(service=service, servers=len(real_servers(cluster, subject)))
+    # A proxy that responded slowly once is added back within seconds.
+    table = sh(t"""\
+for try in 1 2 3 4 5 6 7 8 9 10; do
+  table=$(ipvsadm --save --numeric) || exit
+  [ "$(printf '%s\\n' "$table" | grep -c -- '^-a -t {service} ')" -lt {len(real_servers(cluster, subject))} ] || break
+  sleep 1
+done
+printf '%s\\n' "$table"
+""")
     return ipvs_service(host.check_output(table), service)

@@ -5,16 +5,17 @@ from testinfra.host import Host as Remote
 
 from kbootstrap.agent.endpoint.health import RECOVERING
 from kbootstrap.model.cluster import Cluster, Host, has_proxy
+from kbootstrap.shell import sh
 from kbootstrap.verify.support.queries import readyz
 
-SHOW = f"""\
+SHOW = sh(t"""\
 for try in 1 2 3 4 5 6 7 8 9 10; do
   shown=$(/opt/kbootstrap/libexec/kube-endpoint show) || exit
   shown=$(echo "$shown" | sed 's/unready.{RECOVERING}/in/')
   case $shown in *unready*) sleep 1 ;; *) break ;; esac
 done
 echo "$shown"
-"""
+""")
 """Prints the proxy's state of each apiserver. One that was slow and responds again counts as in: a busy host is not
 broken. One in maintenance stays out.
 """

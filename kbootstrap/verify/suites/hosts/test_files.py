@@ -2,11 +2,12 @@
 
 from testinfra.host import Host as Remote
 
+from kbootstrap.shell import sh
 from kbootstrap.verify.layout import PrivatePath
 
-KEY_DIRECTORIES = (
-    "/etc /opt/kbootstrap /usr/local/bin /usr/local/etc /var/lib/kbootstrap /var/lib/kubelet/pki /var/lib/kube-proxy "
-    "/root/.kube /home/*/.kube /home/*/.ssh /tmp /var/tmp"
+KEY_DIRECTORIES = sh(
+    t"/etc /opt/kbootstrap /usr/local/bin /usr/local/etc /var/lib/kbootstrap /var/lib/kubelet/pki /var/lib/kube-proxy "
+    t"/root/.kube /home/*/.kube /home/*/.ssh /tmp /var/tmp"
 )
 DEPTH = 6
 """The maximum search depth: users keep whole trees in /tmp."""
@@ -14,10 +15,10 @@ DEPTH = 6
 KEY = '^-----BEGIN .*PRIVATE KEY-----|^ *client-key-data:|"secret": *"[A-Za-z0-9+/]{43}="'
 """A grep pattern for the key of a certificate, of a kubeconfig or of encryption at rest."""
 
-CONFIG_PATHS = (
-    "/etc/kubernetes /etc/containerd /etc/cni /etc/crictl.yaml /etc/etcd /etc/flannel /etc/kbootstrap "
-    "/opt/kbootstrap /opt/cni /var/lib/kube-proxy /var/lib/kubelet/config.yaml /etc/modules-load.d /etc/sysctl.d "
-    "/etc/systemd/system"
+CONFIG_PATHS = sh(
+    t"/etc/kubernetes /etc/containerd /etc/cni /etc/crictl.yaml /etc/etcd /etc/flannel /etc/kbootstrap "
+    t"/opt/kbootstrap /opt/cni /var/lib/kube-proxy /var/lib/kubelet/config.yaml /etc/modules-load.d /etc/sysctl.d "
+    t"/etc/systemd/system"
 )
 
 
@@ -40,8 +41,10 @@ def test_folder(host: Remote, directory: PrivatePath) -> None:
 def test_no_world_readable_key(host: Remote) -> None:
     """No private key is world-readable."""
     found = host.run(
-        f"find -H {KEY_DIRECTORIES} -maxdepth {DEPTH} -xdev -type f -perm /o=r -size -1024k "
-        f"-exec grep --files-with-matches --no-messages --extended-regexp '{KEY}' {{}} + 2>/dev/null"
+        sh(
+            t"find -H {KEY_DIRECTORIES} -maxdepth {DEPTH} -xdev -type f -perm /o=r -size -1024k "
+            t"-exec grep --files-with-matches --no-messages --extended-regexp '{KEY}' {{}} + 2>/dev/null"
+        )
     )
     assert found.stdout.splitlines() == [], "these private keys are world-readable"
 
@@ -49,7 +52,9 @@ def test_no_world_readable_key(host: Remote) -> None:
 def test_only_root_changes_configuration(host: Remote) -> None:
     """Only root can change the daemons' configuration."""
     found = host.run(
-        f"find -H {CONFIG_PATHS} -xdev ! -type l "
-        "\\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) 2>/dev/null"
+        sh(
+            t"find -H {CONFIG_PATHS} -xdev ! -type l "
+            t"\\( -perm /g=w,o=w -o ! -user root ! -path '/etc/kubernetes/pki/etcd/*' \\) 2>/dev/null"
+        )
     )
     assert found.stdout.splitlines() == [], "users other than root can change these files"

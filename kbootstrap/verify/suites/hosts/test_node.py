@@ -8,6 +8,7 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import joined, sh
 from kbootstrap.verify.support.parsers import is_loopback
 from kbootstrap.verify.support.queries import status_code
 
@@ -17,7 +18,7 @@ RUNTIME_SECONDS = 10
 
 def test_runtime(host: Remote, cluster: Cluster) -> None:
     """containerd can run pods, and has a network for them."""
-    info = host.run(f"/usr/local/bin/crictl --timeout={cluster.settings.timeouts.scaled(RUNTIME_SECONDS)}s info")
+    info = host.run(sh(t"/usr/local/bin/crictl --timeout={cluster.settings.timeouts.scaled(RUNTIME_SECONDS)}s info"))
     assert info.succeeded, "on the host: journalctl -u containerd"
     conditions = {item["type"]: item for item in json.loads(info.stdout)["status"]["conditions"]}
     ready = {name: _condition(conditions.get(name)) for name in ("RuntimeReady", "NetworkReady")}
@@ -26,15 +27,15 @@ def test_runtime(host: Remote, cluster: Cluster) -> None:
 
 def test_kubelet(host: Remote, cluster: Cluster) -> None:
     """kubelet is healthy."""
-    code = host.run(f"{status_code(cluster)} http://127.0.0.1:10248/healthz").stdout
+    code = host.run(sh(t"{status_code(cluster)} http://127.0.0.1:10248/healthz")).stdout
     assert code == "200", "on the host: journalctl -u kubelet"
 
 
 def test_kubelet_refuses_strangers(host: Remote, subject: Host, cluster: Cluster) -> None:
     """kubelet rejects anonymous requests."""
     paths = ("/pods", "/metrics", "/configz", "/logs/")
-    probes = "\n".join(
-        f"{status_code(cluster)} --insecure https://{subject.address}:10250{path}; echo" for path in paths
+    probes = joined(
+        sh(t"{status_code(cluster)} --insecure https://{subject.address}:10250{path}; echo") for path in paths
     )
     codes = dict(zip(paths, host.run(probes).stdout.split(), strict=True))
     assert codes == dict.fromkeys(paths, "401"), "anonymous requests are allowed, or kubelet does not respond"
@@ -44,7 +45,7 @@ def test_kube_proxy(host: Remote, cluster: Cluster) -> None:
     """kube-proxy has its rules in place."""
     if not cluster.settings.has_kube_proxy:
         pytest.skip("the pod network replaces kube-proxy")
-    code = host.run(f"{status_code(cluster)} http://127.0.0.1:10256/healthz").stdout
+    code = host.run(sh(t"{status_code(cluster)} http://127.0.0.1:10256/healthz")).stdout
     assert code == "200", "on the host: journalctl -u kube-proxy"
 
 

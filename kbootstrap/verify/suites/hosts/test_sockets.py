@@ -6,11 +6,12 @@
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import sh
 from kbootstrap.verify import layout
 from kbootstrap.verify.layout import Port
 from kbootstrap.verify.support.parsers import is_loopback, listeners
 
-SS = "ss --no-header --listening --tcp --numeric --processes"
+SS = sh(t"ss --no-header --listening --tcp --numeric --processes")
 
 DAEMONS = (
     "etcd",

@@ -8,6 +8,7 @@ from kbootstrap.distros.debian import DEBIAN
 from kbootstrap.distros.distro import Distro
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.reference.thresholds import CONNTRACK_SHARE
+from kbootstrap.shell import sh
 from kbootstrap.verify.layout import Sysctl
 
 CONNTRACK = "/proc/sys/net/netfilter/nf_conntrack_"
@@ -23,17 +24,17 @@ def test_package(host: Remote, distro: Distro, package: str) -> None:
     """The package is installed."""
     [name] = distro.package_names([package])
     # `host.package` misses an RPM that another one provides, and a Debian package installed for two architectures.
-    listed = f"{distro.list_packages} | grep -q '^{name} '"
+    listed = sh(t"{distro.list_packages} | grep -q '^{name} '")
     installed = (distro is DEBIAN and host.package(name).is_installed) or host.run(listed).succeeded
     assert installed, f"{name} is not installed; `kbootstrap up` installs it"
 
 
 def test_module(host: Remote, module: str) -> None:
     """The kernel module is loaded."""
-    if host.run("systemd-detect-virt --quiet --container").succeeded:
+    if host.run(sh(t"systemd-detect-virt --quiet --container")).succeeded:
         pytest.skip("a container uses the modules of its host")
     loaded = host.file(f"/sys/module/{module}").is_directory
-    built_in = host.run(f"grep -qs '/{module}\\.ko' /lib/modules/$(uname -r)/modules.builtin").succeeded
+    built_in = host.run(sh(t"grep -qs '/{module}\\.ko' /lib/modules/$(uname -r)/modules.builtin")).succeeded
     assert loaded or built_in, f"the module {module} is not loaded"
 
 
@@ -44,7 +45,7 @@ def test_sysctl(host: Remote, sysctl: Sysctl) -> None:
 
 def test_tracked_connections(host: Remote) -> None:
     """The conntrack table has spare capacity."""
-    values = host.run(f"cat {CONNTRACK}count {CONNTRACK}max").stdout.split()
+    values = host.run(sh(t"cat {CONNTRACK}count {CONNTRACK}max")).stdout.split()
     if not values:
         pytest.skip("the host does not track connections")
     count, maximum = map(int, values)
@@ -68,7 +69,7 @@ def test_names(host: Remote, subject: Host, cluster: Cluster) -> None:
     if not cluster.settings_for(subject).host.manage_hosts_file:
         pytest.skip("the inventory disables managing the hosts file")
     wanted = {other.name: str(other.address) for other in cluster.peers(subject)}
-    script = f"for name in {' '.join(wanted)}; do echo $name $(getent ahostsv4 $name | head -1); done"
+    script = sh(t"for name in {[*wanted]}; do echo $name $(getent ahostsv4 $name | head -1); done")
     rows = [line.split() for line in host.run(script).stdout.splitlines()]
     found = {name: rest[0] if rest else "no address" for name, *rest in rows}
     wrong = {name: found.get(name, "no response") for name, address in wanted.items() if found.get(name) != address}

@@ -4,6 +4,7 @@ import pytest
 from testinfra.host import Host as Remote
 
 from kbootstrap.model.cluster import Cluster, Host
+from kbootstrap.shell import Script, sh
 from kbootstrap.verify import layout
 
 DISTRIBUTION_UNITS = ("nginx", "keepalived")
@@ -27,10 +28,10 @@ def test_current(host: Remote, subject: Host, cluster: Cluster) -> None:
     shown = {unit: host.service(unit).systemd_properties for unit in layout.units(cluster, subject)}
     unread = sorted(unit for unit, state in shown.items() if state.get("NeedDaemonReload") == "yes")
     assert unread == [], "systemd has not reloaded these unit files since they changed"
-    binaries = " ".join(f"/proc/{state['MainPID']}/exe" for state in shown.values() if state.get("MainPID", "0") != "0")
+    binaries = [f"/proc/{state['MainPID']}/exe" for state in shown.values() if state.get("MainPID", "0") != "0"]
     # A running binary that was deleted and then restored with the same content counts as unchanged.
-    changed = 'case $file in *" (deleted)") cmp -s $exe "${file% (deleted)}" || echo "$file" ;; esac'
-    replaced = host.run(f"for exe in {binaries}; do file=$(readlink $exe); {changed}; done").stdout.splitlines()
+    changed = Script('case $file in *" (deleted)") cmp -s $exe "${file% (deleted)}" || echo "$file" ;; esac')
+    replaced = host.run(sh(t"for exe in {binaries}; do file=$(readlink $exe); {changed}; done")).stdout.splitlines()
     assert replaced == [], "these binaries were replaced without a restart"
 
 

@@ -7,6 +7,7 @@ import pytest
 from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.sections.addons import CILIUM
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import manifests, waiting
 from kbootstrap.verify.support.fanout import HostGroup
@@ -31,7 +32,7 @@ def leaks(
     closed = wait_for_pods(api, stage.namespace, [node.name for node in cluster.nodes], scale, app=CLOSED).ready
     testable = [node for node in pods.ready if node in closed and node in hosts.remotes]
     scripts = {
-        node: "\n".join((*_attempts(cluster, pods.ready, closed, (node, testable[number - 1])), "wait"))
+        node: joined((*_attempts(cluster, pods.ready, closed, (node, testable[number - 1])), sh(t"wait")))
         for number, node in enumerate(testable)
     }
 
@@ -44,7 +45,7 @@ def leaks(
 
 def _attempts(
     cluster: Cluster, free: Mapping[str, Pod], closed: Mapping[str, Pod], nodes: tuple[str, str]
-) -> Iterator[str]:
+) -> Iterator[Script]:
     """Yield commands that make the test pods on `nodes[0]` try what a NetworkPolicy forbids, and print any success."""
     here = nodes[0]
     for pod, others in ((free[here], closed), (closed[here], free)):
@@ -52,7 +53,7 @@ def _attempts(
             for address in filter(None, (other.address, other.address6)):
                 url = pod.dial_url(address, manifests.PORT)
                 message = f"{pod.name} reached {other.name}{' over IPv6' if ':' in address else ''}"
-                yield f"{{ {CURL} {max_time(cluster)} '{url}' | grep -qF {other.name} && echo '{message}'; }} &"
+                yield sh(t"{{ {CURL} {max_time(cluster)} '{url}' | grep -qF {other.name} && echo '{message}'; }} &")
 
 
 def test_isolation(leaks: Mapping[str, Sequence[str]], node: Host) -> None:

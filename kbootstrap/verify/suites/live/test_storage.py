@@ -6,14 +6,14 @@ import pytest
 
 from kbootstrap.model.cluster import Cluster, Host, volumes_dir
 from kbootstrap.model.sections.addons import storage_classes
-from kbootstrap.steps.step import quote
+from kbootstrap.shell import quote, sh
 from kbootstrap.verify.runner.session import SessionSpec
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube
 from kbootstrap.verify.support.sandbox import Pods, Sandbox, wait_for_pods
 
-STRANGER = "setpriv --reuid=65533 --regid=65533 --clear-groups"
+STRANGER = sh(t"setpriv --reuid=65533 --regid=65533 --clear-groups")
 """Runs a command as a user that owns nothing. NFS with root squash gives the directory to 65534."""
 
 
@@ -36,8 +36,8 @@ def test_volumes(writers: Mapping[str, Pods], node: Host) -> None:
 @pytest.fixture(scope="module")
 def entered(writers: Mapping[str, Pods], cluster: Cluster, hosts: HostGroup) -> Mapping[str, str]:
     """Whether an unprivileged user can enter the directory of the volumes, by node. It exists once they are written."""
-    attempt = f"if cd {quote(str(volumes_dir(cluster)))} 2>/dev/null; then echo open; else echo closed; fi"
-    return hosts.run(f"{STRANGER} sh -c {quote(attempt)}", [node.name for node in cluster.nodes])
+    attempt = sh(t"if cd {volumes_dir(cluster)} 2>/dev/null; then echo open; else echo closed; fi")
+    return hosts.run(sh(t"{STRANGER} sh -c {quote(attempt)}"), [node.name for node in cluster.nodes])
 
 
 @pytest.mark.usefixtures("closed_by_up")

@@ -14,6 +14,7 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.reference.ports import NODE_EXPORTER
 from kbootstrap.model.sections.addons import PART_OF
+from kbootstrap.shell import joined, sh
 from kbootstrap.verify.support import manifests
 from kbootstrap.verify.support.fanout import HostGroup
 from kbootstrap.verify.support.kube import Kube, is_ready
@@ -90,10 +91,10 @@ def test_closed_to_local_users(cluster: Cluster, hosts: HostGroup, listeners: Se
     monitored = cluster.hosts if metrics.ADDON in store_auth.enabled_stores(cluster) else ()
     exporters = (Listener(host.name, host.name, "127.0.0.1", NODE_EXPORTER) for host in monitored)
     by_node = grouped((one for one in (*listeners, *exporters) if one.node in hosts.remotes), lambda one: one.node)
-    curl = f"{CURL} --insecure --max-time {cluster.settings.timeouts.scaled(RESPONSE_SECONDS)} --output /dev/null"
+    curl = sh(t"{CURL} --insecure --max-time {cluster.settings.timeouts.scaled(RESPONSE_SECONDS)} --output /dev/null")
     scripts = {
-        node: "\n".join(
-            f"{curl} --write-out '%{{http_code}}' {one.scheme}://{one.address}:{one.port}/{PATH}; echo \" $?\""
+        node: joined(
+            sh(t"{curl} --write-out '%{{http_code}}' {one.scheme}://{one.address}:{one.port}/{PATH}; echo \" $?\"")
             for one in own
         )
         for node, own in by_node.items()
