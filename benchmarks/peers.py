@@ -146,7 +146,7 @@ def _python(testbed: Testbed, connections: Mapping[str, Connection]) -> None:
         debs[name] = fetch_packages(
             ON_HOSTS, release=identity.codename, arch=arch, installed=installed, cache=default_cache()
         ).debs
-    with serve_artifacts([deb for some in debs.values() for deb in some], addresses, "depot") as deliver:
+    with serve_artifacts([deb for some in debs.values() for deb in some], addresses, "http") as deliver:
 
         def put(name: str, connection: Connection) -> None:
             if debs[name]:

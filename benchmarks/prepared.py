@@ -47,7 +47,7 @@ def install(cluster: Cluster, phases: Sequence[object], later: Sequence[object] 
     addresses = {host.name: str(host.address) for host in cluster.hosts}
     with connect_hosts(cluster) as connections:
         planned = plan_ctx(cluster, connections, playbook)
-        with serve_artifacts(planned.artifacts.all, addresses, "depot") as deliver:
+        with serve_artifacts(planned.artifacts.all, addresses, "http") as deliver:
 
             def apply(name: str, connection: Connection) -> None:
                 for task in (task for task in planned.plan.tasks_on(name) if task.phase in applied):

@@ -167,7 +167,8 @@ def registry_replicating(scope: CheckContext) -> Check:
     """Check that the host's Syncthing is connected to the other selected hosts of the cluster's registry, if any."""
     cluster = scope.cluster
     peers = (host.name for host in scope.hosts if host.is_control_plane and host.name != scope.host.name)
-    probe = sh(t"{(LIBEXEC / 'registry-copies', 'connected', *(name for name in peers if name not in cluster.away))}")
+    words = ("connected", *(name for name in peers if name not in cluster.away))
+    probe = sh(t"{LIBEXEC}/registry-copies {words}")
     return Check(
         "registry-replicating",
         probe if cluster.settings.registry.on else Script(),

@@ -17,6 +17,7 @@ from kbootstrap.cli.terminal.failures import failure_as_json, show_failure
 from kbootstrap.cli.terminal.interrupts import handle_interrupts
 from kbootstrap.cli.terminal.output import QUIET, Output, discard_output
 from kbootstrap.errors import KbootstrapError
+from kbootstrap.former_flags import with_current_flags
 from kbootstrap.interruption import advise_if_interrupted, interrupted_error
 from kbootstrap.transport.log import LOG, log_path, logged_run
 
@@ -91,6 +92,8 @@ def run(arguments: list[str]) -> int:
 
 
 def _invoke(arguments: list[str]) -> int:
+    if arguments[:3] == ["backup", "rehearse", "--inventory"]:  # as in a timer, which may be of an earlier release
+        arguments = [*with_current_flags(arguments)]
     try:
         outcome = build_app()(arguments, prog_name="kbootstrap", standalone_mode=False)
     except KbootstrapError as error:

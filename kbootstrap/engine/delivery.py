@@ -32,7 +32,7 @@ from kbootstrap.model.reference.ports import RELAY
 from kbootstrap.shell import Script, sh
 from kbootstrap.transport.connection import Connection
 
-DeliveryMethod = Literal["auto", "depot", "tunnel", "push"]
+DeliveryMethod = Literal["auto", "http", "tunnel", "push"]
 
 INCOMING = "/var/cache/kbootstrap/incoming"
 """Staging directory for pushed artifacts on a host."""
@@ -174,7 +174,7 @@ class ArtifactDelivery:
         local = _source_address(target) if target and self.method != "tunnel" else None
         if local is not None:
             port = self._artifact_server(local).port
-            if self.method == "depot" or self._responds(connection, local, port):
+            if self.method == "http" or self._responds(connection, local, port):
                 return local, port
         with self._lock:
             port = self._stack.enter_context(connection.serve_locally(self._artifact_server("127.0.0.1").port))

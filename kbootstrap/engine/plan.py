@@ -100,17 +100,11 @@ class Plan:
     @property
     def fingerprint(self) -> str:
         """A digest of the changes' effects: the resulting state, disruptions and data losses, but not the titles."""
-        return self._digest(lambda change: repr((change.disrupts, change.reboots, change.losses)))
-
-    def has_fingerprint(self, fingerprint: str) -> bool:
-        """Whether a saved plan's fingerprint matches this plan. kbootstrap 0.1.0 also hashed the changes' titles."""
-        return fingerprint in (self.fingerprint, self._digest(lambda change: change.title))
-
-    def _digest(self, describe: Callable[[Change], str]) -> str:
         digest = hashlib.sha256()
         for task in self.tasks:
             for change in task.changes:
-                digest.update(f"{task.phase}\0{task.host}\0{describe(change)}\0{change.fingerprint}\n".encode())
+                effects = (change.disrupts, change.reboots, change.losses)
+                digest.update(f"{task.phase}\0{task.host}\0{effects!r}\0{change.fingerprint}\n".encode())
         return digest.hexdigest()
 
     @property

@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal
 
-from pydantic import AfterValidator, AliasChoices, Field, model_validator
+from pydantic import Field, model_validator
 
 from kbootstrap.engine.user_steps import UserStep
 from kbootstrap.model.sections.settings import Batches
@@ -10,27 +10,7 @@ from kbootstrap.model.values.section import Section
 
 Slug = Annotated[str, Field(pattern=r"^[a-z0-9]+(-[a-z0-9]+)*$")]
 
-FORMER_NAMES = {
-    "authorities": "pki",
-    "reports": "monitoring-agents",
-    "returned-apiservers": "apiserver-upstreams",
-    "retired-address": "vip-cleanup",
-    "retired-ways": "cleanup",
-    "new-range": "pod-cidr-migration",
-    "own-network": "cni-migration",
-    "node-ranges": "node-cidrs",
-    "service-ranges": "service-cidrs",
-    "etcd-in-step": "etcd-in-sync",
-    "apiserver-well": "apiserver-ready-or-stopped",
-    "controllers-led": "leaders-elected",
-    "boot-known": "boot-id-reported",
-    "apiserver-away": "apiserver-stopped",
-    "registered-anew": "reregistered",
-    "vips-elsewhere": "vips-moved",
-}
-"""The current names of components, checks and guards, by the former names that playbooks may still use."""
-
-Names = tuple[Annotated[str, AfterValidator(lambda name: FORMER_NAMES.get(name, name))], ...]
+Names = tuple[str, ...]
 
 
 class Phase(Section):
@@ -49,11 +29,7 @@ class Phase(Section):
     components: Names = ()
     steps: tuple[UserStep, ...] = ()
     checks: Names = ()
-    guards: Names = Field(
-        (),
-        validation_alias=AliasChoices("guards", "around"),
-        description="guards acquired before a serving host is changed",
-    )
+    guards: Names = Field((), description="guards acquired before a serving host is changed")
     gates: Names = Field((), description="checks between the serving hosts of a rolling phase")
     after: tuple[Slug, ...] | None = None
     after_all: tuple[Slug, ...] | None = None
@@ -68,19 +44,11 @@ class Phase(Section):
         0, description="rolling phases: pause after a batch, before its checks are repeated and the next batch starts"
     )
     new_hosts: Literal["first", "last"] = Field(
-        "first",
-        validation_alias=AliasChoices("new_hosts", "newcomers"),
-        description="rolling phases: whether hosts that do not run the service yet go first or last",
+        "first", description="rolling phases: whether hosts that do not run the service yet go first or last"
     )
     last: str | None = Field(None, description="the host to change last, e.g. etcd-leader")
-    only_with_changes: bool = Field(
-        False,
-        validation_alias=AliasChoices("only_with_changes", "ahead"),
-        description="apply only if a later phase has changes",
-    )
-    low_priority: bool = Field(
-        False, validation_alias=AliasChoices("low_priority", "gentle"), description="run at low CPU and I/O priority"
-    )
+    only_with_changes: bool = Field(False, description="apply only if a later phase has changes")
+    low_priority: bool = Field(False, description="run at low CPU and I/O priority")
     max_failures: Annotated[int, Field(ge=0)] = Field(0, description="failed hosts tolerated before the phase stops")
     always: bool = Field(False, description="run the checks even if nothing changed")
     when_changed: tuple[Slug, ...] = Field((), description="also run the checks if these phases change any host")

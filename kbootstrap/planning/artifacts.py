@@ -241,7 +241,7 @@ def hosts_supplied_from_here(
     """
     source = cluster.settings.artifacts.packages
     takers = {name for name, host_facts in facts.items() if distro_of(host_facts[Identity()]).takes_debs}
-    supplied = set(facts) if source == "depot" else set()
+    supplied = set(facts) if source == "control-machine" else set()
     if source == "auto":
         supplied = {name for name in takers if not facts[name][Identity()].has_package_sources}
         unreachable = _hosts_without_sources({name: probed[name] for name in probed.keys() - supplied}, http_proxy)

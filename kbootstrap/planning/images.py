@@ -70,7 +70,9 @@ class ImageChooser:
 
     def _choose(self, name: ImageName, nodes: Sequence[str], settings: SourceSettings) -> Sources:
         ref, holders, failure = self.wanted[name], self._holders(str(name), settings.arch), None
-        if self.hosts.cluster.settings.artifacts.images == "depot" or (ref and settings.origin is Origin.BUILD):
+        if self.hosts.cluster.settings.artifacts.images == "control-machine" or (
+            ref and settings.origin is Origin.BUILD
+        ):
             try:
                 return dict.fromkeys(nodes, self._fetch(name, replace(settings, may_build=not holders)))
             except ArtifactError as error:
@@ -156,7 +158,7 @@ class ImageChooser:
         ref, settings = self.wanted[name], self.hosts.cluster.settings.artifacts
         is_installed = self._may_be_installed(name, lacking)
         if ref is None:  # bundles of earlier releases lack the images of charts
-            return settings.images == "depot" and settings.source != "cache" and not is_installed
+            return settings.images == "control-machine" and settings.source != "cache" and not is_installed
         if (settings.source, settings.images) == ("release", "auto"):  # these nodes have always been trusted to pull
             return False
         return not is_installed

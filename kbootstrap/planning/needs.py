@@ -54,19 +54,10 @@ def check_apiserver(scope: Scope) -> Scope:
 
 
 def check_kubelet(scope: Scope) -> Scope:
-    """Check that pods will get a DNS address that works, and a network."""
-    cluster, playbook = scope.cluster, scope.playbook
+    """Check that pods will get a DNS address that works."""
+    cluster = scope.cluster
     if not (scope.migrates and scope.targets.keys() >= {host.name for host in cluster.control_planes}):
         require_dns_moved(cluster, scope.facts)
-    if (
-        (cni := cluster.settings.network.cni_entry)
-        and playbook.name == "up"
-        and "pod-network" not in playbook.components
-    ):
-        raise InvalidInput(  # a copy of up.yml from an earlier release
-            f"the playbook has no phase with the component pod-network, which installs {cni}",
-            hint="copy that phase from playbooks/up.yml of this release",
-        )
     return scope
 
 

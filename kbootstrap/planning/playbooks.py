@@ -3,10 +3,10 @@
 from operator import attrgetter
 from pathlib import Path
 
-from pydantic import AliasChoices, ValidationError
+from pydantic import ValidationError
 
 from kbootstrap.checks.catalogue import CHECKS
-from kbootstrap.engine.playbook import Phase, Playbook
+from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import SELECTORS, unknown_selectors
 from kbootstrap.errors import InvalidInput, Problem
 from kbootstrap.events import Note, Sink
@@ -14,7 +14,7 @@ from kbootstrap.guards.catalogue import GUARD_NAMES
 from kbootstrap.hosts.leaders import LEADERS
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.settings import Settings
-from kbootstrap.model.yaml.document import Document, Location, read_document
+from kbootstrap.model.yaml.document import Document, read_document
 from kbootstrap.planning.catalogue import COMPONENTS
 from kbootstrap.resources import directory
 
@@ -39,7 +39,7 @@ def load_playbook(path: Path, cluster: Cluster | None = None) -> Playbook:
 
 
 def warn_of_unapplied_settings(cluster: Cluster, playbook: Playbook, emit: Sink) -> None:
-    """Name each setting of the inventory for which a copy of `up`, as from an earlier release, lacks a component."""
+    """Name each setting of the inventory for which a copy of `up` lacks a component."""
     absent = {name: COMPONENTS[name] for name in sorted(COMPONENTS.keys() - playbook.components)}
     if any(component.is_core for component in absent.values()):
         return
@@ -62,9 +62,7 @@ def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | No
             ("order", "last", (phase.last,) if phase.last else (), LEADERS),
         ):
             problems += [
-                document.problem(
-                    _location(document, place, key), f"there is no {kind} {name!r}", f"known: {', '.join(known)}"
-                )
+                document.problem((*place, key), f"there is no {kind} {name!r}", f"known: {', '.join(known)}")
                 for name in names
                 if name not in known
             ]
@@ -78,10 +76,3 @@ def _unknown_names(playbook: Playbook, document: Document, cluster: Cluster | No
                 for word in unknown_selectors(phase.hosts, cluster)
             ]
     return problems
-
-
-def _location(document: Document, phase: Location, field: str) -> Location:
-    """Return the location of a phase's field, under the alias that the file uses for it."""
-    alias = Phase.model_fields[field].validation_alias
-    keys = [str(key) for key in alias.choices] if isinstance(alias, AliasChoices) else []
-    return (*phase, next((key for key in keys if document.position((*phase, key)) != document.position(phase)), field))

@@ -51,7 +51,7 @@ def require_same_plan(approved: SavedPlan, cluster: Cluster, plan: Plan) -> None
     current = to_saved_plan(cluster, plan)
     if approved.cluster != current.cluster:
         raise InvalidInput(f"the plan is for the cluster {approved.cluster!r}, not for {current.cluster!r}")
-    if plan.has_fingerprint(approved.fingerprint):
+    if plan.fingerprint == approved.fingerprint:
         return
     removed = [f"- {line}" for line in approved.changes if line not in current.changes]
     new = [f"+ {line}" for line in current.changes if line not in approved.changes]

@@ -8,17 +8,20 @@ import shlex
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from pathlib import PurePosixPath
+from typing import Annotated
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import AfterValidator, BaseModel, ConfigDict
 
 from kbootstrap.errors import Command
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.paths import ABSENT, STATE_DIR, PathState
+from kbootstrap.former_flags import with_current_flags
 from kbootstrap.model.cluster import Host
 from kbootstrap.records.request import Kind
 from kbootstrap.shell import Script, heredoc, sh
 
 RECORD = PathState(STATE_DIR / "operation.json")
+_Stored = Annotated[Command, AfterValidator(with_current_flags)]
 
 
 class Unfinished(BaseModel):
@@ -27,14 +30,14 @@ class Unfinished(BaseModel):
     model_config = ConfigDict(frozen=True, extra="ignore")
 
     kind: Kind
-    arguments: Command = ()
+    arguments: _Stored = ()
     run: str = ""
     who: str = ""
     since: str = ""
     """When it began, in ISO 8601."""
     hosts: tuple[str, ...] = ()
     target: str = ""
-    rollback: Command = ()
+    rollback: _Stored = ()
     progress: str = ""
     error: str = ""
     """Why it stopped; empty if it was interrupted or paused, or still runs."""

@@ -94,7 +94,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
     } == references
 
     registry.asked.clear()
-    offline = cluster(source="cache", images="depot")
+    offline = cluster(source="cache", images="control-machine")
     found = chosen(offline, helm, cache)
     assert registry.asked == []
     for image in found.values():
@@ -111,7 +111,7 @@ def test_a_bundle_without_a_registry_includes_the_images_and_nodes_import_them(
 
 def test_an_earlier_bundle_without_the_images_still_works(helm: Helm, cache: Cache) -> None:
     notes = []
-    assert chosen(cluster(source="cache", images="depot"), helm, cache, notes.append) == {}
+    assert chosen(cluster(source="cache", images="control-machine"), helm, cache, notes.append) == {}
     [note] = [note for note in notes if "acmesolver:v1" in note.text]
     assert note.level == "warning"
     assert "bundle create" in note.text
@@ -122,6 +122,6 @@ def test_nodes_pull_the_images_unless_they_are_cached(helm: Helm, cache: Cache, 
     reaching = contexts.cluster(cluster().hosts, settings)
     assert list(chosen(reaching, helm, cache).values()) == [None] * len(PARTS)
     assert not [request for request in registry.asked if "/blobs/" in request.path]
-    sent = chosen(cluster(images="depot"), helm, cache)
+    sent = chosen(cluster(images="control-machine"), helm, cache)
     assert chosen(reaching, helm, cache) == sent
     assert chosen(cluster(images="registry"), helm, cache) == {}

@@ -44,7 +44,7 @@ def backup(testbed: Testbed) -> str:
 
 def test_the_plan_carries_over_or_lists_tuned_settings(testbed: Testbed) -> None:
     before = foreign.checksums(testbed)
-    plan = json.loads(testbed.run("adopt", "--plan", "--json").expect(CHANGES).out)
+    plan = json.loads(testbed.run("adopt", "--dry-run", "--json").expect(CHANGES).out)
     assert foreign.checksums(testbed) ^ before == set()
     inventory, listed = yaml.safe_load(plan["inventory"]), "\n".join(plan["summary"])
     testbed.note(listed)
@@ -63,7 +63,7 @@ def test_adopt_is_killed_and_undone(testbed: Testbed) -> None:
     with unnoticed(testbed, "two hosts there and back"):
         testbed.kill_after(("adopt", "--limit", "w1", "--limit", "cp2"), "stop the static pods etcd")
         wait_until(
-            lambda: testbed.run("adopt", "--undo", "--plan").code == CHANGES, seconds=60, what="the lock is free"
+            lambda: testbed.run("adopt", "--undo", "--dry-run").code == CHANGES, seconds=60, what="the lock is free"
         )
         testbed.run("adopt", "--limit", "cp2").expect(0, "kubeadm still has cp1, cp3, w2")
         assert testbed.ssh("cp2", "systemctl is-active etcd kube-apiserver").split() == ["active"] * 2

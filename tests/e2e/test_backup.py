@@ -301,7 +301,7 @@ def test_the_timer_fires_and_can_be_removed(testbed: Testbed) -> None:
     testbed.run("backup", "schedule", "*:*:0/20").expect(0, "*:*:0/20")
     wait_until(lambda: len(set(places(testbed)) - before) >= 1, seconds=120, what="a backup by the timer")
     assert testbed.ssh("cp1", "systemctl show --value -p Result etcd-backup.service") == "success"
-    testbed.run("backup", "schedule", "--off").expect(0, "on demand only", "no timer")
+    testbed.run("backup", "schedule", "off").expect(0, "on demand only", "no timer")
     ended = "while systemctl is-active etcd-backup.service | grep -q activating; do sleep 0.5; done"
     testbed.on_all(ended, testbed.control_planes)  # a backup in progress continues
     assert testbed.ssh("cp1", "systemctl list-timers --all --no-legend etcd-backup.timer") == ""

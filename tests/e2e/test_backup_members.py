@@ -234,5 +234,5 @@ def test_status_reports_an_overdue_backup(testbed: Testbed) -> None:
     )
     time.sleep(16)
     testbed.run("status").expect(CHECK_FAILED, "overdue: the last valid one is", "one is due every 0:00:10")
-    testbed.run("backup", "schedule", "--off").expect()
+    testbed.run("backup", "schedule", "off").expect()
     testbed.run("status").expect(0, "last good")

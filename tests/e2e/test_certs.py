@@ -18,7 +18,7 @@ def test_all_certificates_are_listed_and_valid(testbed: Testbed) -> None:
     found = certificates(testbed)
     assert {one["host"] for one in found} == set(testbed.spec.hosts)
     assert min(one["days_left"] for one in found) > 360
-    testbed.run("certs", "check", "--days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
+    testbed.run("certs", "check", "--minimum-days", "400").expect(BROKEN, "next: `kbootstrap certs renew`")
 
 
 @pytest.mark.variant("renewal")

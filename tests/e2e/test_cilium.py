@@ -97,7 +97,7 @@ def test_pods_move_from_flannel_and_then_leave_kube_proxy(testbeds: TestbedFacto
     deploy(testbed)
     testbed.write(upstream.cilium())
     testbed.run("up").expect(REFUSED, "former_cni: flannel")
-    testbed.run("bundle", "create", "--out", "cilium.bundle", timeout=1200).expect()
+    testbed.run("bundle", "create", "--output", "cilium.bundle", timeout=1200).expect()
     offline = replace(testbed, environment={"KBOOTSTRAP_BUNDLE": "cilium.bundle", "XDG_CACHE_HOME": str(tmp_path)})
     stages = ({"network": {"former_cni": "flannel"}}, {"network": {"former_cni": None}})
     with probing(everywhere(testbed)) as probe:

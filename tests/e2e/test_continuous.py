@@ -118,7 +118,7 @@ def test_a_gap_is_reported_and_closed_by_a_snapshot_and_rehearsed(continuous):
     mark(continuous, f"rehearsed-{time.time_ns()}")
     rehearse = ("backup", "rehearse", "--to", f"rev:{continuous.revision()}")  # the other hosts' snapshots may follow
     wait_for_upload(continuous)
-    for place in ((), ("--from", "offsite"), ("--on", "w1")):
+    for place in ((), ("--from", "offsite"), ("--host", "w1")):
         testbed.note(continuous.run(*rehearse, *place).expect(0, "later change", "equal to the cluster").out)
     testbed.run("backup", "verify", "--all").expect(0, "changes")
 

@@ -34,13 +34,13 @@ def lost(continuous: Continuous) -> Iterator[Testbed]:
 
 def from_host(lost: Testbed, new: Testbed, host: str, *more: str) -> Outcome:
     ssh = yaml.safe_load(lost.inventory.read_text())["ssh"]
-    login = ("--user", ssh["user"], "--identity-file", ssh["identity_file"], "--known-hosts", ssh["known_hosts"])
+    login = ("--user", ssh["user"], "--ssh-key", ssh["identity_file"], "--known-hosts", ssh["known_hosts"])
     return new.run("inventory", "recover", str(lost.spec.hosts[host].address), *login, *more)
 
 
 def test_a_comment_is_stored_without_a_change(lost: Testbed, tmp_path: Path) -> None:
     saved = str(tmp_path / "plan.json")
-    lost.run("plan", "--out", saved).expect()
+    lost.run("plan", "--output", saved).expect()
     lost.inventory.write_text(f"# edited at {time.time()}\n{lost.inventory.read_text()}")
     journal = lost.ssh("cp1", "cat /var/log/kbootstrap/*.jsonl")
     assert "warning" not in lost.run("up", "--plan", saved).expect().text

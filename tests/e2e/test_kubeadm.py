@@ -43,7 +43,7 @@ def test_discover_and_status_change_no_file(testbed: Testbed) -> None:
     assert {name: host["roles"] for name, host in found["hosts"].items()} == roles
     assert foreign.weak_points(testbed) == ["backups: kbootstrap takes none"]
     testbed.run("certs", "check").expect()
-    testbed.run("certs", "check", "--days", "400").expect(7, "kubeadm certs renew all")
+    testbed.run("certs", "check", "--minimum-days", "400").expect(7, "kubeadm certs renew all")
     testbed.run("etcd", "status").expect(0, "leader")
     for command in (("up",), ("upgrade", "--to", NEWER), ("reset", "--yes")):
         testbed.run(*command).expect(REFUSED, "kubeadm manages", "adopt --dry-run")

@@ -52,7 +52,7 @@ def test_backups_and_artifacts_follow_the_versions_that_run(testbed, backups):
     assert [(one["kubernetes"], one["etcd"]) for one in backups] == [(BEFORE, OLDER_ETCD), (AFTER, etcd)]
     fetched = testbed.run("artifacts", "fetch", "--source", "cache", "--json").expect(0, AFTER, etcd).out
     assert "kubelet" not in fetched
-    testbed.run("adopt", "--plan").expect(REFUSED, "3.5.26")
+    testbed.run("adopt", "--dry-run").expect(REFUSED, "3.5.26")
 
 
 def test_status_names_what_a_restore_would_refuse(testbed, backups):

@@ -44,7 +44,7 @@ def test_discover_and_status_change_no_file(testbed: Testbed) -> None:
         "Kubernetes: 1.29 has had no security fixes since its end of life on 2025-02-28",
     ]
     testbed.run("certs", "check", "--wide").expect(0, "member-cp1.pem")
-    testbed.run("adopt", "--plan").expect(REFUSED, "kubespray's etcd", f"does not install Kubernetes {OLDER}")
+    testbed.run("adopt", "--dry-run").expect(REFUSED, "kubespray's etcd", f"does not install Kubernetes {OLDER}")
     assert foreign.checksums(testbed) ^ before == set()
     foreign.add_lab_settings(testbed)
     testbed.change({"artifacts": {"source": "cache"}})

@@ -71,7 +71,7 @@ def test_a_namespace_is_deleted_only_when_confirmed(testbed: Testbed) -> None:
     assert json.loads(testbed.run("plan", "--json").expect(CHANGES).out)["losses"] == [LOSS]
     testbed.run("up", "--yes").expect(CHANGES, "Skipped to avoid data loss", LOSS)
     assert testbed.kubectl("-n shop get configmap web by-hand --ignore-not-found --output=name") == "configmap/by-hand"
-    testbed.run("plan", "--out", "plan.json").expect(CHANGES, LOSS)
+    testbed.run("plan", "--output", "plan.json").expect(CHANGES, LOSS)
     testbed.run("up", "--plan", "plan.json", "--allow-data-loss").expect(0, "Applied, as confirmed", LOSS)
     assert not testbed.kubectl("get namespace shop --ignore-not-found")
     testbed.require_converged()

@@ -45,7 +45,7 @@ def test_the_vip_holder_is_drained_powered_off_and_resumed(testbed: Testbed) -> 
     member = testbed.ssh(holder, "etcdctl endpoint status | cut -d, -f2")
     testbed.on_all(f"etcdctl move-leader {member} 2>&1 || :", testbed.control_planes)
     cluster = load(testbed.inventory)
-    testbed.note(testbed.run("node", "drain", holder, "--plan").expect(2, "hand over its virtual IPs").text)
+    testbed.note(testbed.run("node", "drain", holder, "--dry-run").expect(2, "hand over its virtual IPs").text)
     assert vip_holders(testbed) == [holder]
     with connect_hosts(cluster) as connections:
         assert leads_etcd(connections[holder])
@@ -60,11 +60,11 @@ def test_the_vip_holder_is_drained_powered_off_and_resumed(testbed: Testbed) -> 
                     testbed.note(testbed.run("status").expect(7, f"`kbootstrap node resume {holder}`").text)
                     testbed.run("up").expect(0, "is in maintenance and is skipped")
                 testbed.run("node", "drain", other).expect(5, "quorum")
-                testbed.run("reboot", "--plan").expect(5, "quorum")
+                testbed.run("reboot", "--dry-run").expect(5, "quorum")
                 testbed.run("reboot", "--limit", holder).expect(5, "in maintenance")
                 testbed.run("up").expect(0, "is in maintenance and is skipped")
                 require_out(testbed, holder)
-                testbed.note(testbed.run("node", "resume", holder, "--plan").expect(2, "start kube-apiserver").text)
+                testbed.note(testbed.run("node", "resume", holder, "--dry-run").expect(2, "start kube-apiserver").text)
             finally:
                 testbed.note(testbed.run("node", "resume", holder).expect(0, "is in service").timing)
     report = Report.of("maintenance", [], recording.observation())

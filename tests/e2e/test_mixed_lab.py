@@ -311,7 +311,7 @@ def test_an_upgrade_causes_no_downtime(testbed: Testbed, mixed: Mixed) -> None:
     """Upgrades with the first forwarding method, and rolls back with the second."""
     wait_for_lb1(testbed)
     there = version(testbed) == mixed.older
-    way = ("--to", NEWER) if there else ("--back",)
+    way = ("--to", NEWER) if there else ("--rollback",)
     with ExitStack() as stack:
         clients = [stack.enter_context(probing(slowly(application(mixed.outside, name, VIP)))) for name in NAMES]
         page = str(testbed.directory / f"{method(testbed)}.html")

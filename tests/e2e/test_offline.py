@@ -106,7 +106,9 @@ def there(testbed: Testbed, command: str) -> str:
 def test_a_cluster_from_a_file(testbed: Testbed) -> None:
     bundle = testbed.directory / "first.bundle"
     with published(testbed):
-        testbed.run("bundle", "create", "--out", str(bundle), "--release", "bookworm", "--release", "trixie").expect()
+        testbed.run(
+            "bundle", "create", "--output", str(bundle), "--release", "bookworm", "--release", "trixie"
+        ).expect()
     send(testbed, bundle, CONTEXT)
     there(testbed, "tar -xf first.bundle install.sh && sh install.sh first.bundle")
     assert "is ready" in there(testbed, "kbootstrap up --bundle first.bundle")
@@ -128,7 +130,7 @@ def test_lost_data_and_a_lost_host(testbed: Testbed) -> None:
 
 def test_an_upgrade_from_what_is_new(testbed: Testbed) -> None:
     earlier, bundle = testbed.directory / "first.bundle", testbed.directory / "second.bundle"
-    testbed.run("bundle", "create", "--out", str(bundle), "--since", str(earlier), "--kubernetes", NEWER).expect()
+    testbed.run("bundle", "create", "--output", str(bundle), "--since", str(earlier), "--kubernetes", NEWER).expect()
     assert bundle.stat().st_size < earlier.stat().st_size
     send(testbed, bundle, CONTEXT)
     there(testbed, f"kbootstrap upgrade --to {NEWER} --no-probes --bundle second.bundle")

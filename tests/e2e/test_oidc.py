@@ -112,7 +112,7 @@ def token_user(testbed: Testbed, token: str) -> str:
 
 
 def test_an_issuer_that_is_down_stops_neither_up_nor_the_apiservers(testbed: Testbed) -> None:
-    assert "first,robot" not in testbed.run("plan", "--out", "saved").expect(CHANGES, "tokens.csv").text
+    assert "first,robot" not in testbed.run("plan", "--output", "saved").expect(CHANGES, "tokens.csv").text
     testbed.run("up", "--plan", "saved").expect(0, "issuer corp: logins may fail")
     problems = json.loads(testbed.run("status", "--json").expect(CheckFailed.exit_code).out)["problems"]
     assert sorted(problem["where"] for problem in problems) == ["issuer bare", "issuer corp"]

@@ -106,7 +106,7 @@ def test_updates_of_nginx_and_libc_fail_no_request(testbed: Testbed, tmp_path: P
     for host in outdated:
         install(testbed, host, [file for file in old if host in testbed.control_planes or "nginx" not in file.name])
     before, booted = testbed.on_all(VERSIONS), testbed.on_all(BOOT_ID, outdated)
-    planned = json.loads(testbed.run("patch", "--plan", "--json").expect(CHANGES).out)["updates"]
+    planned = json.loads(testbed.run("patch", "--dry-run", "--json").expect(CHANGES).out)["updates"]
     for host in outdated:
         wanted = {"libc6", "nginx"} if host in testbed.control_planes else {"libc6"}
         assert wanted <= {one["name"] for one in planned[host]["packages"] if one["security"]}
@@ -174,7 +174,7 @@ def test_a_killed_run_is_completed_without_a_needless_reboot(testbed: Testbed, t
     booted = testbed.ssh(host, f"apt-mark hold e2e-held >/dev/null; rm -f /run/e2e-slow; {BOOT_ID}")
     with source_behind_proxy(testbed, host, world.root / "repository"):
         testbed.note(
-            testbed.run("patch", "--plan", "--limit", host)
+            testbed.run("patch", "--dry-run", "--limit", host)
             .expect(CHANGES, "e2e-slow 1 -> 2 (security)", "e2e-held")
             .text
         )

@@ -65,7 +65,9 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def create_bundle(testbed: Testbed, wheels: Path) -> None:
     pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels), "CONDA_CHANNEL_ALIAS": wheels.parent.as_uri()}
-    replace(testbed, environment={**testbed.environment, **pip}).run("bundle", "create", "--out", "all.bundle").expect()
+    replace(testbed, environment={**testbed.environment, **pip}).run(
+        "bundle", "create", "--output", "all.bundle"
+    ).expect()
 
 
 def configured(testbed: Testbed, internet: Internet, **settings: Any) -> Testbed:

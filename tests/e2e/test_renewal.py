@@ -61,7 +61,7 @@ def testbed(keys_journey: Testbed) -> Iterator[Testbed]:
     yield keys_journey
     keys_journey.write({})
     keys_journey.run("up").expect()
-    keys_journey.run("certs", "schedule", "--host", HOST, "--off").expect(0, "No renewal is scheduled")
+    keys_journey.run("certs", "schedule", "--host", HOST, "off").expect(0, "No renewal is scheduled")
 
 
 def served(testbed: Testbed, host: str, port: int) -> str:
@@ -84,7 +84,7 @@ def test_a_timer_renews_only_certificates_even_with_a_host_away(testbed: Testbed
 
     with testbed.without_power(AWAY):
         when = testbed.ssh(HOST, "date --date='+45 seconds' +'%F %T'")
-        assert unit in testbed.run("certs", "schedule", "--host", HOST, "--on-calendar", when).expect().out
+        assert unit in testbed.run("certs", "schedule", "--host", HOST, when).expect().out
         with probing(reader) as probe:
             failed = f"systemctl is-failed {unit}.service"
             took = wait_until(

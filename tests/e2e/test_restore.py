@@ -87,7 +87,7 @@ def test_a_rehearsal_proves_it(backed: Backed) -> None:
 def test_a_rehearsal_on_a_host(backed: Backed) -> None:
     """Uses the backup in the object store, and leaves nothing on the host."""
     testbed = backed.testbed
-    words = ("--identity", str(backed.identity), "--from", "offsite", "--on", "w1")
+    words = ("--identity", str(backed.identity), "--from", "offsite", "--host", "w1")
     testbed.note(testbed.run("backup", "rehearse", *words).expect(0, "proven").timing)
     assert testbed.ssh("w1", "ls -d /var/lib/kbootstrap/rehearsal.* 2>/dev/null || true") == ""
     assert testbed.ssh("w1", "pgrep -f 'rehearsal[.]invalid|[n]ame=rehearsal' || true") == ""

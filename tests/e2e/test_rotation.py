@@ -29,7 +29,9 @@ def testbed(keys_journey: Testbed) -> Testbed:
 def test_all_keys_are_replaced_and_an_older_backup_is_restored(testbed: Testbed) -> None:
     testbed.change({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
     stolen = steal(testbed)
-    testbed.run("rotate", "all", "--plan").expect(CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca")
+    testbed.run("rotate", "all", "--dry-run").expect(
+        CHANGES, "Secret rotating/scraper", "pending changes", "CN=etcd-ca"
+    )
     testbed.run("rotate", "all").expect(130, "Type the cluster's name")
     testbed.run("up").expect()
 

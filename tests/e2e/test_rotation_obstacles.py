@@ -117,10 +117,10 @@ def test_the_move_to_a_company_ca_waits_for_pods(testbed: Testbed, tmp_path) -> 
     testbed.change(
         {"certificates": {"ca": {"certificate": f"{tmp_path}/cluster.crt", "key": f"{tmp_path}/cluster.key"}}}
     )
-    testbed.run("rotate", "ca", "--plan").expect(CHANGES, "until these pods have restarted", "kube-system/coredns")
+    testbed.run("rotate", "ca", "--dry-run").expect(CHANGES, "until these pods have restarted", "kube-system/coredns")
     hint = rotate(testbed, "ca").expect(STOPPED, "kube-system/coredns").text.partition("restart them (`")[2]
     testbed.ssh("cp1", hint.partition("`")[0])
-    replaced = lambda: "until these pods" not in testbed.run("rotate", "ca", "--plan").text  # noqa: E731
+    replaced = lambda: "until these pods" not in testbed.run("rotate", "ca", "--dry-run").text  # noqa: E731
     wait_until(replaced, seconds=180, what="the pods are replaced")
     rotate(testbed, "ca").expect()
     assert parse_certificate(testbed.ssh("cp1", f"cat {PKI}/apiserver.crt").encode()).issuer.startswith("CN=cluster,")
@@ -142,6 +142,6 @@ def test_expired_cas_are_replaced(testbed: Testbed) -> None:
         testbed.ssh(host, "sh -eu", stdin=script)
     testbed.on_all(f"systemctl --no-block restart {USERS} 2>/dev/null || true")
     testbed.run("up").expect(5, "`kbootstrap rotate all --no-backup`")
-    rotate(testbed, "all", "--no-backup", "--force").expect()
+    rotate(testbed, "all", "--no-backup", "--ignore-dependents").expect()
     testbed.run("certs", "check").expect()
     testbed.require_converged()

@@ -75,7 +75,7 @@ def fired(testbed: Testbed, unit: str) -> str:
 def test_a_scheduled_rehearsal(testbed: Testbed) -> None:
     unit = f"kbootstrap-rehearse-{testbed.spec.name}"
     testbed.run("backup", "run").expect()
-    order = f"backup rehearse --identity {testbed.directory / IDENTITY} --on cp1 --schedule"
+    order = f"backup rehearse --identity {testbed.directory / IDENTITY} --host cp1 --schedule"
     assert unit in there(testbed, f"{order} '{soon(testbed)}'")
     assert fired(testbed, unit) == "success", testbed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
     assert "no rehearsals" in there(testbed, f"{order} off")
@@ -90,7 +90,7 @@ def test_a_failed_rehearsal_is_reported(testbed: Testbed, tmp_path: Path) -> Non
     testbed.ssh(
         HOST, "mkdir -p /root/keys && cat >/root/keys/none.txt && chmod 600 /root/keys/none.txt", stdin="nothing\n"
     )
-    order = "backup rehearse --identity /root/keys/none.txt --on cp1 --schedule"
+    order = "backup rehearse --identity /root/keys/none.txt --host cp1 --schedule"
     there(testbed, f"{order} '{soon(testbed)}'")
     assert fired(testbed, unit) == "exit-code"
     there(testbed, f"{order} off")
@@ -101,10 +101,10 @@ def test_scheduled_drills(testbed: Testbed) -> None:
     unit = f"kbootstrap-drill-{testbed.spec.name}"
     others = [word for drill in DRILLS if drill.name != DRILL for word in ("--without", drill.name)]
     login = f"root@{testbed.spec.hosts[HOST].address}"
-    when = ("--on-calendar", soon(testbed), "--metrics", "/root/drills.prom")
+    when = (soon(testbed), "--metrics", "/root/drills.prom")
     assert unit in testbed.run("drill", "schedule", "--host", login, *when, *others).expect().out
     assert fired(testbed, unit) == "success", testbed.ssh(HOST, f"journalctl --unit {unit} --no-pager")
-    testbed.run("drill", "schedule", "--host", login, "--off").expect(0, "No drills are scheduled")
+    testbed.run("drill", "schedule", "--host", login, "off").expect(0, "No drills are scheduled")
     assert f'drill="{DRILL}"' in testbed.ssh(HOST, "cat /root/drills.prom")
     assert DRILL in there(testbed, "drill history")
     assert DRILL in there(testbed, "status")

@@ -86,7 +86,7 @@ def test_the_release_creates_the_cluster(taken: Testbed) -> None:
     applications.deploy(taken)
     released.run("backup", "run").expect()
     taken.write({"hosts": {"w1": {"labels": {"disk": "fast"}}}})
-    released.run("plan", "--out", "released.plan").expect(CHANGES)
+    released.run("plan", "--output", "released.plan").expect(CHANGES)
     taken.write({})
 
 

@@ -125,7 +125,7 @@ def test_an_upgrade_and_its_rollback_cause_no_ingress_downtime(shared: Testbed, 
     shared.write({"addons": addons})
     try:
         shared.run("up").expect()
-        for name, way in {"there": ("--to", NEWER), "back": ("--back",)}.items():
+        for name, way in {"there": ("--to", NEWER), "back": ("--rollback",)}.items():
             done = shared.run("upgrade", *way, *PROBES, "--report", str(shared.directory / f"{name}.html"))
             found = report(shared, done, name)
             done.expect(0, f"runs Kubernetes {NEWER if name == 'there' else older}")

@@ -78,7 +78,7 @@ def test_a_saved_plan_is_refused_when_a_host_has_changed_since(shared: Testbed) 
         "sed -i 's/^kernel.panic=.*//' /etc/sysctl.d/90-kbootstrap.conf; sed -i d /etc/modules-load.d/kbootstrap.conf",
     )
     try:
-        shared.run("plan", "--out", str(kept)).expect(CHANGES)
+        shared.run("plan", "--output", str(kept)).expect(CHANGES)
         shared.ssh("w2", "sed -i d /etc/modules-load.d/kbootstrap.conf")
         refused = shared.run("up", "--plan", str(kept)).expect(
             1, "w2", "modules-load.d/kbootstrap.conf", "have changed"

@@ -81,7 +81,7 @@ def test_rollback_resumes_after_being_blocked_killed_and_broken(testbed: Testbed
 
     The last run does not drain, and the proxies have only one apiserver: the probes must detect the downtime.
     """
-    blocked = testbed.run("upgrade", "--back", "--no-probes", "--no-verify")
+    blocked = testbed.run("upgrade", "--rollback", "--no-probes", "--no-verify")
     blocked.expect(5, "PodDisruptionBudget default/stubborn", "w1", "nothing was changed")
     assert not cordoned(testbed)
     assert versions(testbed) == {NEWER}
@@ -97,7 +97,7 @@ def test_rollback_resumes_after_being_blocked_killed_and_broken(testbed: Testbed
     older_inventory(testbed, NEWER, broken)
     probe = Probe(str(testbed.spec.vip), 6443, testbed.ssh("cp1", "cat /etc/kubernetes/pki/ca.crt"))
     with probing(probe):
-        stopped = testbed.run("upgrade", "--back", "--no-probes", "--no-verify")
+        stopped = testbed.run("upgrade", "--rollback", "--no-probes", "--no-verify")
     stopped.expect(1, "cp1", "kube-apiserver", "goaway-chance")
     assert not probe.failures(), probe.summary(0)
     assert apiservers(testbed, "cp2", "cp3") == {NEWER}
@@ -105,7 +105,13 @@ def test_rollback_resumes_after_being_blocked_killed_and_broken(testbed: Testbed
     older_inventory(testbed, NEWER)
     with one_apiserver(testbed, "cp2"):
         last = testbed.run(
-            "upgrade", "--back", "--no-drain", *PROBES, "--no-verify", "--report", str(testbed.directory / "back.html")
+            "upgrade",
+            "--rollback",
+            "--no-drain",
+            *PROBES,
+            "--no-verify",
+            "--report",
+            str(testbed.directory / "back.html"),
         )
     found = report(testbed, last, "back")
     last.expect(7, f"runs Kubernetes {older}")
@@ -162,8 +168,8 @@ def older_inventory(testbed: Testbed, version: str, more: dict[str, Any] | None 
 
 
 def killed_on_worker_two(testbed: Testbed) -> None:
-    """Run `upgrade --back` and kill it once w1 is done and w2 is in progress."""
-    with testbed.start("upgrade", "--back", "--no-probes", "--no-verify", "--json") as process:
+    """Run `upgrade --rollback` and kill it once w1 is done and w2 is in progress."""
+    with testbed.start("upgrade", "--rollback", "--no-probes", "--no-verify", "--json") as process:
         assert process.stdout
         for line in process.stdout:
             event = json.loads(line)

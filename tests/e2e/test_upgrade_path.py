@@ -32,7 +32,7 @@ def test_minor_by_minor_and_back(testbeds: TestbedFactory) -> None:
     for version in PATH[1:]:
         unnoticed(testbed, version, "--to", version)
     assert linked(testbed).isdisjoint({tuple(OTHERS.values())})
-    unnoticed(testbed, PATH[2], "--back")
+    unnoticed(testbed, PATH[2], "--rollback")
     testbed.run("verify").expect()
     testbed.write({"cluster": {"kubernetes": PATH[2]}, "artifacts": {"versions": {"etcd": "3.8.0"}}})
     testbed.run("up").expect(PREFLIGHT_FAILED, "etcd cannot go to 3.8.0 in one step")

@@ -34,7 +34,7 @@ def test_what_would_stop_up_is_found_before_the_first_change(damage, text):
     sim = kubeadm()
     damage(sim)
     before = sim.copy()
-    for command in ("adopt --plan", "adopt -y"):
+    for command in ("adopt --dry-run", "adopt -y"):
         done = sim.run(command)
         assert (done.code in (3, 5), text in done.text, sim.changes_since(before)) == (True, True, []), done
 
@@ -125,7 +125,7 @@ def test_tuned_settings_are_carried_over_or_listed():
     sim.api.patch("deployments", "kube-system", "coredns", {"spec": {"replicas": 3, "unheardOf": 7}})
     sim.world.settle()
     before = sim.copy()
-    plan = sim.run("adopt --plan -v").stdout
+    plan = sim.run("adopt --dry-run -v").stdout
     assert "- Deployment unheardOf: 7" in plan
     assert ("hunter2" in plan, sim.files, sim.changes_since(before)) == (False, before.files, [])
     sim.ok("adopt --limit w1")

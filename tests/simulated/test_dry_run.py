@@ -36,7 +36,7 @@ CONSEQUENCES = {
 def _drifted():
     sim = running(("cp1", "w1", "w2"))
     sim.files["playbook.yml"] = (
-        "name: own\nphases: [{phase: nodes, hosts: [w1], components: [kubelet], rolling: true, around: [drained]}]"
+        "name: own\nphases: [{phase: nodes, hosts: [w1], components: [kubelet], rolling: true, guards: [drained]}]"
     )
     sim["w1"].sh("echo '# by hand' >>/etc/systemd/system/kubelet.service")
     return sim
@@ -100,19 +100,19 @@ def test_an_unhealthy_control_plane_stops_a_rollout_before_it_is_recorded(comman
 
 
 def test_a_stale_saved_plan_is_refused(drifted):
-    assert drifted.run("plan --out saved.plan").code == 2
+    assert drifted.run("plan --output saved.plan").code == 2
     assert drifted.run("up --plan saved.plan --dry-run").code == 2
     drifted["w2"].sh("systemctl stop kubelet")
     assert drifted.run("up --plan saved.plan --dry-run").code == 1
 
 
-@pytest.mark.parametrize("command", ["up --dry-run", "certs renew --plan", "reboot --only-needed --plan"])
+@pytest.mark.parametrize("command", ["up --dry-run", "certs renew --dry-run", "reboot --only-needed --dry-run"])
 def test_nothing_to_do_is_success(command, sim):
     assert sim.ok(command).stdout == "Nothing to change.\nDry run: nothing was changed.\n"
 
 
 def test_reboots_are_listed_in_order_with_the_etcd_leader_last(sim):
-    value = sim.run("reboot --plan --json").json
+    value = sim.run("reboot --dry-run --json").json
     assert value["restarts"]["reboot the host"] == [*value["drains"]] == ["cp2", "cp3", "cp1", "w1", "w2"]
 
 

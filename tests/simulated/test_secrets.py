@@ -258,7 +258,7 @@ def test_no_command_discloses_a_secret(operator, monkeypatch, tmp_path):
 
     operator.plant(INPUTS | PLANNED, release="2")
     operator.run("validate")
-    operator.run(f"plan --json --out {tmp_path}/plan.json", 2)
+    operator.run(f"plan --json --output {tmp_path}/plan.json", 2)
     plan = operator.run("plan", 2).text
     for shown in (
         "name: DB_PASSWORD - value: '***' + value: '*** (changed)'",

@@ -7,7 +7,6 @@ from pathlib import Path
 from typer.core import TyperGroup
 
 from kbootstrap.cli import main
-from kbootstrap.cli.arguments.registration import without_aliases
 
 ROOT = Path(__file__).parents[2]
 ENDS_A_COMMAND = {"|", "||", "&&", ";", ">", "…"}
@@ -23,9 +22,6 @@ def usage_error(line: str) -> str | None:
         command = command.commands.get(words.pop(0))
     if command is None:
         return "there is no such command"
-    shown = {name for one in command.params if not getattr(one, "hidden", False) for name in without_aliases(one).opts}
-    if hidden := {name for one in command.params for name in one.opts if name[0] == "-"}.intersection(words) - shown:
-        return f"{hidden.pop()} is a former spelling"
     try:
         if words and not isinstance(command, TyperGroup):  # the text may name a command without its arguments
             command.make_context("kbootstrap", words)

@@ -1,6 +1,6 @@
 """The record of a host's certificates and units, which each `up` writes.
 
-Its format is bash's assignments, since hosts that still have an earlier release's script read it too.
+Its lines are assignments, with values quoted as for a shell.
 """
 
 from __future__ import annotations
@@ -35,9 +35,7 @@ class Record(NamedTuple):
         lines = (
             f"PAUSED='' SIGNS={'yes' if self.signs else ''} CONFIG_MAP={shlex.quote(self.config_map)}",
             f"SERVERS=({shlex.join(self.servers)})",
-            f"UNITS=({shlex.join(self.digests)})",
             f"DROP_FROM_BASELINE={shlex.quote(self.drop_from_baseline)}",
-            f"declare -A {' '.join(tables)}",
             *(f"{name}[{key}]={shlex.quote(value)}" for name, table in tables.items() for key, value in table.items()),
         )
         return "".join(f"{line}\n" for line in lines)

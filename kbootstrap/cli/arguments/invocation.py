@@ -14,7 +14,7 @@ RESUMED = ContextVar("RESUMED", default="")
 """The ID of the run that `resume` continues with the next operation."""
 
 LOCAL_OPTIONS = frozenset(
-    {"--inventory", "--json", "--verbose", "--quiet", "--debug", "--no-color", "--dry-run", "--report", "--out"}
+    {"--inventory", "--json", "--verbose", "--quiet", "--debug", "--no-color", "--dry-run", "--report", "--output"}
     | {"--yes", "--plan", "--allow-data-loss", "--powered-off"}
 )
 """Options that belong to one machine or terminal, and approvals, which hold only for the plan that their user saw."""

@@ -9,7 +9,7 @@ import typer
 from kbootstrap.cli.arguments import options
 from kbootstrap.errors import InvalidInput
 
-Force = Annotated[bool, typer.Option("--overwrite", "--force", "-f", help="Replace the file if it exists.")]
+Force = Annotated[bool, typer.Option("--overwrite", "-f", help="Replace the file if it exists.")]
 
 
 def write_inventory(path: Path, text: str, *, force: bool, mode: int = 0o644) -> None:

@@ -35,10 +35,9 @@ NewInventory = Annotated[
 Json = Annotated[bool, typer.Option("--json", help="Print JSON.")]
 Verbose = Annotated[bool, typer.Option("--verbose", "-v", help="Show every change.")]
 Verify = Annotated[bool, typer.Option("--verify/--no-verify", help="Verify the hosts and the cluster afterward.")]
-_DRY_RUN = "Run the checks and show what would be done, without changing anything."
-DryRun = Annotated[bool, typer.Option("--dry-run", "--plan", help=_DRY_RUN)]
-DryRunOnly = Annotated[bool, typer.Option("--dry-run", help=_DRY_RUN)]
-"""`--dry-run` without the alias `--plan`, for commands on which `--plan` has a meaning of its own."""
+DryRun = Annotated[
+    bool, typer.Option("--dry-run", help="Run the checks and show what would be done, without changing anything.")
+]
 Limit = Annotated[
     list[str] | None,
     typer.Option(

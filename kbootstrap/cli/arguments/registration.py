@@ -3,7 +3,6 @@
 import os
 import re
 from collections.abc import Callable, Mapping
-from copy import copy
 from functools import wraps
 from inspect import Parameter, signature
 from typing import Annotated, Any, get_type_hints
@@ -45,14 +44,6 @@ Debug = Annotated[bool, typer.Option("--debug", help="Log each command on each h
 NoColor = Annotated[bool, typer.Option("--no-color", help="Print plain text, as with NO_COLOR=1.")]
 
 
-def without_aliases(parameter: Any) -> Any:  # noqa: ANN401
-    """Return a copy of an option with only its first long name. Further ones are spellings of earlier releases."""
-    shown = copy(parameter)
-    aliases = [name for name in parameter.opts if name.startswith("--")][1:]
-    shown.opts = [name for name in parameter.opts if name not in aliases]
-    return shown
-
-
 _OPTION_OF = (
     (r"v?\d+\.\d+(\.\d+)?", ("--to", "--kubernetes")),
     (r".*\.json", ("--plan",)),
@@ -63,7 +54,7 @@ _OPTION_OF = (
 
 
 class _Command(TyperCommand):
-    """A command that accepts the aliases of its options, but omits them from its help and from completion."""
+    """A command that explains an unexpected argument."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:  # noqa: ANN401 - Typer may vendor click's types
         """Name the option that an unexpected argument needs."""
@@ -74,15 +65,6 @@ class _Command(TyperCommand):
             advice = next((f"; did you mean `{own[name]} {extra[0]}`?" for name in likely if name in own), "")
             ctx.fail(f"Got unexpected extra argument(s) ({' '.join(extra)}){advice}")
         return extra
-
-    def _shown(self) -> TyperCommand:
-        return TyperCommand(self.name, params=[*map(without_aliases, self.params)])
-
-    def format_options(self, ctx: Any, formatter: Any) -> None:  # noqa: ANN401
-        self._shown().format_options(ctx, formatter)
-
-    def shell_complete(self, ctx: Any, incomplete: str) -> list[Any]:  # noqa: ANN401
-        return self._shown().shell_complete(ctx, incomplete)
 
 
 def add_command(

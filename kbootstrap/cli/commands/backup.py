@@ -13,7 +13,7 @@ from kbootstrap.cli.commands.backup_changes import describe_recorders, describe_
 from kbootstrap.cli.commands.backup_objects import diff, kubectl
 from kbootstrap.cli.commands.backup_recovery import BackupId, export_keys, rehearse, runbook
 from kbootstrap.cli.commands.backup_snapshots import describe_schedule, show_snapshots
-from kbootstrap.cli.commands.schedule import Off, When, one_schedule
+from kbootstrap.cli.commands.schedule import When, parse_schedule
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import format_duration, pluralize
@@ -239,7 +239,7 @@ def show_copies(verdicts: Sequence[CopyCheck], console: Output) -> None:
 
 
 def prune(
-    dry_run: options.DryRunOnly = False,
+    dry_run: options.DryRun = False,
     plan: Annotated[bool, typer.Option("--plan", help="Like --dry-run, but exits with 0 if backups are due.")] = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     yes: options.IgnoredYes = False,
@@ -267,14 +267,13 @@ def prune(
 
 def schedule(
     when: When = None,
-    off: Off = False,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
 ) -> None:
     """Show or change the backup schedule.
 
     A change is written to the inventory and applied to the hosts. The inventory's other edits wait for `up`.
     """
-    when, off = one_schedule(when, off=off)
+    when, off = parse_schedule(when)
     if when is not None or off:
         options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -70,7 +70,6 @@ def rehearse(
         str | None,
         typer.Option(
             "--host",
-            "--on",
             help="Run on this host, at low priority. Default: this machine.",
             autocompletion=completion.hosts,
         ),

@@ -39,7 +39,7 @@ def register(app: typer.Typer) -> None:
 def create(
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     out: Annotated[
-        Path | None, typer.Option("--output", "--out", "-o", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")
+        Path | None, typer.Option("--output", "-o", help="Default: CLUSTER-VERSION.bundle.", metavar="FILE")
     ] = None,
     kubernetes: Annotated[
         list[str] | None,

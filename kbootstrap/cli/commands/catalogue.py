@@ -1,7 +1,6 @@
 """The top-level commands, by the sections of the help. Listing them imports none of their modules.
 
-A command imports its work inside its function, so that help and completion need no heavy library. To rename an option,
-put the new name first in its `typer.Option`: further long names are hidden aliases.
+A command's module imports its work with `lazy`, so that help and completion need no heavy library.
 """
 
 from collections.abc import Mapping

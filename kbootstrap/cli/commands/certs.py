@@ -10,16 +10,12 @@ from rich.markup import escape
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
 from kbootstrap.cli.commands.schedule import (
-    EveryOption,
-    Off,
-    OnCalendar,
     OnFailure,
     OperationsHost,
     RemoteInventory,
     Schedule,
     When,
-    at_hour,
-    one_schedule,
+    parse_schedule,
 )
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
@@ -49,7 +45,6 @@ def check(
         int | None,
         typer.Option(
             "--minimum-days",
-            "--days",
             min=0,
             help="Flag certificates with fewer days left. Default: when `up` renews them.",
         ),
@@ -104,9 +99,6 @@ def renew(
 def schedule(
     when: When = None,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    every: EveryOption = None,
-    calendar: OnCalendar = None,
-    off: Off = False,
     host: OperationsHost = None,
     remote_inventory: RemoteInventory = None,
     on_failure: OnFailure = None,
@@ -116,7 +108,7 @@ def schedule(
 
     Installs a systemd timer that runs `certs renew --scheduled`. Without WHEN, shows the current schedule.
     """
-    when, off = one_schedule(when, calendar, at_hour(every, 3), off=off)
+    when, off = parse_schedule(when)
     if when is not None:
         options.require_file(inventory)
     elif only_print:

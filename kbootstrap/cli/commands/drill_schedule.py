@@ -9,17 +9,12 @@ import typer
 
 from kbootstrap.cli.arguments import completion, options
 from kbootstrap.cli.commands.schedule import (
-    Every,
-    EveryOption,
-    Off,
-    OnCalendar,
     OnFailure,
     OperationsHost,
     RemoteInventory,
     Schedule,
     When,
-    at_hour,
-    one_schedule,
+    parse_schedule,
 )
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
@@ -43,7 +38,6 @@ BreakProduction = Annotated[
 
 
 CRON_FIELDS = 5
-CRON = {Every.DAY: "0 4 * * *", Every.WEEK: "0 4 * * 0", Every.MONTH: "0 4 1 * *"}
 
 
 class PrintFormat(StrEnum):
@@ -56,10 +50,6 @@ class PrintFormat(StrEnum):
 def schedule(
     when: When = None,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
-    every: EveryOption = None,
-    calendar: OnCalendar = None,
-    cron: Annotated[str | None, typer.Option("--cron", hidden=True)] = None,
-    off: Off = False,
     host: OperationsHost = None,
     inventory_there: RemoteInventory = None,
     without: Without = None,
@@ -79,8 +69,7 @@ def schedule(
     Installs a systemd timer on an operations host, or prints a CronJob to apply elsewhere. Without WHEN, shows
     the current schedule. In production, the suite skips every drill that can lose data.
     """
-    of_every = every and CRON[every] if print_ is PrintFormat.CRONJOB else at_hour(every, 4)
-    when, off = one_schedule(when, calendar, cron, of_every, off=off)
+    when, off = parse_schedule(when)
     if when or print_:
         options.require_file(inventory)
     cluster = options.load(inventory, foreign=True)

@@ -20,9 +20,7 @@ lazy from kbootstrap.health.status.status import Status, read_status
 lazy from kbootstrap.model.cluster import Cluster
 lazy from kbootstrap.operations import etcd_maintenance as workflow
 
-Force = Annotated[
-    bool, typer.Option("--allow-gap", "--force", help="Compact even what continuous backups have not recorded.")
-]
+Force = Annotated[bool, typer.Option("--allow-gap", help="Compact even what continuous backups have not recorded.")]
 
 
 def register(app: typer.Typer) -> None:

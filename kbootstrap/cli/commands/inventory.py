@@ -67,12 +67,10 @@ def init(
     kubernetes: Kubernetes = None,
     vip: Annotated[str, typer.Option(help="Virtual IP address.")] = _EXAMPLE.vip,
     load_balancer: Annotated[
-        str, typer.Option("--endpoint-address", "--load-balancer", help="Name or address of an existing load balancer.")
+        str, typer.Option("--endpoint-address", help="Name or address of an existing load balancer.")
     ] = _EXAMPLE.load_balancer,
     user: Annotated[str, typer.Option(help="SSH user.")] = _EXAMPLE.user,
-    identity_file: Annotated[
-        str | None, typer.Option("--ssh-key", "--identity-file", help="SSH private key file.")
-    ] = None,
+    identity_file: Annotated[str | None, typer.Option("--ssh-key", help="SSH private key file.")] = None,
     control_plane: Addresses = None,
     worker: Addresses = None,
     etcd: Addresses = None,
@@ -80,7 +78,6 @@ def init(
         list[str] | None,
         typer.Option(
             "--load-balancer-host",
-            "--director",
             metavar="ADDRESS",
             help="Address of a load-balancer host (repeatable).",
         ),

@@ -39,9 +39,7 @@ class SshOptions:
     port: Annotated[int, typer.Option(min=1, max=65535, help="SSH port.")] = 22
     identity_file: Annotated[
         Path | None,
-        typer.Option(
-            "--ssh-key", "--identity-file", help="SSH private key file. Default: your own keys and the agent's."
-        ),
+        typer.Option("--ssh-key", help="SSH private key file. Default: your own keys and the agent's."),
     ] = None
     jump: Annotated[
         list[str] | None,

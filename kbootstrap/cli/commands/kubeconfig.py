@@ -178,7 +178,6 @@ def kubeconfig(
         bool,
         typer.Option(
             "--overwrite",
-            "--force",
             help="Replace the file, regardless of its contents. With --merge, only this cluster's entry.",
         ),
     ] = False,

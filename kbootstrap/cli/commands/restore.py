@@ -85,7 +85,6 @@ def restore(
         bool,
         typer.Option(
             "--skip-validation",
-            "--force",
             help="Skip the test with a temporary apiserver, the comparison of the CA and, for an ID, the signature.",
         ),
     ] = False,

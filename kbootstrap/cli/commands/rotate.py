@@ -42,7 +42,6 @@ def rotate(
         bool,
         typer.Option(
             "--ignore-dependents",
-            "--force",
             help="Go on although pods, Secrets or unlisted nodes depend on an old key.",
         ),
     ] = False,

@@ -1,61 +1,33 @@
 """What the `schedule` commands share: their options, and the handling of their systemd timers."""
 
 from dataclasses import dataclass
-from enum import StrEnum
 from pathlib import Path, PurePosixPath
 from typing import Annotated
 
 import typer
 
-from kbootstrap.errors import InvalidInput
 lazy from kbootstrap.model.cluster import Cluster, Host
 lazy from kbootstrap.operations import schedules, timers
-
-
-class Every(StrEnum):
-    """The values of `--every`."""
-
-    DAY = "day"
-    WEEK = "week"
-    MONTH = "month"
-
-
-_DAYS = {Every.DAY: "*-*-*", Every.WEEK: "Sun *-*-*", Every.MONTH: "*-*-01"}
 
 OFF = "off"
 SYNTAX = f"A cron expression ('30 5 * * 6'), a systemd calendar event ('Sat 05:30'), or {OFF}."
 
 When = Annotated[str | None, typer.Argument(metavar="WHEN", help=SYNTAX, show_default=False)]
-# The spellings of WHEN in earlier releases.
-EveryOption = Annotated[Every | None, typer.Option("--every", hidden=True)]
-OnCalendar = Annotated[str | None, typer.Option("--on-calendar", hidden=True)]
-Off = Annotated[bool, typer.Option("--off", hidden=True)]
 OperationsHost = Annotated[
     str | None, typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host of the timer. Default: this machine.")
 ]
 RemoteInventory = Annotated[
     str | None,
-    typer.Option(
-        "--remote-inventory", "--inventory-there", help="Inventory path on that host. Default: the local path."
-    ),
+    typer.Option("--remote-inventory", help="Inventory path on that host. Default: the local path."),
 ]
 OnFailure = Annotated[
     list[str] | None, typer.Option("--on-failure", metavar="UNIT", help="Also start this unit when a run fails.")
 ]
 
 
-def one_schedule(*spellings: str | None, off: bool) -> tuple[str | None, bool]:
-    """Return the schedule that was given, if any, and whether to remove the timer instead. Raises InvalidInput."""
-    given = [spelling for spelling in (*spellings, OFF if off else None) if spelling is not None]
-    if given[1:]:
-        raise InvalidInput(f"specify only one schedule, not {' and '.join(map(repr, given))}")
-    when = next(iter(given), None)
+def parse_schedule(when: str | None) -> tuple[str | None, bool]:
+    """Return the schedule that was given, if any, and whether to remove the timer instead."""
     return (None, True) if when and when.strip().lower() == OFF else (when, False)
-
-
-def at_hour(every: Every | None, hour: int) -> str | None:
-    """Return the calendar event of `--every`, if that was given."""
-    return every and f"{_DAYS[every]} {hour:02}:00:00"
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,7 +40,7 @@ def support_bundle(
     ] = None,
     since: Annotated[str, typer.Option(metavar="DURATION", help="Maximum age of logs: 30m, 24h, 7d.")] = "24h",
     limit: options.Limit = None,
-    force: Annotated[bool, typer.Option("--overwrite", "--force", help="Replace an existing file.")] = False,
+    force: Annotated[bool, typer.Option("--overwrite", help="Replace an existing file.")] = False,
     json_: options.Json = False,
 ) -> None:
     """Collect diagnostics for a bug report.

@@ -45,7 +45,7 @@ def plan(
     source: BundleOptions,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     out: Annotated[
-        Path | None, typer.Option("--output", "--out", "-o", help="Save the plan to this file, for `up --plan`.")
+        Path | None, typer.Option("--output", "-o", help="Save the plan to this file, for `up --plan`.")
     ] = None,
     limit: options.Limit = None,
     rename_from: RenameFrom = "",
@@ -88,7 +88,7 @@ def up(
     force: options.Force = False,
     delete_emptydir_data: options.DeleteEmptydirData = False,
     no_smoke_test: options.NoSmokeTest = False,
-    dry_run: options.DryRunOnly = False,
+    dry_run: options.DryRun = False,
     verbose: options.Verbose = False,
     allow_data_loss: options.AllowDataLoss = False,
     yes: options.NoPrompt = False,

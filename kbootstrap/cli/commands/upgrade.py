@@ -48,9 +48,9 @@ def upgrade(
     source: BundleOptions,
     inventory: options.Inventory = options.DEFAULT_INVENTORY,
     to: Annotated[str | None, typer.Option("--to", help="Target version. Default: the inventory's.")] = None,
-    back: Annotated[bool, typer.Option("--rollback", "--back", help="Roll back to the previous version.")] = False,
+    back: Annotated[bool, typer.Option("--rollback", help="Roll back to the previous version.")] = False,
     limit: options.Limit = None,
-    dry_run: options.DryRunOnly = False,
+    dry_run: options.DryRun = False,
     only_plan: Annotated[
         bool, typer.Option("--plan", help="Like --dry-run, but a blocked drain, a lock or bad health is not an error.")
     ] = False,

@@ -52,7 +52,7 @@ class Uncordon:
         return Change(
             title=f"uncordon {self.node}",
             # In braces, or errors would be redirected along with the output.
-            script=with_retries(f"{{ {uncordon(self.node)}; }}"),
+            script=with_retries(sh(t"{{ {uncordon(self.node)}; }}")),
             fingerprint=uncordoned(self.node),
             diff=f"run {run} cordoned it and was interrupted",
         )

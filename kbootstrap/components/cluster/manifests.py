@@ -180,7 +180,7 @@ def apply_objects(objects: Sequence[Object], manager: str = FIELD_MANAGER) -> It
     """Shell that applies Kubernetes objects server-side in the given order, retrying on transient API errors."""
     if objects:
         yield define_objects(objects)
-        yield with_retries(f"objects | {apply_command('-', manager)}")
+        yield with_retries(sh(t"objects | {apply_command('-', manager)}"))
 
 
 def define_objects(objects: Sequence[Object]) -> Script:

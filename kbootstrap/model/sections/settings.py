@@ -324,17 +324,17 @@ class Artifacts(Section):
     allow_next_minor: bool = Field(
         False, description="accept the Kubernetes minor version after the newest supported one, although it is untested"
     )
-    delivery: Annotated[Literal["auto", "depot", "tunnel", "push"], renamed_value("depot", "http")] = Field(
+    delivery: Annotated[Literal["auto", "http", "tunnel", "push"], renamed_value("depot", "http")] = Field(
         "auto", description="http: from this machine; tunnel: HTTP through an SSH tunnel; push: upload over SSH"
     )
     servers: tuple[Annotated[str, AfterValidator(http_url)], ...] = Field(
         (), description="web servers with a copy of the cache, which hosts try before this machine"
     )
-    packages: Annotated[Literal["auto", "host", "depot"], renamed_value("depot", "control-machine")] = Field(
+    packages: Annotated[Literal["auto", "host", "control-machine"], renamed_value("depot", "control-machine")] = Field(
         "auto", description="source of OS packages: host (its own repositories) or control-machine"
     )
-    images: Annotated[Literal["auto", "registry", "depot"], renamed_value("depot", "control-machine")] = Field(
-        "auto", description="source of system images: registry (pulled by the hosts) or control-machine"
+    images: Annotated[Literal["auto", "registry", "control-machine"], renamed_value("depot", "control-machine")] = (
+        Field("auto", description="source of system images: registry (pulled by the hosts) or control-machine")
     )
 
 

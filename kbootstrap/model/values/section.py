@@ -1,20 +1,14 @@
 """The base model of inventory sections and playbook parts."""
 
-from typing import Annotated, Any, Literal, get_args
-
 from pydantic import (
-    AfterValidator,
     AliasChoices,
     BaseModel,
     BeforeValidator,
     ConfigDict,
-    GetCoreSchemaHandler,
-    GetPydanticSchema,
     ValidationInfo,
     field_validator,
     model_validator,
 )
-from pydantic_core import CoreSchema
 
 from kbootstrap.model.values.units import unit_of
 
@@ -52,17 +46,6 @@ class Section(BaseModel):
         return min(value, unit.limit) if unit and unit.limit and isinstance(value, int | float) else value
 
 
-def renamed_value(old: str, new: str) -> GetPydanticSchema:
-    """Return the annotation for a Literal whose value `old` is now written as `new`.
-
-    Both are accepted; the schema and errors show `new`. The model holds `old`, which users' templates may compare with.
-    """
-
-    def build(choices: object, handler: GetCoreSchemaHandler) -> CoreSchema:
-        literal: Any = Literal
-        shown = literal[tuple(new if choice == old else choice for choice in get_args(choices))]
-        accept = BeforeValidator(lambda value: new if value == old else value)
-        store = AfterValidator(lambda value: old if value == new else value)
-        return handler.generate_schema(Annotated[shown, accept, store])
-
-    return GetPydanticSchema(build)
+def renamed_value(old: str, new: str) -> BeforeValidator:
+    """Return the annotation for a value that earlier inventories, as in backups, spell `old`."""
+    return BeforeValidator(lambda value: new if value == old else value)

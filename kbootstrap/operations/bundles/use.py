@@ -51,7 +51,9 @@ def use_bundle(cluster: Cluster, path: Path, trusted: Sequence[str], emit: Sink)
     bundle = open_verified(path, trusted, emit)
     load_bundle(bundle, emit)
     versions = _other_versions(cluster, bundle, emit) | dict(cluster.settings.artifacts.versions.items())
-    cluster = with_artifact_settings(cluster, source="cache", images="depot", packages="depot", versions=versions)
+    cluster = with_artifact_settings(
+        cluster, source="cache", images="control-machine", packages="control-machine", versions=versions
+    )
     wanted = wanted_artifacts(policy_default.decline(cluster))
     required = [ref for ref in wanted if ref.name not in dispensable_images(cluster)]
     try:

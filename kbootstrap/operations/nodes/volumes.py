@@ -10,7 +10,7 @@ from kbootstrap.facts.kubernetes.volumes import LocalVolume
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.model.sections.addons import enabled_addons
-from kbootstrap.shell import joined, sh
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.timeouts import scale_assignment, scaled
 
@@ -91,7 +91,7 @@ def recreate_claims(
         result.require("the add-ons' lost claims cannot be deleted", hint="run the same command again")
 
 
-def _delete_commands(volume: LocalVolume) -> list[str]:
+def _delete_commands(volume: LocalVolume) -> list[Script]:
     """Return the kubectl commands that delete a lost volume's PVC, PV and pod.
 
     The pod goes last: it waits for the lost volume, and its successor gets a new claim.

@@ -35,8 +35,6 @@ SCAN_DELAY_SECONDS = 3.0
 
 _NO_SPACE = "insufficient space"
 """Part of Syncthing's error. It retries at growing intervals, of up to an hour, but at once after a restart."""
-_REGISTRY = sh(t'"$(command -v {REGISTRY.path()} || echo docker-registry)"')
-"""Until its next `up`, a cluster of an earlier release runs the distribution's package."""
 _BLOCK_PUSHES = sh(
     t"trap 'rm -f {registry.READ_ONLY_MARKER}' EXIT; touch {registry.READ_ONLY_MARKER} && echo closed && cat"
 )
@@ -101,7 +99,9 @@ class Clean:
             before = _size(first)
             if self.untagged is not None:
                 _delete_untagged(first, self.untagged)
-            command = sh(t"runuser -u {replication.USER} -- {_REGISTRY} garbage-collect {registry.CONFIG} >/dev/null")
+            command = sh(
+                t"runuser -u {replication.USER} -- {REGISTRY.path()} garbage-collect {registry.CONFIG} >/dev/null"
+            )
             first.run(command, timeout=COLLECT_SECONDS).require()
             _require_in_sync(connections)
             summary.freed = before - _size(first)

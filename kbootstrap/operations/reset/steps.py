@@ -256,7 +256,7 @@ def _plain_files(target: Target) -> list[PurePosixPath]:
     return [FORWARDING, etcd.INITIAL_CLUSTER, *(of_node if target.is_owner(Owner.NODE) else ())]
 
 
-_REPLACED = (
+_REPLACED: tuple[PurePosixPath | Pattern, ...] = (
     *map(unit_path, ALL_UNITS),
     *LOCAL_COMMANDS,
     *cni_plugins.PATHS,

@@ -184,7 +184,7 @@ class ForeignInstallation:
     def take_defaults(self, run: Run, facts: Mapping[str, Facts], archive: Archive) -> list[Stage]:
         return []
 
-    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: str) -> list[Stage]:
+    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: Script) -> list[Stage]:
         title = "wait for the control plane, and restart the system workloads that cache API objects"
         start = action("start", title, lambda run: _finish(run, without, end), reported=False)
         if not _has_former_line(run):
@@ -252,7 +252,7 @@ def _read_files(cluster: Cluster, name: str, connection: Connection, facts: Fact
     return facts.merged(added).merged(Facts({own: added[fact] for own, fact in member.items()}))
 
 
-def _finish(run: Run, without: Collection[str], end: str) -> None:
+def _finish(run: Run, without: Collection[str], end: Script) -> None:
     """Wait for the static pods and kubelets that the last phase has started, and finish."""
     cluster, hosts = run.cluster, run.connections
 

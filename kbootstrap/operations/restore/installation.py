@@ -19,6 +19,7 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.ca import Pki
 from kbootstrap.planning.component import ExtraSteps
 from kbootstrap.planning.planner import PlanContext
+from kbootstrap.shell import Script
 
 
 class Installation(Protocol):
@@ -76,7 +77,7 @@ class Installation(Protocol):
         """Return the stages that give the hosts the defaults of the cluster in a backup."""
         ...
 
-    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: str) -> list[Stage]:
+    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: Script) -> list[Stage]:
         """Return the stages that start everything, delete the Nodes in `without`, and run `end` on all hosts."""
         ...
 

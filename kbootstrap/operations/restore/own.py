@@ -162,7 +162,7 @@ class OwnInstallation:
             return []
         return [action("reservations", "use the backup's defaults", lambda run: on_all(run.connections, record))]
 
-    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: str) -> list[Stage]:
+    def start(self, run: Run, facts: Mapping[str, Facts], without: Collection[str], end: Script) -> list[Stage]:
         cluster, hosts = run.cluster, run.connections
         installed = {name: host for name, host in hosts.items() if facts[name][HAS_APISERVER]}
         is_bare = not any(host.name in installed for host in cluster.control_planes)

@@ -141,11 +141,11 @@ def _next_generation(run: Run, cluster: Cluster) -> tuple[Script, History]:
     older = compare(summary, history, run.records, {*leaving, *left_out}) if history else Comparison({})
     lacking = {} if request.reverts or not layout_of(cluster).supports("up") else older.lacking
     undated = history.current.settings if history and not history.serial else {}
-    script = ""
+    script = Script()
     if lacking:
         run.emit(Note(f"the hosts keep their copy of the inventory: this one lacks {named(lacking)}", level="warning"))
     elif older or (undated and undated != summary.settings):
-        script = f"[ ! -f {INVENTORY} ] || cp -p {INVENTORY} {REPLACED}\n"
+        script = sh(t"[ ! -f {INVENTORY} ] || cp -p {INVENTORY} {REPLACED}\n")
         text = f"the hosts' copy of the inventory {'is' if older else 'may be'} newer, and is kept as {REPLACED}"
         run.emit(Note(text, level="warning"))
     change = Generation(who=run.owner.who, at=current_time(), command=request.title or request.kind)

@@ -28,7 +28,7 @@ def checksums(testbed: Testbed) -> set[tuple[str, str]]:
 def discover(testbed: Testbed) -> dict[str, Any]:
     """Replace the testbed's inventory with the discovered one, and return that."""
     testbed.inventory.unlink(missing_ok=True)
-    login = ("--identity-file", str(testbed.lab.identity_file), "--known-hosts", str(testbed.lab.known_hosts))
+    login = ("--ssh-key", str(testbed.lab.identity_file), "--known-hosts", str(testbed.lab.known_hosts))
     testbed.run("inventory", "discover", str(testbed.spec.hosts["cp1"].address), *login).expect(
         0, "next: kbootstrap status"
     )

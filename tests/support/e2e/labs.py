@@ -54,7 +54,7 @@ class Shared:
         if self.first_up is None:
             self.testbed.boot()
             self.found = installed_state(self.testbed)
-            self.bare_plan = self.testbed.run("plan", "--out", str(self.saved_plan)).expect(CHANGES)
+            self.bare_plan = self.testbed.run("plan", "--output", str(self.saved_plan)).expect(CHANGES)
             self.first_up = self.testbed.run("up", "--plan", str(self.saved_plan))
             self.first_up.expect()
         if self.first_up.code != 0:

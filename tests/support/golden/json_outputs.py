@@ -12,7 +12,6 @@ from unittest.mock import Mock, patch
 
 from kbootstrap import events
 from kbootstrap.artifacts.store import cache
-from kbootstrap.backups import listing
 from kbootstrap.backups.rehearse import Rehearsal
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.commands import access, backup, bundle, certs, etcd, history, lab, preflight, status, up
@@ -21,16 +20,10 @@ from kbootstrap.cli.terminal.output import Output
 from kbootstrap.drills.results import serialization as drill_results
 from kbootstrap.engine import journal, lock
 from kbootstrap.errors import CommandFailed, HostsFailed, InvalidInput, Problem
-from kbootstrap.health.preflight import report
-from kbootstrap.health.status import certificates as check
-from kbootstrap.health.status import status as cluster_status
-from kbootstrap.lab.lab import Lab
 from kbootstrap.model.cluster import Cluster
-from kbootstrap.operations.backup import operations
 from kbootstrap.planning import saved_plan
 from kbootstrap.probes.reports import report as probe_report
 from kbootstrap.records import history as run_history
-from kbootstrap.records.access import listing as access_operations
 from tests.support.drills import examples
 from tests.support.golden import contexts
 from tests.support.golden.screens import SCREENS
@@ -46,17 +39,11 @@ def _fixture(screen: str, module: ModuleType, show: Callable[..., object]) -> An
     return mock.call_args.args[0]
 
 
-def _printed(
-    command: Callable[..., object],
-    owner: object,
-    workflow: Callable[..., object],
-    result: object,
-    of: Cluster = CLUSTER,
-) -> str:
+def _printed(command: Callable[..., object], workflow: str, result: object, of: Cluster = CLUSTER) -> str:
     """Run a command with `--json`, with a workflow replaced by its result, and return the standard output."""
     with ExitStack() as stack:
         stack.enter_context(patch.object(options, options.load.__name__, return_value=of))
-        stack.enter_context(patch.object(owner, workflow.__name__, return_value=result))
+        stack.enter_context(patch(f"{command.__module__}.{workflow}", return_value=result))
         output = stack.enter_context(redirect_stdout(io.StringIO()))
         command(json_=True)
     return output.getvalue()
@@ -103,7 +90,7 @@ def _error() -> str:
 
 def _history() -> str:
     past = run_history.History(_fixture("history", history, history.show), {})
-    return _printed(history.history, run_history, run_history.read_history, past)
+    return _printed(history.history, "read_history", past)
 
 
 def _saved_plan() -> str:
@@ -120,42 +107,36 @@ def _probe_report() -> str:
 OUTPUTS: Mapping[str, Callable[[], str]] = {
     "access-list": lambda: _printed(
         access.list_,
-        access_operations,
-        access_operations.list_kubeconfigs,
+        "list_kubeconfigs",
         _fixture("access-list", access, access.show),
     ),
     "backup-list": lambda: _printed(
         backup.list_,
-        listing,
-        listing.list_backups,
+        "list_backups",
         _fixture("backup-list", backup, backup.show),
         contexts.cluster(CLUSTER.hosts, {"backup": contexts.SECTION}),
     ),
     "backup-verify": lambda: _printed(
-        backup.verify, operations, operations.verify_backups, _fixture("backup-verify", backup, backup.show_copies)
+        backup.verify, "verify_backups", _fixture("backup-verify", backup, backup.show_copies)
     ),
     "bundle-show": lambda: json.dumps(json.loads(_fixture("bundle-show", bundle, bundle.show_contents).to_json())),
     "cache-index": _cache_index,
     "certs-check": lambda: _printed(
-        certs.check, check, check.check_certificates, _fixture("certs-check", certs, certs.show_certificates)
+        certs.check, "check_certificates", _fixture("certs-check", certs, certs.show_certificates)
     ),
     "drill-result": lambda: json.dumps(drill_results.as_value(examples.result())),
     "error": _error,
-    "etcd-status": lambda: _printed(
-        etcd.status, cluster_status, cluster_status.read_status, _fixture("etcd-status", etcd, etcd.show_members)
-    ),
+    "etcd-status": lambda: _printed(etcd.status, "read_status", _fixture("etcd-status", etcd, etcd.show_members)),
     "events": _events,
     "history": _history,
     "host-files": _host_files,
-    "lab-status": lambda: _printed(lab.status, Lab, Lab.status, _fixture("lab-status", lab, lab.show)),
+    "lab-status": lambda: _printed(lab.status, "Lab.status", _fixture("lab-status", lab, lab.show)),
     "plan": _saved_plan,
     "preflight": lambda: _printed(
-        preflight.preflight, report, report.run_preflight, _fixture("preflight", preflight, preflight.show)
+        preflight.preflight, "run_preflight", _fixture("preflight", preflight, preflight.show)
     ),
     "probe-report": _probe_report,
     "rehearsal": Rehearsal("demo-20261121T010000Z-cp1", TIME, USER, True, 1.5, 2, 3, True, {"secrets": 4}).as_json,
-    "status": lambda: _printed(
-        status.status, status, status._read_status, _fixture("status", status, status.show_status)
-    ),
+    "status": lambda: _printed(status.status, "_read_status", _fixture("status", status, status.show_status)),
 }
 """Functions that return JSON lines, by the name of their golden file."""

@@ -12,7 +12,6 @@ from kbootstrap.cli.main import run
 from kbootstrap.drills.catalogue import DRILLS
 from kbootstrap.drills.model.drill import Drill
 from kbootstrap.drills.results.result import DrillResult, Verdict
-from kbootstrap.drills.run import runner
 from kbootstrap.model.load import load_inventory
 
 ALLOWED = ("--yes-break-production", "demo")
@@ -55,7 +54,7 @@ def ran(monkeypatch: pytest.MonkeyPatch) -> set[str]:
         names.add(drill.name)
         return DrillResult(drill.name, drill.title, "demo", f"r{len(names)}", datetime.now(UTC), 1.0, Verdict.PASSED)
 
-    monkeypatch.setattr(runner, "run_drill", run_drill)
+    monkeypatch.setattr("kbootstrap.cli.commands.drill.run_drill", run_drill)
     return names
 
 
@@ -127,7 +126,7 @@ def test_the_request_for_permission_comes_with_the_loss(
 def test_a_dry_run_has_the_loss_in_its_summary(
     inventory: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(runner, "check_drills", lambda *_: None)
+    monkeypatch.setattr("kbootstrap.cli.commands.drill.check_drills", lambda *_: None)
     assert run(["drill", "run", "quorum-loss-restore", "-i", inventory, *ALLOWED, "--dry-run", "--json"]) == 2
     assert WRITES in json.loads(capsys.readouterr().out)["summary"]
 
@@ -147,7 +146,7 @@ def test_every_power_cut_and_loss_of_quorum_declares_a_loss(inventory: str) -> N
 def test_a_schedule_says_what_it_will_skip(
     inventory: str, capsys: pytest.CaptureFixture[str], form: tuple[str, ...]
 ) -> None:
-    assert run(["drill", "schedule", "--every", "week", "-i", inventory, *ALLOWED, "--print", *form]) == 0
+    assert run(["drill", "schedule", "0 4 * * 0", "-i", inventory, *ALLOWED, "--print", *form]) == 0
     output, errors = capsys.readouterr()
     assert "cold-restart is skipped: it can lose " in errors
     assert "is skipped" not in output

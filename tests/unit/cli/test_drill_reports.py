@@ -78,7 +78,7 @@ def test_an_unwritable_path_fails_early(tmp_path: Path) -> None:
 
 
 def test_units_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
-    words = ["--every", "week", "--print", "units", "--metrics", "/var/lib/node/d.prom", "--on-failure", "page.service"]
+    words = ["0 4 * * 0", "--print", "units", "--metrics", "/var/lib/node/d.prom", "--on-failure", "page.service"]
     words += ["--identity", "/etc/kbootstrap/backups.key"]
     assert run(["drill", "schedule", "-i", inventory, *ALLOWED, *words]) == 0
     output = capsys.readouterr().out
@@ -93,7 +93,7 @@ def test_units_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[str]
 
 
 def test_a_cronjob_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[str]) -> None:
-    words = ["--cron", "30 5 * * 6", "--print", "cronjob", "--image", "registry.example/kbootstrap:1"]
+    words = ["30 5 * * 6", "--print", "cronjob", "--image", "registry.example/kbootstrap:1"]
     assert run(["drill", "schedule", "-i", inventory, *ALLOWED, *words]) == 0
     claim, job = yaml.safe_load_all(capsys.readouterr().out)
     spec = job["spec"]
@@ -107,16 +107,14 @@ def test_a_cronjob_can_be_printed(inventory: str, capsys: pytest.CaptureFixture[
 @pytest.mark.parametrize(
     ("words", "output"),
     [
-        (["--every", "week", "--off"], "specify only one schedule"),
-        (["--every", "week", "--on-calendar", "Sat"], "specify only one schedule"),
         (["--print", "units"], "a schedule is required"),
-        (["--print", "cronjob", "--every", "week"], "needs an image"),
+        (["--print", "cronjob", "0 4 * * 0"], "needs an image"),
         (["--print", "cronjob", "--image", "x"], "a CronJob needs a cron expression"),
-        (["--every", "week", "--metrics", "here.prom"], "not an absolute path"),
-        (["--every", "week", "--identity", "backups.key"], "--identity: backups.key is not an absolute path"),
-        (["--every", "week", "--host", "cp1"], "is a host of the cluster"),
-        (["--every", "week", "--host", "a b"], "is not [user@]host[:port]"),
-        (["--every", "week", "--without", "nonsense"], "nonsense"),
+        (["0 4 * * 0", "--metrics", "here.prom"], "not an absolute path"),
+        (["0 4 * * 0", "--identity", "backups.key"], "--identity: backups.key is not an absolute path"),
+        (["0 4 * * 0", "--host", "cp1"], "is a host of the cluster"),
+        (["0 4 * * 0", "--host", "a b"], "is not [user@]host[:port]"),
+        (["0 4 * * 0", "--without", "nonsense"], "nonsense"),
     ],
 )
 def test_invalid_options_are_rejected(
@@ -127,7 +125,7 @@ def test_invalid_options_are_rejected(
 
 
 def test_scheduling_on_production_needs_permission(inventory: str) -> None:
-    assert run(["drill", "schedule", "-i", inventory, "--every", "week", "--print", "units"]) == 5
+    assert run(["drill", "schedule", "-i", inventory, "0 4 * * 0", "--print", "units"]) == 5
 
 
 def test_the_operations_host_uses_the_cluster_ssh_settings() -> None:

@@ -13,7 +13,6 @@ from kbootstrap.cli.commands import drill as drill_verify
 from kbootstrap.cli.main import run
 from kbootstrap.drills.faults.total_loss import TOTAL_LOSS
 from kbootstrap.drills.results.result import DrillResult, Verdict
-from kbootstrap.drills.run import runner
 from kbootstrap.model.load import load_inventory
 from kbootstrap.verify.reports.report import CaseOutcome, Reason, Report
 from kbootstrap.verify.reports.report import OutcomeStatus as Found
@@ -41,7 +40,7 @@ class World:
 def world(monkeypatch: pytest.MonkeyPatch) -> World:
     made = World()
     monkeypatch.setattr(drill_verify, "_run_verify", made.verified)
-    monkeypatch.setattr(runner, "run_drill", made.run_drill)
+    monkeypatch.setattr("kbootstrap.cli.commands.drill.run_drill", made.run_drill)
     return made
 
 
@@ -116,7 +115,7 @@ def test_results_before_a_crash_are_reported(
             raise KeyboardInterrupt
         return world.run_drill(cluster, drill, *more)
 
-    monkeypatch.setattr(runner, "run_drill", crashing)
+    monkeypatch.setattr("kbootstrap.cli.commands.drill.run_drill", crashing)
     metrics = tmp_path / "drills.prom"
     assert run(["drill", "suite", "-i", inventory, "--no-verify", "--metrics", str(metrics)]) != 0
     assert "kbootstrap_drill_success" in metrics.read_text()

@@ -1,4 +1,4 @@
-"""CLI conventions familiar from kubectl and terraform, and compatibility with release 0.1.0."""
+"""CLI conventions familiar from kubectl and terraform, and compatibility with the latest release."""
 
 import io
 import os
@@ -17,7 +17,7 @@ from kbootstrap.cli.terminal.output import Output
 from tests.support.inventories import BASE
 
 RELEASED = Path(__file__).with_name("released.txt").read_text().splitlines()
-"""Each command of release 0.1.0 with its arguments and options: `=` takes a value."""
+"""Each command of the latest release with its arguments and options: `=` takes a value."""
 
 
 def commands(command: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, object]]:
@@ -49,7 +49,7 @@ def test_released_commands_and_flags_still_exist(line: str) -> None:
 
 @pytest.mark.parametrize("words", [[], ["node"]])
 def test_without_a_command_there_is_help(words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(words) in (0, 64)  # 0 with typer 0.15
+    assert run(words) in (0, 64)
     output = capsys.readouterr().out
     assert ("Commands:" if words else "Back up and recover:") in output
     assert words or all(option in output for option in ("--version", "--install-completion", "--show-completion"))
@@ -187,7 +187,7 @@ def test_a_hint_is_printed_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.
         ("upgrade", "--keep-inventory"),
         ("backup schedule daily", "this command needs an inventory file"),
         ("backup runbook", "this command needs an inventory file"),
-        ("drill schedule --every week", "this command needs an inventory file"),
+        ("drill schedule weekly", "this command needs an inventory file"),
     ],
 )
 def test_commands_that_cannot_use_standard_input(

@@ -147,7 +147,7 @@ def test_a_different_file_is_replaced_only_with_force(store: Store) -> None:
     file = store.backup(BASE)
     Path("inventory.yml").write_text("mine")
     assert (store.recover(file), recovered()) == (3, "mine")
-    assert (store.recover(file, "--force"), recovered()) == (0, BASE)
+    assert (store.recover(file, "--overwrite"), recovered()) == (0, BASE)
     assert store.recover(file) == 0
     assert "inventory.yml is the same as" in store.out
 
@@ -163,14 +163,14 @@ def test_a_second_recovery_keeps_the_first_copy(store: Store) -> None:
 
 
 def test_a_directory_is_not_replaced(store: Store) -> None:
-    assert store.recover(store.backup(BASE), "-i", ".", "--force") == 3
+    assert store.recover(store.backup(BASE), "-i", ".", "--overwrite") == 3
     assert "is a directory" in store.err
 
 
 def test_a_key_passed_with_i_is_never_replaced(store: Store) -> None:
     Path("id").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\n")
     for key in (Path("id"), store.factory.identity):
-        assert store.recover(store.backup(BASE), "-i", key, "--force") == 3
+        assert store.recover(store.backup(BASE), "-i", key, "--overwrite") == 3
         assert "--ssh-key" in store.err
 
 

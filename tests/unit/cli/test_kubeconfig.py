@@ -13,7 +13,6 @@ from kbootstrap.cli.main import run
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.cluster import Cluster
 from kbootstrap.operations.certificates import kubeconfig as workflow
-from kbootstrap.operations.runner import runner
 from kbootstrap.pki.issue import create_ca
 from tests.support.terminal import Terminal
 
@@ -31,7 +30,7 @@ def made(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[workflow.Kubec
         operation.deliver(text)
         return SimpleNamespace(summary=(text, record))
 
-    monkeypatch.setattr(runner, "run_operation", issue)
+    monkeypatch.setattr("kbootstrap.cli.commands.access.run_operation", issue)
     monkeypatch.chdir(tmp_path)
     return requests
 

@@ -48,28 +48,14 @@ def test_a_typo_gets_a_suggestion(capsys):
     assert "statsu" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    ("command", "former", "name"),
-    [
-        ("plan", "--out=x", "--output=x"),
-        ("certs check", "--days=3", "--minimum-days=3"),
-        ("backup rehearse", "--on=w1", "--host=w1"),
-        ("init", "--identity-file=x", "--ssh-key=x"),
-        ("init", "--force", "--overwrite"),
-        ("restore", "--force", "--skip-validation"),
-        ("etcd compact", "--force", "--allow-gap"),
-        ("patch", "--plan", "--dry-run"),
-    ],
-)
-def test_a_former_spelling_works_but_is_hidden(command, former, name, capsys):
-    found = whole_command_line()
-    for word in command.split():
-        found = found.commands[word]
-    none, old, new = (found.make_context(command, words).params for words in ([], [former], [name]))
-    assert none != old == new
-    run([*command.split(), "--help"])
-    words = capsys.readouterr().out.replace(",", " ").split()
-    assert [one.partition("=")[0] in words for one in (former, name)] == [False, True]
+def test_the_timer_of_a_rehearsal_may_have_a_former_flag(inventory, capsys):
+    """Release 0.5.0 wrote `--on`."""
+    words = ["--identity", "/root/none.key", "--from", "offsite"]
+    former, current = (
+        (run(["backup", "rehearse", "--inventory", inventory, *words, flag, "w1"]), capsys.readouterr())
+        for flag in ("--on", "--host")
+    )
+    assert (former, former[0]) == (current, 3)
 
 
 @pytest.mark.parametrize(
@@ -80,9 +66,7 @@ def test_all_spellings_of_a_schedule_print_the_same_timer(command, printing, inv
         assert run([command, "schedule", *words, "-i", inventory, *printing.split()]) == 0
         return capsys.readouterr().out
 
-    assert units("30 5 * * 6") == units("Sat *-*-* 05:30:00") == units("--on-calendar", "Sat *-*-* 05:30:00")
-    assert run([command, "schedule", "off", "--every", "day", "-i", inventory]) == 3
-    assert "only one schedule" in capsys.readouterr().err
+    assert units("30 5 * * 6") == units("Sat *-*-* 05:30:00")
 
 
 @pytest.fixture

@@ -9,7 +9,6 @@ import pyrage  # type: ignore[import-untyped]
 import pytest
 
 from kbootstrap.artifacts.archive import add_member
-from kbootstrap.artifacts.bundles import reading
 from kbootstrap.artifacts.bundles.writing import MANIFEST_NAME
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.commands import up
@@ -50,8 +49,8 @@ def cluster(inventory: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(up, "plan_operation", lambda *_: SimpleNamespace(plan=Plan(builtin_playbook("up"), ())))
     monkeypatch.setattr(Screen, "operate", refuse)
     monkeypatch.setattr(create, "create_bundle", refuse)
-    monkeypatch.setattr("kbootstrap.verify.quick.verify_quickly", refuse)
-    monkeypatch.setattr("kbootstrap.drills.run.runner.run_drill", refuse)
+    monkeypatch.setattr("kbootstrap.cli.commands.verify.verify_quickly", refuse)
+    monkeypatch.setattr("kbootstrap.cli.commands.drill.run_drill", refuse)
 
 
 @pytest.mark.parametrize("name", ["inventory.yml", "backup.key"])
@@ -114,7 +113,7 @@ def test_metrics_do_not_replace_a_pipe() -> None:
 def test_a_bundle_replaces_an_earlier_one_unless_it_builds_on_it(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(reading, "open_bundle", lambda _: None)
+    monkeypatch.setattr("kbootstrap.cli.commands.bundle.open_bundle", lambda _: None)
     with tarfile.open("first.bundle", "w", format=tarfile.GNU_FORMAT) as archive:
         add_member(archive, MANIFEST_NAME, b"{}")
     assert run(["bundle", "create", "--output", "first.bundle"]) == 5

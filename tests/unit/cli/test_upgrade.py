@@ -41,7 +41,7 @@ def block_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
     def reach(*_arguments: object, **_more: object) -> None:
         raise AssertionError("the hosts were contacted")
 
-    monkeypatch.setattr(runner, "run_operation", reach)
+    monkeypatch.setattr("kbootstrap.cli.commands.screen.run_operation", reach)
 
 
 @pytest.mark.usefixtures("block_hosts")
@@ -51,8 +51,8 @@ def block_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
         (["upgrade", "--to", "1.37"], "--to: '1.37' is not a version: expected three numbers"),
         (["upgrade", "--to", "latest"], "--to: 'latest' is not a version"),
         (["upgrade", "--to", ""], "--to: '' is not a version"),
-        (["upgrade", "--to", "1.37.1", "--back"], "specify --to or --rollback, not both"),
-        (["upgrade", "--to", "", "--back"], "specify --to or --rollback, not both"),
+        (["upgrade", "--to", "1.37.1", "--rollback"], "specify --to or --rollback, not both"),
+        (["upgrade", "--to", "", "--rollback"], "specify --to or --rollback, not both"),
         *(
             ([command, f"--batch={size}"], f"--batch: '{size}' is not a positive number or a percentage")
             for command in ("upgrade", "reboot")
@@ -98,7 +98,7 @@ class FakeUpgrade:
             Plan(book, tasks_of(cluster, book, there, NEW)),
             tuple(rollout_stages(there, rollout(cluster, book, there, NEW), NEW)),
         )
-        monkeypatch.setattr(runner, "run_operation", self.upgrade)
+        monkeypatch.setattr("kbootstrap.cli.commands.screen.run_operation", self.upgrade)
 
     def upgrade(self, cluster: Cluster, operation: Upgrade, operator: runner.Operator) -> Outcome:
         self.given.append(operation.options)
@@ -123,7 +123,7 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> FakeUpgrade:
         (["--to", "1.37.1"], UpgradeOptions(target=NEW)),
         (["--to", "v1.37.1"], UpgradeOptions(target=NEW)),
         (["--rollback"], UpgradeOptions(rollback=True)),
-        (["--back"], UpgradeOptions(rollback=True)),
+        (["--rollback"], UpgradeOptions(rollback=True)),
         (["--no-drain", "--no-probes"], UpgradeOptions(drain=False, probes=False)),
         (["--accept-removed-apis"], UpgradeOptions(accept_removed_apis=True)),
     ],
@@ -209,5 +209,5 @@ def test_allowed_losses_reach_the_drains(command: str, inventory: Path, monkeypa
         assert operator.allowed == AllowedLosses(force=True, delete_emptydir_data=True)
         raise CheckFailed("far enough")
 
-    monkeypatch.setattr(runner, "run_operation", refuse)
+    monkeypatch.setattr("kbootstrap.cli.commands.screen.run_operation", refuse)
     assert run([*command.split(), "-i", str(inventory), "--force", "--delete-emptydir-data"]) == 7

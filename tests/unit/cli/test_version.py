@@ -21,6 +21,6 @@ from kbootstrap.cli.terminal import version
 def test_the_commit_comes_from_pips_record(origin, suffix, tmp_path, monkeypatch):
     monkeypatch.setattr(kbootstrap, "__file__", str(tmp_path / "kbootstrap" / "__init__.py"))
     monkeypatch.setattr(
-        "importlib.metadata.distribution", lambda _name: SimpleNamespace(read_text=lambda _file: origin)
+        "kbootstrap.cli.terminal.version.distribution", lambda _name: SimpleNamespace(read_text=lambda _file: origin)
     )
     assert version.version_line() == f"kbootstrap {kbootstrap.__version__}{suffix}"

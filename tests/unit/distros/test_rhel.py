@@ -73,7 +73,7 @@ def test_preflight() -> None:
 
 
 def test_the_control_machine_cannot_supply_rpm_packages() -> None:
-    cluster = with_artifact_settings(CLUSTER, packages="depot")
+    cluster = with_artifact_settings(CLUSTER, packages="control-machine")
     seen = {"cp1": facts(cluster, cluster.host("cp1")), "w1": facts(cluster, cluster.host("w1"), **ROCKY)}
     assert hosts_supplied_from_here(cluster, seen, {}, None, ignore) == {"cp1"}  # w1 lacks nothing
     connections: Any = {"w1": None}

@@ -47,7 +47,7 @@ def test_missing_artifacts_come_from_the_local_cache(
     host = FakeConnection()
     host.expect(re.compile(f"curl .* {UNREACHABLE}/.*"), exit_code=7)
     host.expect(re.compile("curl .*"))
-    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "depot", [UNREACHABLE, server]) as deliver:
+    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "http", [UNREACHABLE, server]) as deliver:
         result = shell(f"{deliver(host, [SHA256])}\nfetch {SHA256} {tmp_path}/fetched")
     assert result.ok, result.errors
     assert (tmp_path / "fetched").read_bytes() == CONTENT
@@ -64,7 +64,7 @@ def test_a_host_without_curl_gets_only_intact_artifacts(tmp_path: Path, content:
     (tmp_path / "tool").write_bytes(content)
     artifact = Artifact(ArtifactRef("tool", "1.0.0"), SHA256, len(CONTENT), tmp_path / "tool")
     first, second = tmp_path / "first copy", tmp_path / "second"
-    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "depot") as deliver:
+    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "http") as deliver:
         fetch = deliver(without_curl(), [SHA256])
         result = shell(f"curl() {{ exit 127; }}\n{fetch}\nfetch {SHA256} '{first}' {SHA256} {second}", "-eu")
     assert result.ok is (content == CONTENT), result.errors
@@ -75,6 +75,6 @@ def test_a_host_uses_the_servers_once_it_has_curl(tmp_path: Path) -> None:
     artifact = Artifact(ArtifactRef("tool", "1.0.0"), SHA256, len(CONTENT), tmp_path / "tool")
     later = FakeConnection()
     later.expect(re.compile("curl .*"))
-    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "depot", [UNREACHABLE]) as deliver:
+    with serve_artifacts([artifact], {"cp1": "127.0.0.1"}, "http", [UNREACHABLE]) as deliver:
         assert UNREACHABLE not in deliver(without_curl(), [SHA256])
         assert UNREACHABLE in deliver(later, [SHA256])

@@ -1,6 +1,5 @@
 """Plans: pure, ordered, and aware of what earlier changes of the same plan touch."""
 
-import hashlib
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import PurePosixPath
@@ -121,16 +120,10 @@ def plan_of(change: Change) -> Plan:
 
 def test_the_fingerprint_covers_effects_but_not_titles() -> None:
     fingerprint = plan_of(CHANGE).fingerprint
-    assert plan_of(replace(CHANGE, title="reworded")).has_fingerprint(fingerprint)
-    assert not plan_of(replace(CHANGE, disrupts=True)).has_fingerprint(fingerprint)
-    assert not plan_of(replace(CHANGE, reboots=True)).has_fingerprint(fingerprint)
-    assert not plan_of(replace(CHANGE, losses=("delete Namespace shop",))).has_fingerprint(fingerprint)
-
-
-def test_the_fingerprint_of_the_first_release_is_accepted() -> None:
-    released = hashlib.sha256(b"phase\0a\0some change\0fingerprint\n").hexdigest()
-    assert plan_of(CHANGE).has_fingerprint(released)
-    assert not plan_of(replace(CHANGE, fingerprint="other")).has_fingerprint(released)
+    assert plan_of(replace(CHANGE, title="reworded")).fingerprint == fingerprint
+    assert plan_of(replace(CHANGE, disrupts=True)).fingerprint != fingerprint
+    assert plan_of(replace(CHANGE, reboots=True)).fingerprint != fingerprint
+    assert plan_of(replace(CHANGE, losses=("delete Namespace shop",))).fingerprint != fingerprint
 
 
 def test_a_phase_waits_for_all_earlier_phases_by_default() -> None:

@@ -165,6 +165,6 @@ def test_a_port_that_is_taken_falls_back_to_this_machine(artifact, tmp_path):
 
 def test_a_method_from_the_inventory_uses_no_relay(artifact, tmp_path):
     host = Host("cp1")
-    with serving(artifact, host, "depot") as deliver:
+    with serving(artifact, host, "http") as deliver:
         assert fetched(deliver(host, [DIGEST]), tmp_path) == CONTENT
     assert host.server is None

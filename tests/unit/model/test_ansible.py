@@ -229,7 +229,7 @@ def test_ini_file_with_a_yaml_suffix(import_: Import) -> None:
 def test_requested_version_takes_precedence(import_: Import) -> None:
     text = MASTER + "[all:vars]\nkube_version=v1.35.1\n"
     assert import_(text)[0]["cluster"]["kubernetes"] == "1.35.1"
-    assert import_(text, "--kubernetes", "1.36.4", "--force")[0]["cluster"]["kubernetes"] == "1.36.4"
+    assert import_(text, "--kubernetes", "1.36.4", "--overwrite")[0]["cluster"]["kubernetes"] == "1.36.4"
 
 
 def test_group_vars_and_host_vars_are_read(import_: Import, tmp_path: Path) -> None:
@@ -246,7 +246,7 @@ def test_group_vars_and_host_vars_are_read(import_: Import, tmp_path: Path) -> N
     assert value["proxy"] == {"http": "http://proxy.example.com:3128"}
     assert value["hosts"]["m"]["address"] == "10.1.0.1"
     assert notes[0].startswith("the pod network is flannel, not calico")
-    assert import_("", "--force", name="mine")[0] == value
+    assert import_("", "--overwrite", name="mine")[0] == value
 
 
 def test_variables_of_kubesprays_implicit_group(import_: Import, tmp_path: Path) -> None:
@@ -265,7 +265,7 @@ def test_working_directory_has_no_effect(import_: Import, tmp_path: Path, monkey
     (tmp_path / "group_vars").mkdir()
     (tmp_path / "group_vars" / "all.yml").write_text("ansible_user: other\n")
     monkeypatch.setenv("ANSIBLE_INVENTORY_ENABLED", "toml")
-    assert import_("", "--force", name="inside/hosts.ini")[0] == value
+    assert import_("", "--overwrite", name="inside/hosts.ini")[0] == value
     assert [file.name for file in inside.iterdir()] == ["hosts.ini"]
 
 
@@ -301,13 +301,13 @@ def test_vaults(import_: Import, tmp_path: Path) -> None:
     assert notes[1].startswith("the variable ansible_user is encrypted")
     assert "ssh" not in value
     for option in ("--vault-password-file=password", "--vault-id=all@password"):
-        value, notes = import_("", option, "--force", name="hosts.yml")
+        value, notes = import_("", option, "--overwrite", name="hosts.yml")
         assert value["ssh"] == {"user": "ansible_user", "sudo_password": "prompt"}
         assert value["cluster"]["kubernetes"] == "1.35.1"
         assert "hunter2" not in str(notes)
     (tmp_path / "password").write_text("wrong")
     with pytest.raises(InvalidInput) as caught:
-        import_("", "--vault-password-file=password", "--force", name="hosts.yml")
+        import_("", "--vault-password-file=password", "--overwrite", name="hosts.yml")
     assert "Decryption failed" in caught.value.problems[0].message
 
 
@@ -428,7 +428,7 @@ def test_the_source_is_never_overwritten(import_: Import, tmp_path: Path) -> Non
     for name in ("hosts.ini", "./group_vars/../hosts.ini", "link", "hard", "group_vars/all.yml"):
         before = (tmp_path / name).read_text()
         with pytest.raises(InvalidInput, match="is the Ansible inventory itself"):
-            import_("", "-i", name, "--force")
+            import_("", "-i", name, "--overwrite")
         assert (tmp_path / name).read_text() == before
 
 
@@ -438,13 +438,13 @@ def test_output_of_ansible_inventory_is_imported(import_: Import, monkeypatch: p
     value, _ = import_(text, name="hosts.json")
     assert value["hosts"] == {"m": {"address": "192.0.2.1", "roles": ["control-plane"]}}
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(text.encode())))
-    assert import_("", "--force", name="-")[0] == value
+    assert import_("", "--overwrite", name="-")[0] == value
     monkeypatch.setattr("sys.stdin", TextIOWrapper(BytesIO(MASTER.encode())))
     with pytest.raises(InvalidInput, match="standard input: this is not what `ansible-inventory --list` prints"):
-        import_("", "--force", name="-")
+        import_("", "--overwrite", name="-")
     listing["masters"]["vars"] = {"ansible_user": "x"}
     with pytest.raises(InvalidInput, match="without --export"):
-        import_(json.dumps(listing), "--force", name="hosts.json")
+        import_(json.dumps(listing), "--overwrite", name="hosts.json")
 
 
 def test_without_ansible(import_: Import, monkeypatch: pytest.MonkeyPatch) -> None:

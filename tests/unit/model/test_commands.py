@@ -58,13 +58,13 @@ def test_init_overwrites_only_with_force(run: Run, tmp_path: Path) -> None:
     with pytest.raises(InvalidInput, match="already exists"):
         run("init")
     assert path.read_text() == "precious"
-    run("init", "--force")
+    run("init", "--overwrite")
     assert "apiVersion" in path.read_text()
     assert [entry.name for entry in tmp_path.iterdir()] == ["inventory.yml"]
 
 
 def test_init_into_a_missing_directory(run: Run) -> None:
-    for arguments in ((), ("--force",)):
+    for arguments in ((), ("--overwrite",)):
         with pytest.raises(InvalidInput, match="cannot be written"):
             run("init", "-i", "no/such/directory.yml", *arguments)
 
@@ -110,7 +110,7 @@ def test_import(run: Run, tmp_path: Path) -> None:
     assert "is valid" in run("validate")
     with pytest.raises(InvalidInput, match="already exists"):
         run("inventory", "import", "hosts.ini")
-    value = json.loads(run("inventory", "import", "hosts.ini", "--force", "--json"))
+    value = json.loads(run("inventory", "import", "hosts.ini", "--overwrite", "--json"))
     assert value == {"inventory": "inventory.yml", "notes": ["the variable foo is not imported"]}
 
 

@@ -61,7 +61,7 @@ def problems(text: str, tmp_path: Path) -> list[Problem]:
     ("text", "expected", "known"),
     [
         ("guards: [drained, drain]", "guards: there is no guard 'drain'", GUARD_NAMES),
-        ("around: [drained, drain]", "around: there is no guard 'drain'", GUARD_NAMES),
+        ("guards: [drained, drain]", "guards: there is no guard 'drain'", GUARD_NAMES),
         ("gates: [node-redy]", "there is no check 'node-redy'", CHECKS),
         ("checks: [node-redy]", "there is no check 'node-redy'", CHECKS),
         ("last: leader", "there is no order 'leader'", LEADERS),
@@ -77,11 +77,11 @@ def test_an_unknown_name_is_refused_with_the_known_names(
 
 
 def test_every_unknown_name_is_reported(tmp_path: Path) -> None:
-    found = problems("around: [one, drained, two]\n    gates: [three]\n    hosts: nobody", tmp_path)
+    found = problems("guards: [one, drained, two]\n    gates: [three]\n    hosts: nobody", tmp_path)
     assert {problem.message.split("'")[1] for problem in found} == {"one", "two", "three", "nobody"}
 
 
-@pytest.mark.parametrize("text", ["around: {a: b}", "ahead: perhaps", "rolling: 2", "arround: [drained]"])
+@pytest.mark.parametrize("text", ["guards: {a: b}", "only_with_changes: perhaps", "rolling: 2", "arround: [drained]"])
 def test_an_invalid_value_is_reported_with_its_location(text: str, tmp_path: Path) -> None:
     [problem] = problems(text, tmp_path)
     assert problem.line == 4

@@ -92,7 +92,7 @@ def test_a_hanging_host_keeps_what_it_sent(inventory: str, tmp_path: Path, monke
     ("arguments", "message"),
     [
         (["-o", "password"], "already exists"),
-        (["-o", ".", "--force"], "not a regular file"),
+        (["-o", ".", "--overwrite"], "not a regular file"),
         (["-o", "missing/out"], "cannot be written"),
         (["--since", "yesterday"], "not a duration"),
         (["--limit", "w9"], "unknown host"),

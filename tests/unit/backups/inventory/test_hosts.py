@@ -74,7 +74,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
 
 
 def recover_from(server: Server, *more: object) -> int:
-    login = ("--identity-file", server.user_key, "--known-hosts", server.known_hosts, "--config-file", "/dev/null")
+    login = ("--ssh-key", server.user_key, "--known-hosts", server.known_hosts, "--config-file", "/dev/null")
     return run([*map(str, ("inventory", "recover", f"127.0.0.1:{server.port}", *login, *more))])
 
 

@@ -57,7 +57,7 @@ def bundle_for(
 def test_all_artifacts_come_from_the_bundle(cluster: Cluster, tmp_path: Path) -> None:
     supplied = use_bundle(cluster, bundle_for(cluster, tmp_path), (), ignore)
     artifacts = supplied.settings.artifacts
-    assert (artifacts.source, artifacts.images, artifacts.packages) == ("cache", "depot", "depot")
+    assert (artifacts.source, artifacts.images, artifacts.packages) == ("cache", "control-machine", "control-machine")
     assert {one.artifact.ref for one in default_cache().contents()} == set(wanted_artifacts(cluster))
 
 
