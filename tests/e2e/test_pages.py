@@ -6,6 +6,7 @@ import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from urllib.parse import urljoin
 from urllib.request import ProxyHandler, build_opener
 
 import pytest
@@ -59,8 +60,8 @@ def test_a_page_opens(testbed: Testbed, name: str) -> None:
 
 
 def test_only_its_user_gets_the_data_and_no_other_site(testbed: Testbed) -> None:
-    with opened(testbed, "silences") as page:
-        url = f"{page['url']}api/v2/silences"
+    with opened(testbed, "dashboards") as page:
+        url = urljoin(page["url"], "/api/v1/labels")
 
         def status(*options: str, user: int | None = None) -> str:
             curl = ["curl", "--silent", "--noproxy", "*", "--output", "/dev/null", "--write-out", "%{http_code}"]

@@ -46,7 +46,8 @@ def _tokens_of(node: Connection) -> list[str]:
     with suppress(Unreachable):
         with suppress(ValueError):
             tokens.append(StoreCredential.of(node.run(sh(t"cat {paths.CA_KEY}")).stdout).token)
-        # Any pod may have a volume of that name.
-        tokens += re.findall(r"(?m)^[0-9a-f]{64}$", node.run(sh(t"awk 1 {Pattern(mounted_token('*'))}")).text)
+        # As a script, whose output is not logged. Any pod may have a volume of that name.
+        mounted = node.run_script(sh(t"awk 1 {Pattern(mounted_token('*'))}")).text
+        tokens += re.findall(r"(?m)^[0-9a-f]{64}$", mounted)
     register_secrets(tokens)
     return list(dict.fromkeys(tokens))

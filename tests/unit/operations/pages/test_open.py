@@ -166,6 +166,13 @@ def test_the_credential_is_added_and_never_shown(closed: World, tmp_path: Path, 
     assert pki().kubernetes.key.decode().splitlines()[1] not in closed.err
 
 
+def test_a_token_is_not_logged_before_it_is_known_as_a_secret(closed: World, tmp_path: Path) -> None:
+    closed.token = "5" * 64
+    (tmp_path / "store.token").write_text(closed.token)
+    assert closed.open("logs", "--debug") == 0
+    assert closed.token not in closed.err
+
+
 def test_no_address_is_printed_without_an_accepted_credential(closed: World) -> None:
     assert (closed.open("logs"), closed.out) == (7, "")
     assert "no reachable node has a credential that the add-on logs accepts" in closed.err
