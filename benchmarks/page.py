@@ -16,7 +16,7 @@ def with_tables(
     page: str,
     outcomes: Sequence[Outcome],
     costs: Mapping[str, Sequence[Costs]],
-    tables: Mapping[str, Iterable[Sequence[str]]] = frozendict({}),
+    tables: Mapping[str, Iterable[Sequence[str]]] = frozendict(),
 ) -> str:
     """Return the page with the measured tables between its markers. Raises ValueError if a marker is missing."""
     for name, found in costs.items():

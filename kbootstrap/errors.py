@@ -55,7 +55,7 @@ class KbootstrapError(Exception):
     problems: tuple[Problem, ...] = ()
     nothing_changed = False
     """Whether it has stopped an operation before its first change. Only the runner sets it."""
-    details: Mapping[str, tuple[str, ...]] = frozendict({})
+    details: Mapping[str, tuple[str, ...]] = frozendict()
     """What a stopped rollout has changed and put back, by the keys of the JSON output."""
 
     def __init__(

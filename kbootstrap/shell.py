@@ -8,6 +8,8 @@ from functools import cache
 from string.templatelib import Template, convert
 from typing import overload
 
+_WORD_LISTS = (list, tuple, Set, Iterator)
+
 
 class Script(str):
     """Code for a POSIX shell. `sh` makes it; the constructor is for text that is known to be code, as from a file."""
@@ -31,18 +33,15 @@ def sh(template: Template) -> Script:
     script. Within quotes, it is escaped for them. Raises ValueError for a value that needs quoting where the shell has
     none, as in a comment or a here-document.
     """
-    parts = [template.strings[0]]
-    for field, place, text in zip(
-        template.interpolations, _places(template.strings), template.strings[1:], strict=True
-    ):
-        value = convert(field.value, field.conversion)
-        if isinstance(value, list | tuple | Set | Iterator):
-            parts.append(" ".join(_escape(format(item, field.format_spec), place) for item in value))
-        elif isinstance(value, Script) and place is not _Place.SINGLE_QUOTES:
-            parts.append(value)
+    parts, places = [template.strings[0]], _places(template.strings)
+    for field, place, text in zip(template.interpolations, places, template.strings[1:], strict=True):
+        value = convert(field.value, field.conversion) if field.conversion else field.value
+        if isinstance(value, Script) and place is not _Place.SINGLE_QUOTES:
+            parts += (value, text)
+        elif isinstance(value, str) or not isinstance(value, _WORD_LISTS):
+            parts += (_escape(format(value, field.format_spec), place), text)
         else:
-            parts.append(_escape(format(value, field.format_spec), place))
-        parts.append(text)
+            parts += (" ".join([_escape(format(item, field.format_spec), place) for item in value]), text)
     return Script("".join(parts))
 
 

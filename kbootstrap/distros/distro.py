@@ -43,7 +43,7 @@ class Distro(ABC):
     """The command that takes `install NAME` and `remove NAME`."""
     repair_command: str
     """The first thing to try on a host with broken packages."""
-    renamed: Mapping[str, str] = frozendict({})
+    renamed: Mapping[str, str] = frozendict()
     """The family's names for Debian's packages, where they differ."""
     base_packages: tuple[str, ...] = ()
     """What every host needs, and every Debian host has anyway."""
@@ -56,7 +56,7 @@ class Distro(ABC):
     has_selinux: bool = False
     has_network_manager: bool = False
     has_needrestart: bool = False
-    conflicting_units: Mapping[str, str] = frozendict({})
+    conflicting_units: Mapping[str, str] = frozendict()
     """Units that are known to break Kubernetes, each with what it does."""
 
     list_packages: Script

@@ -180,7 +180,7 @@ def make_plan(
     playbook: Playbook,
     steps: Mapping[str, HostSteps],
     facts: Mapping[str, Facts],
-    groups: Mapping[str, str] = frozendict({}),
+    groups: Mapping[str, str] = frozendict(),
 ) -> Plan:
     """Compute the pending changes on every host from its facts.
 

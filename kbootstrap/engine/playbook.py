@@ -10,8 +10,6 @@ from kbootstrap.model.values.section import Section
 
 Slug = Annotated[str, Field(pattern=r"^[a-z0-9]+(-[a-z0-9]+)*$")]
 
-Names = tuple[str, ...]
-
 
 class Phase(Section):
     """A phase. On each host, its components (or steps) are applied in order, then its checks must pass.
@@ -26,11 +24,11 @@ class Phase(Section):
 
     phase: Slug
     hosts: tuple[str, ...] | str = "all"
-    components: Names = ()
+    components: tuple[str, ...] = ()
     steps: tuple[UserStep, ...] = ()
-    checks: Names = ()
-    guards: Names = Field((), description="guards acquired before a serving host is changed")
-    gates: Names = Field((), description="checks between the serving hosts of a rolling phase")
+    checks: tuple[str, ...] = ()
+    guards: tuple[str, ...] = Field((), description="guards acquired before a serving host is changed")
+    gates: tuple[str, ...] = Field((), description="checks between the serving hosts of a rolling phase")
     after: tuple[Slug, ...] | None = None
     after_all: tuple[Slug, ...] | None = None
     rolling: bool = False

@@ -9,10 +9,9 @@ from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.inventory import holder_lines
 from kbootstrap.facts.installed.membership import Membership
 from kbootstrap.grouping import NAMED, grouped, named
-from kbootstrap.hosts.lineage import agreed_lineage, is_of_line
 from kbootstrap.hosts.lost import is_removable, lost_host_advice
 from kbootstrap.layouts.catalogue import layout_of
-from kbootstrap.model.cluster import Cluster
+from kbootstrap.model.cluster import Cluster, Host
 from kbootstrap.model.forks import Lineage, describe_line, line_of
 
 WRONG_HOST = "wrong-host"
@@ -177,3 +176,28 @@ def _other_host(cluster: Cluster, name: str, actual: str) -> Problem:
     if all(other.name != actual for other in cluster.hosts):
         hint = f"name it {actual} in the inventory; to rename a host, see `kbootstrap manual nodes rename-a-host`"
     return Problem.of(name, "wrong-host", f"the machine at {host.ssh_address or host.address} is {actual}", hint)
+
+
+def agreed_lineage(cluster: Cluster, hosts: Mapping[str, Membership]) -> Lineage | None:
+    """Return the lineage that most control-plane and etcd hosts fit; None if none is a part of the cluster yet.
+
+    Another tool's host is none without an identity: it may have been rebuilt with the keys of a backup.
+    """
+    holders = {name: own for name, own in hosts.items() if _decides(cluster.host(name))}
+    recorded = [own.stored.forks for own in holders.values() if own.stored]
+    if not (recorded := recorded or [own.job_forks for own in holders.values() if own.job_forks]):
+        return () if any(own.keys for own in holders.values()) and not layout_of(cluster).tool else None
+    return max(recorded, key=lambda forks: sum(is_of_line(cluster.host(n), own, forks) for n, own in holders.items()))
+
+
+def is_of_line(host: Host, membership: Membership, forks: Lineage | None) -> bool:
+    """Whether a host belongs to the cluster with this lineage, or was taken over by it and has not recorded that."""
+    if forks is None or membership.stored is None or line_of(own := membership.stored.forks) == line_of(forks):
+        return True
+    if not forks or (own and own[0].began >= forks[0].began):
+        return False
+    return not _decides(host) or str(host.address) in forks[0].hosts.values()
+
+
+def _decides(host: Host) -> bool:
+    return host.is_control_plane or host.is_etcd

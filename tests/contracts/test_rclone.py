@@ -165,7 +165,7 @@ def test_a_fork_has_its_own_directory_and_its_parent_s_earlier_images(
     [parent] = list_from_here(of, BackupListing(forks=(record,)), RecordedChanges(), print)[2]
     assert (parent.fork, parent.is_ancestor, parent.bytes, parent.newest) == ("", True, sum(before.values()), newest)
     assert parent.deletion == ""
-    monkeypatch.setattr("kbootstrap.backups.other_lines._QUIET", timedelta(0))
+    monkeypatch.setattr("kbootstrap.backups.listing._QUIET", timedelta(0))
     [parent] = list_from_here(of, BackupListing(forks=(record,)), RecordedChanges(), print)[2]
     own = {file for file in top.rglob("*") if file.is_file()} - before.keys()
     subprocess.run(shlex.split(parent.deletion.replace("vault:", f"{tmp_path}/")), check=True)

@@ -13,6 +13,7 @@ from kbootstrap.operations.runner.proposal import Proposal, action
 from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.operations.up import Converge
 from kbootstrap.records.record import RECORD
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from tests.support.simulated.clusters import running
 
@@ -123,7 +124,7 @@ def test_a_failure_is_recorded_until_a_run_ends_it(small, monkeypatch, error, co
 
 
 def test_data_is_lost_only_if_that_is_confirmed(small, monkeypatch):
-    change = Change("delete it", "touch /lost", "claim", losses=("the claim",), required=True)
+    change = Change("delete it", Script("touch /lost"), "claim", losses=("the claim",), required=True)
 
     def propose(operation, run):
         return Proposal(

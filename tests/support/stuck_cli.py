@@ -23,6 +23,7 @@ from kbootstrap.events import Note
 from kbootstrap.guards.turns import _run_here
 from kbootstrap.interruption import advise_if_interrupted
 from kbootstrap.private import private_dir
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.log import LOG
 from kbootstrap.transport.parallel import on_all
@@ -42,7 +43,7 @@ def hang():
 
 
 def run_tasks(connection, emit, *scripts):
-    tasks = tuple(Task(f"p{n}", "cp1", (Change("work", script, "work"),)) for n, script in enumerate(scripts))
+    tasks = tuple(Task(f"p{n}", "cp1", (Change("work", Script(script), "work"),)) for n, script in enumerate(scripts))
     playbook = Playbook(name="some", phases=tuple(Phase(phase=task.phase) for task in tasks))
     Runner(Plan(playbook, tasks), {"cp1": connection}, lambda *_: "", lambda _task: [], emit).run()
 

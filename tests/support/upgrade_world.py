@@ -33,6 +33,7 @@ from kbootstrap.operations.upgrade.upgrade import Rollout, Upgrade, UpgradeOptio
 from kbootstrap.planning.artifacts import ClusterArtifacts
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.planning.versions import ETCD_VERSION, VERSIONS
+from kbootstrap.shell import Script
 from kbootstrap.steps.effects import Restarts
 from kbootstrap.steps.step import Change
 from tests.support.fakes import FakeConnection
@@ -126,7 +127,9 @@ class World:
         tasks = tuple(
             task for task in tasks_of(cluster, playbook, self.there, cluster.kubernetes) if task.host in connections
         )
-        restart = Change("restart etcd.service", "", "", disrupts=True, effects=frozenset({Restarts("etcd.service")}))
+        restart = Change(
+            "restart etcd.service", Script(), "", disrupts=True, effects=frozenset({Restarts("etcd.service")})
+        )
         tasks = tuple(
             replace(task, changes=(restart,)) if self.restarts_etcd and task.phase == "etcd" else task for task in tasks
         )

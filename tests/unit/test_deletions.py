@@ -59,6 +59,7 @@ ALLOWED = {
 }
 """The reason for each recursive deletion, by file and by what it deletes."""
 
+_FIELD = ast.FormattedValue | ast.Interpolation
 _CANDIDATE = re.compile(r"(?:\b|\\n)rm\b|-delete\b|rmtree")
 _OPTION = r"(?: +-[\w-]+)"
 _RM = re.compile(rf"\brm{_OPTION}* +(?:-[a-zA-Z]*[rR]\w*|--recursive){_OPTION}*((?:\{{[^}}\n]*\}}|[^;|&'\n])*)")
@@ -76,11 +77,9 @@ def in_python(node: ast.AST) -> Iterator[str]:
     match node:
         case ast.Constant(str(text)):
             yield from in_shell(text)
-        case ast.JoinedStr(parts):
-            values = [part.value for part in parts if isinstance(part, ast.FormattedValue)]
-            text = "".join(
-                f"{{{_word(one.value)}}}" if isinstance(one, ast.FormattedValue) else _word(one) for one in parts
-            )
+        case ast.JoinedStr(parts) | ast.TemplateStr(parts):
+            values = [part.value for part in parts if isinstance(part, _FIELD)]
+            text = "".join(f"{{{_word(one.value)}}}" if isinstance(one, _FIELD) else _word(one) for one in parts)
             yield from in_shell(text)
             yield from (found for value in values for found in in_python(value))
             return
@@ -122,6 +121,7 @@ def test_no_row_is_stale(deletions: set[tuple[str, str]]) -> None:
     [
         ('f"cd /; rm -rf {data}/member; sync"', ["{data}/member"]),
         ('"rm -f -R a b && rm --force --recursive c"', ["a b", "c"]),
+        ('sh(t"rm -rf {data}")', ["{data}"]),
         ('"ls | xargs rm -fr"', [""]),
         ('f"cd /; find {data} -xdev -delete"', ["{data} -xdev"]),
         ('run(("sudo", "rm", "-rf", data))', ["data"]),

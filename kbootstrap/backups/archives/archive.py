@@ -114,7 +114,7 @@ def open_archive(
     backup_id: str,
     identity: Path,
     cluster: str,
-    extra_keys: Mapping[PurePosixPath, bytes] = frozendict({}),
+    extra_keys: Mapping[PurePosixPath, bytes] = frozendict(),
 ) -> Iterator[Archive]:
     """Unpack a backup into a private temporary directory that is removed on exit.
 

@@ -34,11 +34,11 @@ def parse_schedule(when: str | None) -> tuple[str | None, bool]:
 class Schedule:
     """A command that the timer `unit` runs on a cluster, from `host` or this machine."""
 
-    cluster: Cluster
+    cluster: "Cluster"  # noqa: UP037 - `dataclass` would import it
     unit: str
     title: str
     command: str
-    host: Host | None
+    host: "Host | None"  # noqa: UP037 - `dataclass` would import it
     catch_up: bool = False
 
     def install(

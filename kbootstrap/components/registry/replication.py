@@ -3,17 +3,22 @@
 A registry's storage suits this: layers are immutable, and every tag is a separate file.
 """
 
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import asdict, dataclass
 from ipaddress import IPv4Address
+from math import ceil
 from pathlib import PurePosixPath
+from typing import Literal
 
 from kbootstrap.components.binaries import LIBEXEC, SYNCTHING
 from kbootstrap.components.context import HostContext
 from kbootstrap.components.host.system import CONFIG_DIR, REGISTRY_STORAGE
-from kbootstrap.components.registry.reserve import disk_reserve
 from kbootstrap.components.service import STRICT_SANDBOX, Service
 from kbootstrap.components.shell.scripts import install_script, script_paths
 from kbootstrap.model.reference import ports
+from kbootstrap.model.values.fields import InvalidValue
+from kbootstrap.model.values.quantities import parse_quantity
 from kbootstrap.pki.derived import Device, derive_device, derive_secret
 from kbootstrap.render.renderer import render_file
 from kbootstrap.steps.file import Directory, File
@@ -36,6 +41,9 @@ CONFIG_VERSION = 35
 """The configuration format of Syncthing 1.18, the oldest in bundles of earlier releases. Newer versions convert it."""
 DISK_CHECK_SECONDS = 5
 """Interval of the disk usage check. At 1 GB/s, 5 GB can arrive in this time."""
+
+_DEFAULT_PERCENT = 10
+"""The kubelet's default for `nodefs.available`. A lower percentage would leave too little for etcd on a small disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,3 +134,34 @@ def _disk_watcher(ctx: HostContext) -> list[Step]:
         options={**STRICT_SANDBOX, "User": USER, "RuntimeDirectory": DISK_FULL_MARKER.parent.name},
     )
     return service.steps(FREE_SPACE_UNIT, *script_paths(PROGRAM))
+
+
+@dataclass(frozen=True, slots=True)
+class DiskReserve:
+    """Limits above the kubelet's eviction threshold. A percentage is the available share of the file system's size."""
+
+    eviction: int
+    unit: Literal["%", "GB"]
+
+    @property
+    def for_pushes(self) -> int:
+        """The available space below which a host refuses pushes."""
+        return self.eviction + 5
+
+    @property
+    def for_replication(self) -> int:
+        """The available space below which it stops replicating. It is less, so that accepted images still arrive."""
+        return self.eviction + 3
+
+
+def disk_reserve(kubelet_config: Mapping[str, object]) -> DiskReserve:
+    """Return the reserve on a host with this KubeletConfiguration."""
+    thresholds = kubelet_config.get("evictionHard")
+    threshold = str(thresholds.get("nodefs.available", "")) if isinstance(thresholds, Mapping) else ""
+    with suppress(InvalidValue):
+        amount = parse_quantity(threshold.removesuffix("%"))
+        if not threshold.endswith("%"):
+            return DiskReserve(ceil(amount / 10**9), "GB")
+        if _DEFAULT_PERCENT < amount < 100:  # 100% turns the signal off
+            return DiskReserve(ceil(amount), "%")
+    return DiskReserve(_DEFAULT_PERCENT, "%")

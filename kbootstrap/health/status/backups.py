@@ -212,7 +212,7 @@ def summarize(
     refreshed: str | None,
     members: Iterable[MemberStatus | None],
     now: datetime,
-    changes: Mapping[str, RecordedChanges] = frozendict({}),
+    changes: Mapping[str, RecordedChanges] = frozendict(),
 ) -> Overview:
     """Merge the hosts' backup listings. For targets, use only the listing of the `refreshed` host, if there is one."""
     copies: dict[str, dict[str, BackupCopy]] = {}

@@ -55,7 +55,7 @@ def test_the_timer_of_a_rehearsal_may_have_a_former_flag(inventory, capsys):
         (run(["backup", "rehearse", "--inventory", inventory, *words, flag, "w1"]), capsys.readouterr())
         for flag in ("--on", "--host")
     )
-    assert (former, former[0]) == (current, 3)
+    assert (former, former[0]) == (current, 9)
 
 
 @pytest.mark.parametrize(

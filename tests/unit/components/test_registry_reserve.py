@@ -2,7 +2,7 @@
 
 import pytest
 
-from kbootstrap.components.registry.reserve import disk_reserve
+from kbootstrap.components.registry.replication import disk_reserve
 
 
 @pytest.mark.parametrize(

@@ -21,6 +21,7 @@ from kbootstrap.facts.system.identity import Identity
 from kbootstrap.health.preflight.distro import CONFLICTS, CURL_CAN_READ, ENFORCING, check_distro
 from kbootstrap.planning.artifacts import hosts_supplied_from_here, with_artifact_settings
 from kbootstrap.planning.catalogue import COMPONENTS
+from kbootstrap.shell import sh
 from kbootstrap.steps.file import File
 from tests.support.golden.contexts import TOPOLOGIES, ctx
 from tests.support.preflight_facts import facts
@@ -38,7 +39,7 @@ def shell(script: str) -> str:
     [("rhel fedora", RHEL), ("ol fedora", DEBIAN), ("rocky rhel centos", RHEL), ("openEuler", RHEL), ("pop", DEBIAN)],
 )
 def test_hosts_and_the_control_machine_agree_on_the_family(ids: str, family: object) -> None:
-    script = for_own_distro(lambda distro: f"echo {distro.nginx_user}")
+    script = for_own_distro(lambda distro: sh(t"echo {distro.nginx_user}"))
     assert distro_with(ids.split()) is family
     assert shell(script.replace(". /etc/os-release", f"ID='{ids}' ID_LIKE=")) == distro_with(ids.split()).nginx_user
 

@@ -10,6 +10,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.components.etcd.joining import JoiningMember
+from kbootstrap.shell import sh
 
 pytestmark = pytest.mark.slow
 
@@ -85,7 +86,7 @@ class World:
             "cp3",
             URL,
             ("https://198.18.0.11:2379",),
-            after=f"echo ETCD_INITIAL_CLUSTER_STATE=new >{directory}/initial.env",
+            after=sh(t"echo ETCD_INITIAL_CLUSTER_STATE=new >{directory}/initial.env"),
             admitted_seconds=seconds,
             caught_up_seconds=seconds,
             data=directory / "data",

@@ -12,6 +12,7 @@ from kbootstrap.engine.runner import Runner, wait_for_reboot
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BootState, RebootDue
+from kbootstrap.shell import Script
 from kbootstrap.steps import reboot as steps
 from kbootstrap.steps.reboot import NO_REBOOT, Reboot, RebootIfNeeded
 from kbootstrap.steps.step import Change, ServingStep
@@ -157,8 +158,8 @@ def test_a_reboot_is_disruptive_and_prompt() -> None:
 def test_the_script_decides_on_a_reboot_after_updates(
     reasons: str, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(steps, "reboot_reasons_script", lambda: reasons)
-    monkeypatch.setattr(steps, "_REBOOT", "echo timer")
+    monkeypatch.setattr(steps, "reboot_reasons_script", lambda: Script(reasons))
+    monkeypatch.setattr(steps, "_REBOOT", Script("echo timer"))
     seen = Facts({RebootDue(): BootState("")})
     assert RebootIfNeeded(updating=False).diff(seen, frozenset()) is None
     change = RebootIfNeeded(updating=True).diff(seen, frozenset())

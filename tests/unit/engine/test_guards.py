@@ -14,6 +14,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed, Unreachable
 from kbootstrap.events import Event, PhaseFinished
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from tests.support.fakes import FakeConnection
 from tests.support.local_host import LocalConnection
@@ -32,7 +33,7 @@ class World:
         self.check = "true"
 
     def change(self, host: str, script: str = "true", *, disrupts: bool = True) -> Change:
-        return Change(f"do {host}", f"{script}\necho {host} >>{self.log}", host, disrupts=disrupts)
+        return Change(f"do {host}", Script(f"{script}\necho {host} >>{self.log}"), host, disrupts=disrupts)
 
     def note(self, text: str) -> None:
         with self.log.open("a") as file:

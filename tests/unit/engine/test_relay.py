@@ -18,6 +18,7 @@ from kbootstrap.engine import delivery, relay
 from kbootstrap.engine.delivery import Audience, serve_artifacts
 from kbootstrap.errors import Unreachable
 from kbootstrap.events import Note, Progress
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import Result
 from tests.support.local_host import shell
 from tests.support.ssh.server import free_port
@@ -60,7 +61,7 @@ def artifact(monkeypatch, tmp_path):
         prepare = relay._PREPARE.replace(relay.DIRECTORY, f"{home}/relay").replace(relay.INSTALLED, home)
         port = free_port()
         for module, name, value in (
-            (relay, "_PREPARE", prepare),
+            (relay, "_PREPARE", Script(prepare)),
             (relay, "DIRECTORY", f"{home}/relay"),
             (relay, "FREE_SHARE", 0),
             (relay, "RELAY", port),

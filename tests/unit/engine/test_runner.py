@@ -11,6 +11,7 @@ from kbootstrap.engine.playbook import Phase, Playbook
 from kbootstrap.engine.runner import Runner
 from kbootstrap.errors import CheckFailed, CommandFailed, HostsFailed
 from kbootstrap.events import ChangeMade, Event, Note, PhaseFinished, PhaseStarted
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from tests.support.counting import Counted
 from tests.support.local_host import LocalConnection
@@ -26,7 +27,7 @@ class World:
         self.checks: dict[str, Check] = {}
 
     def change(self, name: str, script: str = "true") -> Change:
-        return Change(f"do {name}", f"{script}\necho {name} >>{self.log}", name)
+        return Change(f"do {name}", Script(f"{script}\necho {name} >>{self.log}"), name)
 
     def run(self, phases: list[Phase], tasks: list[Task]) -> None:
         Runner(
@@ -172,7 +173,7 @@ def test_plan_scans_do_not_grow_with_the_host_count(world: World) -> None:
 
 def test_checks_are_repeated_after_a_pause(world: World, tmp_path: Path) -> None:
     """The first check runs right after the change; a later failure also stops the rollout."""
-    restart = Change("restart", f"echo restarted >>{world.log}", "restart", disrupts=True)
+    restart = Change("restart", Script(f"echo restarted >>{world.log}"), "restart", disrupts=True)
     world.checks["workers"] = Check("healthy", f"[ ! -e {tmp_path}/looked ] && touch {tmp_path}/looked", deadline=0.1)
     phases = [Phase(phase="workers", rolling=True, pause_seconds=1)]
     with pytest.raises(CheckFailed, match="healthy"):

@@ -4,17 +4,18 @@ import os
 
 from kbootstrap.checks.check import polling_script
 from kbootstrap.engine.script import parse_progress, task_script
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from kbootstrap.transport.timeouts import scaled
 from tests.support.local_host import shell
 
 
 def change(script: str) -> Change:
-    return Change("some change", script, "fingerprint")
+    return Change("some change", Script(script), "fingerprint")
 
 
 def run_changes(*scripts: str) -> tuple[list[int], bool]:
-    script = task_script([change(text) for text in scripts], "", "marker")
+    script = task_script([change(text) for text in scripts], Script(), "marker")
     result = shell(script.text)
     numbers = [parse_progress(line, "marker") for line in result.text.splitlines()]
     return [number for number in numbers if number is not None], result.ok

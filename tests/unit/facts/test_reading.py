@@ -13,6 +13,7 @@ from kbootstrap.errors import CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import CommandFact, read_facts
 from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, CommandNotStarted, Result
 from kbootstrap.transport.timeouts import scaled
 from tests.support.fakes import FakeConnection
@@ -102,7 +103,7 @@ class Echo(CommandFact[str]):
 
     @property
     def command(self) -> str:
-        return f"echo {self.word}"
+        return Script(f"echo {self.word}")
 
     def value(self, output: bytes) -> str:
         return output.decode().strip()
@@ -121,7 +122,7 @@ class Rendezvous(Echo):
         wait = (
             f"for _ in $(seq 50); do [ -e {self.directory}/{self.other} ] && echo {self.word} && break; sleep 0.1; done"
         )
-        return f"touch {self.directory}/{self.word}; {wait}"
+        return Script(f"touch {self.directory}/{self.word}; {wait}")
 
 
 class OtherRendezvous(Rendezvous):

@@ -10,10 +10,10 @@ from hypothesis import strategies as st
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.model.ansible.hosts import host_names
+from kbootstrap.model.ansible.login import read_ssh_options
 from kbootstrap.model.ansible.read import import_ansible
 from kbootstrap.model.ansible.settings import Versions
 from kbootstrap.model.ansible.source import Source
-from kbootstrap.model.ansible.ssh_options import read_ssh_options
 
 VERSIONS = Versions(None, "1.37.1", ("1.36", "1.37"))
 

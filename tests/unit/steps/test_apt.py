@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from kbootstrap.distros.debian import install_script
+from kbootstrap.shell import sh
 from tests.support.dpkg_world import PRELUDE, PackageWorld
 
 pytestmark = pytest.mark.slow
@@ -19,7 +20,7 @@ def world(tmp_path: Path) -> PackageWorld:
 
 
 def installation(*names: str, files: tuple[Path, ...] = ()) -> str:
-    return PRELUDE + install_script(names, " ".join(map(str, files)))
+    return PRELUDE + install_script(names, sh(t"{files}"))
 
 
 @pytest.mark.parametrize("lock", ["var/lib/dpkg/lock-frontend", "var/lib/dpkg/lock", "var/cache/apt/archives/lock"])

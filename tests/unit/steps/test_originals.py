@@ -6,6 +6,7 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 from kbootstrap.facts.system.paths import MARK
+from kbootstrap.steps.deletion import Pattern
 from kbootstrap.steps.file import File, Link
 from kbootstrap.steps.originals import restore_originals
 from tests.support.local_host import GROUP, USER, due, make, shell
@@ -31,7 +32,7 @@ def saved(path: Path) -> list[Path]:
 
 
 def restore(path: Path) -> None:
-    result = shell(restore_originals([path.parent / "*"]), "-eu")
+    result = shell(restore_originals([Pattern(path.parent / "*")]), "-eu")
     assert result.ok, result.errors
 
 

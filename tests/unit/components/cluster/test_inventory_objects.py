@@ -20,6 +20,7 @@ from kbootstrap.components.cluster.manifests import with_ownership
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.kubernetes.discovery import Resource, Resources
 from kbootstrap.model.objects.manifests import Object, ObjectKey
+from kbootstrap.shell import sh
 from kbootstrap.steps.step import Change
 from tests.support.object_api import ObjectApi
 from tests.support.responses import listing
@@ -180,7 +181,7 @@ def test_a_deleted_kind_has_no_objects(tmp_path: Path, monkeypatch: pytest.Monke
     program.chmod(0o755)
     for module in ("manifests", "inventory_objects"):
         monkeypatch.setattr(
-            f"kbootstrap.components.cluster.{module}.kubectl", lambda arguments, **_: f"{program} {arguments}"
+            f"kbootstrap.components.cluster.{module}.kubectl", lambda arguments, **_: sh(t"{program} {arguments}")
         )
     script = due(last_applied=memory(WIDGET)).script
     done = subprocess.run(["sh", "-eu"], input=script, capture_output=True, text=True, check=False)

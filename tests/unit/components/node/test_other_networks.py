@@ -10,6 +10,7 @@ import pytest
 
 from kbootstrap.components.node.containerd import CNI_CONFIG
 from kbootstrap.components.node.other_networks import FORWARDING, allow_forwarding
+from kbootstrap.shell import Script
 from kbootstrap.steps.command import Command
 from kbootstrap.steps.unit import Unit
 from tests.support.golden.contexts import TOPOLOGIES, steps
@@ -26,8 +27,8 @@ from tests.support.local_host import due, make
 def here(directory: Path) -> Command:
     """The step, with its paths in a local directory."""
 
-    def moved(script: str) -> str:
-        return script.replace(str(CNI_CONFIG), str(directory)).replace("/var/lib/cni", f"{directory}-leases")
+    def moved(script: str) -> Script:
+        return Script(script.replace(str(CNI_CONFIG), str(directory)).replace("/var/lib/cni", f"{directory}-leases"))
 
     return replace(STEP, script=moved(STEP.script), unless=moved(STEP.unless))
 
@@ -87,11 +88,10 @@ def forwarding(tmp_path: Path) -> Command:
     (tmp_path / "iptables").chmod(0o755)
     step = allow_forwarding(IPv4Network("10.244.0.0/16"))
 
-    def moved(script: str) -> str:
+    def moved(script: str) -> Script:
         here = script.replace("iptables", f"{tmp_path}/iptables").replace("systemctl daemon-reload", ":")
-        return here.replace(str(FORWARDING), f"{tmp_path}/unit.d/forwarding.conf").replace(
-            str(FORWARDING.parent), f"{tmp_path}/unit.d"
-        )
+        here = here.replace(str(FORWARDING), f"{tmp_path}/unit.d/forwarding.conf")
+        return Script(here.replace(str(FORWARDING.parent), f"{tmp_path}/unit.d"))
 
     return replace(step, script=moved(step.script), unless=moved(step.unless))
 

@@ -11,6 +11,7 @@ import pytest
 from kbootstrap.drills.run.arm import UNDO_SCRIPT, arm, arm_script, drill_marker, read_markers, run_undo
 from kbootstrap.errors import CommandFailed, Unreachable
 from kbootstrap.facts.installed.drills import DIRECTORY, DrillMarker, DrillMarkerFile
+from kbootstrap.shell import Script, sh
 from tests.support.drills.stage import ARM, OWNER
 from tests.support.fakes import FakeConnection
 
@@ -50,8 +51,8 @@ def host(tmp_path: Path) -> FakeHost:
     return FakeHost(tmp_path)
 
 
-def undo(host: FakeHost, script: str = "") -> str:
-    return script or f"echo undone >>{host.log}"
+def undo(host: FakeHost, script: str = "") -> Script:
+    return Script(script or f"echo undone >>{host.log}")
 
 
 def what_systemd_runs(host: FakeHost) -> str:
@@ -128,7 +129,7 @@ def test_several_hosts_at_once() -> None:
     for one in hosts.values():
         one.expect(ARM)
         one.expect(UNDO_SCRIPT)
-    arm(hosts, dict.fromkeys(hosts, "true"), MARK, 60)
+    arm(hosts, dict.fromkeys(hosts, sh(t"true")), MARK, 60)
     run_undo(hosts)
     assert [len(one.ran) for one in hosts.values()] == [2, 2]
 
@@ -137,7 +138,7 @@ def test_a_failure_to_arm_is_an_error() -> None:
     hosts = {"cp1": FakeConnection("cp1")}
     hosts["cp1"].expect(ARM, exit_code=1, stderr="Failed to start transient timer unit")
     with pytest.raises(CommandFailed, match="cannot schedule the automatic undo"):
-        arm(hosts, {"cp1": "true"}, MARK, 60)
+        arm(hosts, {"cp1": sh(t"true")}, MARK, 60)
 
 
 def test_markers_of_interrupted_drills_are_read_from_reachable_hosts() -> None:

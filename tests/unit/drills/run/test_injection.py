@@ -20,11 +20,12 @@ from kbootstrap.drills.run.injection import inject_and_undo
 from kbootstrap.drills.run.state import DrillState
 from kbootstrap.drills.run.steady import ClusterHealth
 from kbootstrap.errors import CommandFailed, Unreachable
+from kbootstrap.shell import Script
 from tests.support.drills.stage import HEAL as HEALING
 from tests.support.drills.stage import Stage, drill, status
 
-STRIKE = "systemctl kill --signal=KILL x.service"
-UNDO = "systemctl start x.service"
+STRIKE = Script("systemctl kill --signal=KILL x.service")
+UNDO = Script("systemctl start x.service")
 
 
 @pytest.fixture(autouse=True)

@@ -10,6 +10,7 @@ from kbootstrap.drills.model.timeline import Timeline
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run.monitor import READY, EventParser, monitoring, script
 from kbootstrap.events import Event, ignore
+from kbootstrap.shell import Script
 from tests.support.fakes import FakeConnection
 
 VIP = "198.18.50.100"
@@ -90,7 +91,10 @@ def test_hosts_are_monitored_while_the_context_is_open() -> None:
 
 @pytest.mark.slow
 def test_no_stream_outlives_the_monitor(tmp_path) -> None:
-    fifo, layout = tmp_path / "fifo", SimpleNamespace(follow_logs=lambda _: ["sh -c 'echo log; exec sleep 120'"])
+    fifo, layout = (
+        tmp_path / "fifo",
+        SimpleNamespace(follow_logs=lambda _: [Script("sh -c 'echo log; exec sleep 120'")]),
+    )
     with subprocess.Popen(["sh", "-c", script(str(fifo), 120, layout)], stdout=subprocess.PIPE, text=True) as shell:
         assert "log\n" in shell.stdout
         fifo.write_text("\n")

@@ -12,7 +12,7 @@ from kbootstrap.drills.faults.power import reschedule_seconds
 from kbootstrap.drills.model.pod_budgets import FailoverSettings, advice, pod_budgets
 from kbootstrap.drills.results.result import EventKind
 from kbootstrap.drills.run import pod_view
-from kbootstrap.drills.run.failover_settings import SCRIPT, read_settings
+from kbootstrap.drills.run.pod_view import SCRIPT, read_settings
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
 from tests.support.drills.stage import VIP, Stage, drill, track

@@ -30,14 +30,15 @@ from kbootstrap.probes.cluster.probing import ProbeSettings
 from kbootstrap.probes.pace import Jitter
 from kbootstrap.probes.recording import Recording
 from kbootstrap.probes.samples import Samples
+from kbootstrap.shell import sh
 from kbootstrap.transport.connection import Connection
 from tests.support.drills.stage import ARM, HEAL, VIP, drill, status, track
 from tests.support.fakes import FakeConnection
 from tests.support.golden.contexts import TOPOLOGIES
 
 CLUSTER = replace(VIP, settings=VIP.settings.model_copy(update={"drills": Drills(production=False)}))
-STRIKE = "systemctl kill --signal=KILL x.service"
-FAULT = Fault("kill x on cp2", ("cp2",), {"cp2": STRIKE}, {"cp2": "systemctl start x.service"}, seconds=0.0)
+STRIKE = sh(t"systemctl kill --signal=KILL x.service")
+FAULT = Fault("kill x on cp2", ("cp2",), {"cp2": STRIKE}, {"cp2": sh(t"systemctl start x.service")}, seconds=0.0)
 
 
 @dataclass

@@ -13,6 +13,7 @@ from kbootstrap.health.preflight import kernel
 from kbootstrap.health.preflight.software import IN_CONTAINER, IS_MANAGED
 from kbootstrap.model.sections.settings import Settings
 from kbootstrap.model.versions import Version
+from kbootstrap.shell import Script
 from tests.support.local_host import read_here
 from tests.support.preflight_facts import cluster, facts
 
@@ -70,7 +71,7 @@ def test_reading_whether_labels_are_stacked(tmp_path: Path, value: str | None, p
     if value is not None:
         (tmp_path / "apparmor_restrict_unprivileged_unconfined").write_text(value)
     command = kernel.HAS_PLAIN_LABELS.command.replace("/proc/sys/kernel", str(tmp_path))
-    fact = Succeeds(command.replace("/sys/kernel/security", str(tmp_path)))
+    fact = Succeeds(Script(command.replace("/sys/kernel/security", str(tmp_path))))
     assert read_here(fact)[fact], "a container that cannot load profiles"
     (tmp_path / "apparmor").mkdir()
     assert read_here(fact)[fact] is plain

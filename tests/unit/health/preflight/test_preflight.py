@@ -39,6 +39,7 @@ from kbootstrap.health.preflight.software import (
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.sections.network import Network
 from kbootstrap.model.sections.settings import Endpoint, HostPreparation, Kubelet, KubeProxy, Settings
+from kbootstrap.shell import Script
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.local_host import read_here, shell
 from tests.support.preflight_facts import (
@@ -144,7 +145,7 @@ def test_a_container_is_never_told_to_turn_off_the_machines_swap(swap: Any, refu
 def test_a_container_needs_br_netfilter_loaded(tmp_path: Path) -> None:
     guard = _module_guard("br_netfilter")
     command = guard.command.replace("/proc/sys/net", str(tmp_path)).replace("/run/systemd", str(tmp_path))
-    local = Succeeds(command.replace("modprobe", "true"))
+    local = Succeeds(Script(command.replace("modprobe", "true")))
     for created, passes in (("nothing", True), ("container", False), ("bridge", True)):
         (tmp_path / created).mkdir()
         assert read_here(local)[local] is passes

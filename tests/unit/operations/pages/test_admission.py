@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kbootstrap.operations.pages import owner
+from kbootstrap.operations.pages import admission
 from kbootstrap.operations.pages.admission import Admission
 
 ADMISSION = Admission("/vmui/", "t0ken")
@@ -62,15 +62,15 @@ def test_a_request_gets_the_token_and_is_the_last_of_its_connection(listener, mo
 def platform(request, monkeypatch):
     if request.param == "darwin" and not shutil.which("lsof"):
         pytest.skip("lsof is not installed")
-    monkeypatch.setattr(owner, "sys", SimpleNamespace(platform=request.param))
+    monkeypatch.setattr(admission, "sys", SimpleNamespace(platform=request.param))
 
 
 @pytest.mark.usefixtures("platform")
 def test_a_client_that_has_gone_belongs_to_nobody(listener):
     with socket.create_connection(listener.getsockname()) as client, listener.accept()[0] as accepted:
-        assert owner.is_own(accepted)
+        assert admission.is_own(accepted)
         client.close()
-        assert not owner.is_own(accepted)
+        assert not admission.is_own(accepted)
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from kbootstrap.operations.runner.stages import playbook_stage
 from kbootstrap.planning.artifacts import ClusterArtifacts
 from kbootstrap.planning.planner import PlanContext
 from kbootstrap.records.request import Kind, Request
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from tests.support.golden.contexts import TOPOLOGIES
 from tests.support.local_host import LocalConnection
@@ -32,8 +33,8 @@ LOSS = "delete Namespace [shop] with everything in it"
 
 def plan_in(directory: Path, *, required: bool = False) -> Plan:
     changes = (
-        Change("prune", f"touch {directory}/lost", "a", losses=(LOSS,), required=required),
-        Change("apply", f"touch {directory}/rest", "b"),
+        Change("prune", Script(f"touch {directory}/lost"), "a", losses=(LOSS,), required=required),
+        Change("apply", Script(f"touch {directory}/rest"), "b"),
     )
     return Plan(Playbook(name="some", phases=(Phase(phase="addons"),)), (Task("addons", "cp1", changes),))
 

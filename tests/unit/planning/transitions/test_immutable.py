@@ -69,7 +69,7 @@ def as_read(cluster: Cluster, name: str, wanted: Cluster | None = None) -> Facts
     return Facts(found)
 
 
-def services_of(cluster: Cluster, *leaving: str, owners: Mapping[str, str] = frozendict({})) -> ServiceCidrs:
+def services_of(cluster: Cluster, *leaving: str, owners: Mapping[str, str] = frozendict()) -> ServiceCidrs:
     """Return the API state of a cluster that has moved from its former CIDRs, with Services still in them."""
     network = cluster.settings.network
     now, former = comma_list(network.service_cidrs), [*map(str, network.former_services)]
