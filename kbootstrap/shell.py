@@ -8,8 +8,6 @@ from functools import cache
 from string.templatelib import Template, convert
 from typing import overload
 
-_WORD_LISTS = (list, tuple, Set, Iterator)
-
 
 class Script(str):
     """Code for a POSIX shell. `sh` makes it; the constructor is for text that is known to be code, as from a file."""
@@ -35,13 +33,15 @@ def sh(template: Template) -> Script:
     """
     parts, places = [template.strings[0]], _places(template.strings)
     for field, place, text in zip(template.interpolations, places, template.strings[1:], strict=True):
-        value = convert(field.value, field.conversion) if field.conversion else field.value
-        if isinstance(value, Script) and place is not _Place.SINGLE_QUOTES:
-            parts += (value, text)
-        elif isinstance(value, str) or not isinstance(value, _WORD_LISTS):
-            parts += (_escape(format(value, field.format_spec), place), text)
-        else:
-            parts += (" ".join([_escape(format(item, field.format_spec), place) for item in value]), text)
+        match convert(field.value, field.conversion) if field.conversion else field.value:
+            case Script() as code if place is not _Place.SINGLE_QUOTES:
+                parts += (code, text)
+            case str() as value if not field.format_spec:
+                parts += (_escape(value, place), text)
+            case list() | tuple() | Set() | Iterator() as items:
+                parts += (" ".join([_escape(f"{item:{field.format_spec}}", place) for item in items]), text)
+            case value:
+                parts += (_escape(f"{value:{field.format_spec}}", place), text)
     return Script("".join(parts))
 
 

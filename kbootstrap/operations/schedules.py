@@ -6,12 +6,23 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from ipaddress import IPv4Address
-from pathlib import PurePath
+from pathlib import Path, PurePath, PurePosixPath
 
 from kbootstrap.errors import InvalidInput
 from kbootstrap.hosts.passwords import sudo_passwords
 from kbootstrap.model.cluster import Cluster, Host, Sudo
-from kbootstrap.operations.timers import LocalSystemd, RemoteSystemd, Systemd, inherited_environment
+from kbootstrap.operations.timers import (
+    LocalSystemd,
+    RemoteSystemd,
+    Systemd,
+    TimerJob,
+    calendar_expression,
+    inherited_environment,
+    install_timer,
+    next_time,
+    remove_timer,
+    render_units,
+)
 from kbootstrap.shell import sh
 from kbootstrap.transport.ssh import connect
 from kbootstrap.transport.timeouts import Timeouts
@@ -77,3 +88,49 @@ def host_of(cluster: Cluster, login: str) -> Host:
     user = match["user"] or host.ssh.user
     sudo = Sudo.NONE if user == "root" else Sudo.NOPASSWD if host.ssh.sudo is Sudo.NONE else host.ssh.sudo
     return replace(host, ssh=replace(host.ssh, user=user, port=int(match["port"] or host.ssh.port), sudo=sudo))
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """A command that the timer `unit` runs on a cluster, from `host` or this machine."""
+
+    cluster: Cluster
+    unit: str
+    title: str
+    command: str
+    host: Host | None
+    catch_up: bool = False
+
+    def install(
+        self,
+        when: str,
+        inventory: Path,
+        remote_inventory: str | None,
+        on_failure: list[str] | None,
+        options: tuple[str, ...] = (),
+        *,
+        only_print: bool = False,
+    ) -> str:
+        """Install the timer and return its next run time, or with `only_print` return its units."""
+        with operations_host(self.cluster, None if only_print else self.host) as systemd:
+            there = find_installation(PurePosixPath(remote_inventory or inventory.absolute()), systemd)
+            job = TimerJob(
+                unit=self.unit,
+                title=self.title,
+                calendar=calendar_expression(when),
+                command=there.command(self.command, *options),
+                environment=there.environment,
+                service=STOP_LIKE_CTRL_C,
+                catch_up=self.catch_up,
+                on_failure=tuple(on_failure or ()),
+            )
+            if only_print:
+                return "\n".join(f"# {name}\n{unit.decode()}" for name, unit in render_units(job).items())
+            return install_timer(job, systemd)
+
+    def next_time(self, *, remove: bool = False) -> str:
+        """Return the timer's next run time, after removing the timer if `remove`; empty if there is none."""
+        with operations_host(self.cluster, self.host) as systemd:
+            if remove:
+                remove_timer(self.unit, systemd)
+            return next_time(self.unit, systemd)

@@ -1,6 +1,7 @@
 """Timeouts for opening SSH connections and for detecting dead ones, and the scaling of those in scripts."""
 
 from dataclasses import dataclass
+from functools import cache
 from typing import Self
 
 from kbootstrap.model.cluster import Cluster
@@ -9,6 +10,7 @@ from kbootstrap.shell import Script, sh
 _SCALE = "KBOOTSTRAP_SCALE"
 
 
+@cache
 def scaled(seconds: int) -> Script:
     """Return a shell expression for `seconds` multiplied by the host's timeout scale (set by `scale_assignment`)."""
     return sh(t"$(( ({seconds} * ${{{_SCALE}:-100}} + 99) / 100 ))")

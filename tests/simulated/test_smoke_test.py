@@ -183,7 +183,7 @@ def test_a_failed_apiserver_that_cannot_be_put_back_is_stopped(sim):
 
 
 def test_a_ca_that_was_replaced_by_hand_gets_only_the_last_test(sim):
-    new = create_ca("kubernetes-ca", "new", datetime.now(UTC), 3650)
+    new = create_ca("kubernetes-ca", "new", datetime.fromtimestamp(sim.world.now, UTC), 3650)
     for name in ("cp1", "cp2", "cp3"):
         sim[name].sh(f"printf %s '{new.certificate.decode()}' >>{paths.CA_CERTIFICATE}")
         sim[name].sh(f"printf %s '{new.key.decode()}' >{paths.CA_KEY}")

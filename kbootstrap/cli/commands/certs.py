@@ -13,7 +13,6 @@ from kbootstrap.cli.commands.schedule import (
     OnFailure,
     OperationsHost,
     RemoteInventory,
-    Schedule,
     When,
     parse_schedule,
 )
@@ -28,7 +27,7 @@ lazy from kbootstrap.health.status.certificates import Certificates, check_certi
 lazy from kbootstrap.operations.certificates import scheduled
 lazy from kbootstrap.operations.certificates.renew import Renew
 lazy from kbootstrap.operations.certificates.scheduled import ScheduledRenewal, recorded_renewal
-lazy from kbootstrap.operations.schedules import host_of
+lazy from kbootstrap.operations.schedules import Schedule, host_of
 
 
 def register(app: typer.Typer) -> None:

@@ -12,7 +12,6 @@ from kbootstrap.cli.commands.schedule import (
     OnFailure,
     OperationsHost,
     RemoteInventory,
-    Schedule,
     When,
     parse_schedule,
 )
@@ -24,6 +23,7 @@ lazy from kbootstrap.drills.model.drill import Drill
 lazy from kbootstrap.drills.run.guards import require_permission
 lazy from kbootstrap.drills.suite import select_suite
 lazy from kbootstrap.model.cluster import Cluster
+lazy from kbootstrap.operations.schedules import Schedule
 
 Without = Annotated[
     list[str] | None,

@@ -12,7 +12,7 @@ from kbootstrap.engine.runner import Runner, wait_for_reboot
 from kbootstrap.errors import CheckFailed, CommandFailed, KbootstrapError, Unreachable
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.system.boot import BootState, RebootDue
-from kbootstrap.shell import Script
+from kbootstrap.shell import Script, sh
 from kbootstrap.steps import reboot as steps
 from kbootstrap.steps.reboot import NO_REBOOT, Reboot, RebootIfNeeded
 from kbootstrap.steps.step import Change, ServingStep
@@ -88,7 +88,7 @@ def test_a_host_that_does_not_boot() -> None:
     assert "has not rebooted" in (caught.value.output or "")
 
 
-REBOOT = Change("reboot the host", "systemctl reboot", "reboot", disrupts=True, reboots=True)
+REBOOT = Change("reboot the host", sh(t"systemctl reboot"), "reboot", disrupts=True, reboots=True)
 
 
 def run(host: FakeConnection, task: Task, timeouts: float = 1.0) -> None:
@@ -170,5 +170,5 @@ def test_the_script_decides_on_a_reboot_after_updates(
 def test_a_reboot_that_is_not_needed_is_not_waited_for() -> None:
     host = LocalConnection("cp1")
     host.expect(READ_BOOT_ID, BEFORE)
-    run(host, Task("one", "cp1", (replace(REBOOT, script=f"tell {NO_REBOOT}"),), serving=True), timeouts=0.001)
+    run(host, Task("one", "cp1", (replace(REBOOT, script=sh(t"tell {NO_REBOOT}")),), serving=True), timeouts=0.001)
     assert host.commands == [READ_BOOT_ID]
