@@ -93,17 +93,18 @@ class Unit(ServingStep):
         the same clock tick as a concurrent scan. The unit is enabled offline, because systemd 255 and later would
         otherwise mark all units as needing a reload.
         """
-        name = self.name
         if now.active == "inactive" and not (now.loaded or now.enabled):
             return sh(t"""\
-systemctl --root=/ enable --quiet {name}
-case "$(systemctl show --property=LoadState,NeedDaemonReload --value {name})" in
+systemctl --root=/ enable --quiet {self.name}
+case "$(systemctl show --property=LoadState,NeedDaemonReload --value {self.name})" in
   loaded?no) ;;
   *) systemctl daemon-reload ;;
 esac""")
         # Enabling triggers a daemon-reload, so only an already enabled unit needs an explicit one.
         return (
-            sh(t"systemctl daemon-reload") if now.enabled in STARTS_AT_BOOT else sh(t"systemctl enable --quiet {name}")
+            sh(t"systemctl daemon-reload")
+            if now.enabled in STARTS_AT_BOOT
+            else sh(t"systemctl enable --quiet {self.name}")
         )
 
     def _script(self, now: UnitStatus, action: str) -> Script:

@@ -105,11 +105,7 @@ class Connection(Protocol):
         ...
 
     def run_script(
-        self,
-        script: Script,
-        *,
-        timeout: float = COMMAND_TIMEOUT,
-        on_line: Callable[[str], None] | None = None,
+        self, script: Script, *, timeout: float = COMMAND_TIMEOUT, on_line: Callable[[str], None] | None = None
     ) -> Result:
         """Run a POSIX shell script. It is sent through stdin, so its text never appears in a process list."""
         ...

@@ -120,11 +120,7 @@ class SshConnection:
         return self._run(command, invocation, (stdin,), timeout, on_line)
 
     def run_script(
-        self,
-        script: Script,
-        *,
-        timeout: float = COMMAND_TIMEOUT,
-        on_line: Callable[[str], None] | None = None,
+        self, script: Script, *, timeout: float = COMMAND_TIMEOUT, on_line: Callable[[str], None] | None = None
     ) -> Result:
         title = f"a script of {len(script.splitlines())} lines"
         return self._run(title, self._shell.command(script), (), timeout, on_line)

@@ -117,8 +117,7 @@ def _locate(cluster: Cluster, connections: Mapping[str, Connection], volume: Loc
             " which is unreachable or not in the inventory",
             hint="restore it onto another node with --node",
         )
-    path = volume.path
-    result = connections[host].run(sh(t"if [ -e {path} ] || [ -L {path} ]; then echo exists; fi"))
+    result = connections[host].run(sh(t"if [ -e {volume.path} ] || [ -L {volume.path} ]; then echo exists; fi"))
     return VolumeRestore(volume, host, exists=bool(result.require(f"{volume.path} cannot be examined").text))
 
 

@@ -265,10 +265,7 @@ def prune(
     return code
 
 
-def schedule(
-    when: When = None,
-    inventory: options.Inventory = options.DEFAULT_INVENTORY,
-) -> None:
+def schedule(when: When = None, inventory: options.Inventory = options.DEFAULT_INVENTORY) -> None:
     """Show or change the backup schedule.
 
     A change is written to the inventory and applied to the hosts. The inventory's other edits wait for `up`.

@@ -69,9 +69,7 @@ def rehearse(
     on: Annotated[
         str | None,
         typer.Option(
-            "--host",
-            help="Run on this host, at low priority. Default: this machine.",
-            autocompletion=completion.hosts,
+            "--host", help="Run on this host, at low priority. Default: this machine.", autocompletion=completion.hosts
         ),
     ] = None,
     schedule: Annotated[

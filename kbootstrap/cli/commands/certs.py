@@ -9,13 +9,7 @@ from rich.markup import escape
 
 from kbootstrap.cli.arguments import options
 from kbootstrap.cli.arguments.registration import CHANGE_EXITS, CHANGES_PENDING, add_command
-from kbootstrap.cli.commands.schedule import (
-    OnFailure,
-    OperationsHost,
-    RemoteInventory,
-    When,
-    parse_schedule,
-)
+from kbootstrap.cli.commands.schedule import OnFailure, OperationsHost, RemoteInventory, When, parse_schedule
 from kbootstrap.cli.commands.screen import Screen
 from kbootstrap.cli.terminal.console import show_progress
 from kbootstrap.cli.terminal.formatting import pluralize
@@ -43,9 +37,7 @@ def check(
     days: Annotated[
         int | None,
         typer.Option(
-            "--minimum-days",
-            min=0,
-            help="Flag certificates with fewer days left. Default: when `up` renews them.",
+            "--minimum-days", min=0, help="Flag certificates with fewer days left. Default: when `up` renews them."
         ),
     ] = None,
     wide: options.Wide = False,

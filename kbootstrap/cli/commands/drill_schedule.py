@@ -8,13 +8,7 @@ from typing import Annotated
 import typer
 
 from kbootstrap.cli.arguments import completion, options
-from kbootstrap.cli.commands.schedule import (
-    OnFailure,
-    OperationsHost,
-    RemoteInventory,
-    When,
-    parse_schedule,
-)
+from kbootstrap.cli.commands.schedule import OnFailure, OperationsHost, RemoteInventory, When, parse_schedule
 from kbootstrap.cli.terminal.output import Output
 from kbootstrap.errors import Advice, InvalidInput, PreflightFailed
 lazy from kbootstrap.drills import schedule as drills

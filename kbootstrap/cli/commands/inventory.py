@@ -76,11 +76,7 @@ def init(
     etcd: Addresses = None,
     director: Annotated[
         list[str] | None,
-        typer.Option(
-            "--load-balancer-host",
-            metavar="ADDRESS",
-            help="Address of a load-balancer host (repeatable).",
-        ),
+        typer.Option("--load-balancer-host", metavar="ADDRESS", help="Address of a load-balancer host (repeatable)."),
     ] = None,
     backup_recipient: Annotated[
         list[str] | None,

@@ -38,8 +38,7 @@ class SshOptions:
     user: Annotated[str, typer.Option(help="SSH user.")] = "root"
     port: Annotated[int, typer.Option(min=1, max=65535, help="SSH port.")] = 22
     identity_file: Annotated[
-        Path | None,
-        typer.Option("--ssh-key", help="SSH private key file. Default: your own keys and the agent's."),
+        Path | None, typer.Option("--ssh-key", help="SSH private key file. Default: your own keys and the agent's.")
     ] = None
     jump: Annotated[
         list[str] | None,

@@ -177,8 +177,7 @@ def kubeconfig(
     force: Annotated[
         bool,
         typer.Option(
-            "--overwrite",
-            help="Replace the file, regardless of its contents. With --merge, only this cluster's entry.",
+            "--overwrite", help="Replace the file, regardless of its contents. With --merge, only this cluster's entry."
         ),
     ] = False,
 ) -> None:

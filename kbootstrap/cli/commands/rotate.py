@@ -41,8 +41,7 @@ def rotate(
     force: Annotated[
         bool,
         typer.Option(
-            "--ignore-dependents",
-            help="Go on although pods, Secrets or unlisted nodes depend on an old key.",
+            "--ignore-dependents", help="Go on although pods, Secrets or unlisted nodes depend on an old key."
         ),
     ] = False,
     backup: Annotated[bool, typer.Option("--backup/--no-backup", help="Back up before and afterwards.")] = True,

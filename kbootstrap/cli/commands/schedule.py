@@ -12,8 +12,7 @@ OperationsHost = Annotated[
     str | None, typer.Option("--host", metavar="[USER@]HOST[:PORT]", help="Host of the timer. Default: this machine.")
 ]
 RemoteInventory = Annotated[
-    str | None,
-    typer.Option("--remote-inventory", help="Inventory path on that host. Default: the local path."),
+    str | None, typer.Option("--remote-inventory", help="Inventory path on that host. Default: the local path.")
 ]
 OnFailure = Annotated[
     list[str] | None, typer.Option("--on-failure", metavar="UNIT", help="Also start this unit when a run fails.")

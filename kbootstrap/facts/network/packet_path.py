@@ -32,8 +32,7 @@ class ChosenRoutes(CommandFact[Mapping[IPv4Address, str]]):
 
     @property
     def command(self) -> Script:
-        addresses = self.addresses
-        return sh(t"printf 'route get %s\\n' {addresses} | ip -force -oneline -batch -")
+        return sh(t"printf 'route get %s\\n' {self.addresses} | ip -force -oneline -batch -")
 
     def value(self, output: bytes) -> Mapping[IPv4Address, str]:
         chosen = dict(re.findall(r"(?m)^(?:[a-z]+ )?([\d.]+) .*?\bdev (\S+)", output.decode(errors="replace")))

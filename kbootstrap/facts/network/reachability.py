@@ -87,7 +87,6 @@ class MtuProbe(CommandFact[Mapping[IPv4Address, MtuResult]]):
     @property
     def command(self) -> Script:
         """A command that pings each peer with a small packet, and one as large as the outgoing interface's MTU."""
-        peers = self.peers
         return sh(t"""\
 command -v ping >/dev/null || exit 0
 probe() {{
@@ -98,7 +97,7 @@ probe() {{
   ping -n -q -c 1 -W {scaled(1)} -M do -s "$size" "$1" >/dev/null && large=yes
   echo "$1 $small $large"
 }}
-for peer in {peers}; do probe "$peer" & done; wait""")
+for peer in {self.peers}; do probe "$peer" & done; wait""")
 
     def value(self, output: bytes) -> Mapping[IPv4Address, MtuResult]:
         rows = (line.split() for line in output.decode(errors="replace").splitlines())

@@ -1,29 +1,29 @@
 """`reset`: remove kbootstrap from the hosts, and report what remains."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from math import ceil
 from pathlib import PurePosixPath
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from kbootstrap.components import disks
 from kbootstrap.engine.plan import HostSteps, Plan, Task, host_steps, make_plan, needed_facts
 from kbootstrap.engine.playbook import Playbook
 from kbootstrap.engine.selectors import apply_limit
-from kbootstrap.errors import Advice, PreflightFailed
-from kbootstrap.facts.fact import read_facts
+from kbootstrap.errors import Advice, PreflightFailed, Problem
+from kbootstrap.facts.fact import Fact, Facts, read_facts
 from kbootstrap.facts.installed.runs import HOST_JOURNAL
 from kbootstrap.facts.system.command import Succeeds
-from kbootstrap.facts.system.directories import DirectoryEntries, DiskUsage
+from kbootstrap.facts.system.directories import DirectoryEntries, DiskUsage, MountsIn
+from kbootstrap.facts.system.disks import DiskSpace
 from kbootstrap.facts.system.paths import KEPT_DATA
 from kbootstrap.grouping import named
 from kbootstrap.hosts.lost import lost_host_advice
 from kbootstrap.layouts.setup import IS_FOREIGN
 from kbootstrap.model.cluster import Cluster, volumes_dir
-from kbootstrap.operations.reset.contents import BACKUPS, DATA, RUN_ID
-from kbootstrap.operations.reset.data import IS_RELEASED, release
-from kbootstrap.operations.reset.obstacles import obstacle_facts, obstacles
+from kbootstrap.operations.reset.contents import BACKUPS, BINARIES, CACHE, DATA, PROGRAMS, RUN_ID
+from kbootstrap.operations.reset.data import IS_RELEASED, disposals, release
 from kbootstrap.operations.reset.steps import PHASES, own_directories, removable_directories
 from kbootstrap.operations.reset.target import IS_MANAGED, Purpose, ResetOptions, Target, target_facts
 from kbootstrap.operations.runner.proposal import Needs, Prompt, Proposal
@@ -32,6 +32,7 @@ from kbootstrap.operations.runner.stages import script_stage
 from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.records.request import Kind, Request
 from kbootstrap.shell import sh
+from kbootstrap.steps.deletion import Deleted, MovedAside
 from kbootstrap.steps.package import INSTALLED
 from kbootstrap.transport.connection import Connection
 from kbootstrap.transport.parallel import on_all
@@ -45,6 +46,8 @@ _OTHERS = {
     **{f"{one.path} (a separate file system)": Succeeds(sh(t"mountpoint -q {one.path}")) for one in disks.DIRECTORIES},
 }
 _UNTIL_REBOOT = "kernel parameters and modules (until the next boot)"
+
+_SPACE = DiskSpace(KEPT_DATA)
 
 
 @dataclass(slots=True)
@@ -197,3 +200,39 @@ def read_leftovers(target: Target, connection: Connection) -> tuple[str, ...]:
 
 def _size(size: int | None) -> str:
     return "" if size is None else f", {ceil(size / 2**20):,} MiB"
+
+
+def _mounts(target: Target) -> MountsIn:
+    """Leaves out the temporary data of pods, which is named by patterns: the reset unmounts their volumes itself."""
+    steps = (step for step in disposals(target) if isinstance(step, Deleted | MovedAside))
+    data = (path for step in steps for path in step.paths if isinstance(path, PurePosixPath))
+    return MountsIn((*data, *(path for content in (*PROGRAMS, BINARIES, CACHE) for path in target.found(content))))
+
+
+def _moved(target: Target) -> list[PurePosixPath]:
+    steps = (step for step in disposals(target) if isinstance(step, MovedAside))
+    return [path for step in steps if step.directory.is_relative_to(KEPT_DATA) for path in step.paths]
+
+
+def obstacle_facts(target: Target) -> Sequence[Fact[Any]]:
+    """Return the facts that `obstacles` needs."""
+    moved = _moved(target)
+    return (_mounts(target), _SPACE, *map(DiskUsage, moved), *(DiskSpace(path.parent) for path in moved))
+
+
+def obstacles(target: Target, facts: Facts) -> Iterator[Problem]:
+    """Report what the user must change before a host can be reset."""
+    name, space = target.host.name, facts[_SPACE]
+    for mount in facts[_mounts(target)]:
+        message = f"a file system is mounted at {mount}, within what the reset removes"
+        yield Problem.of(name, "reset-mounted", message, "unmount it on the host; its files then stay on it")
+    copied = [path for path in _moved(target) if facts[DiskSpace(path.parent)].mount != space.mount]
+    needed = sum(facts[DiskUsage(path)] or 0 for path in copied)
+    if space.mount and needed > space.free_bytes:
+        yield Problem.of(
+            name,
+            "reset-no-space",
+            f"keeping {', '.join(map(str, copied))} needs {needed >> 20:,} MiB in {KEPT_DATA},"
+            f" and {space.free_bytes >> 20:,} MiB are free",
+            f"free space there, or make {KEPT_DATA} a link to a directory on a larger disk",
+        )

@@ -110,9 +110,7 @@ mv -T {work}/member {data}/member
 rm -rf {work}
 sync {data}""")
     return Command(
-        f"restore {record.arguments}",
-        script,
-        unless=sh(t"[ -e {data / record.moved} ] && [ -d {data}/member ]"),
+        f"restore {record.arguments}", script, unless=sh(t"[ -e {data / record.moved} ] && [ -d {data}/member ]")
     )
 
 
