@@ -21,6 +21,7 @@ from kbootstrap.model.load import load_inventory
 from kbootstrap.model.reference.schema import inventory_schema, is_override, resolve_ref, value_schemas
 from kbootstrap.operations.support import hosts
 from kbootstrap.planning.helm import Helm
+from kbootstrap.shell import sh
 from tests.support.simulated.boundaries import workspace
 from tests.support.simulated.clusters import KEY_FILE, inventory, running
 from tests.support.simulated.shell.programs import PROGRAMS, options
@@ -287,7 +288,9 @@ def test_no_command_discloses_a_secret(operator, monkeypatch, tmp_path):
     monkeypatch.setattr(hosts, "ALL_UNITS", ("kubelet.service", "etcd.service"))
     monkeypatch.setattr(hosts, "_SYSTEM", {"history.jsonl": hosts._SYSTEM["history.jsonl"]})
     monkeypatch.setattr(hosts, "_API", {})
-    monkeypatch.setattr(hosts, "_bounded", lambda command, _: ":" if command.startswith("df") else f"{{ {command}; }}")
+    monkeypatch.setattr(
+        hosts, "_bounded", lambda command, _: sh(t":") if command.startswith("df") else sh(t"{{ {command}; }}")
+    )
     operator.run(f"support-bundle -o {tmp_path}/bundle.tar.gz")
     assert not operator.leaks, "\n".join(f"{place}: {sorted(where)}" for place, where in operator.leaks.items())
     assert "ExecSync" in operator.bundle["support-bundle/hosts/w1/journals/kubelet.service.log"]

@@ -9,6 +9,7 @@ import pytest
 
 from kbootstrap.cli.main import run
 from kbootstrap.operations.support import bundle, hosts
+from kbootstrap.shell import Script
 from tests.support.local_host import USER
 from tests.support.ssh.server import Server, free_port
 
@@ -26,7 +27,7 @@ def inventory(server: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(bundle, "ALL_HOSTS_BYTES", 4000)
     monkeypatch.setattr(hosts, "ALL_UNITS", ("etcd.service",))
     bounded = hosts._bounded
-    monkeypatch.setattr(hosts, "_bounded", lambda command, size: bounded(JOURNAL + command, size))
+    monkeypatch.setattr(hosts, "_bounded", lambda command, size: bounded(Script(JOURNAL) + command, size))
     gather_facts_over = bundle.gather_facts_over
     monkeypatch.setattr(
         bundle, "gather_facts_over", lambda cluster, _, facts, failed: gather_facts_over(cluster, {}, facts, failed)
