@@ -12,6 +12,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.control_plane.apiserver_config import EXEMPT_NAMESPACE
 from kbootstrap.model.sections.admission import Plugin
+from kbootstrap.shell import Script
 from tests.support.contracts.cached import program
 from tests.support.contracts.loopback_cluster import Loopback, made
 from tests.support.golden.contexts import TOPOLOGIES, ctx
@@ -47,6 +48,6 @@ def test_only_addons_in_privileged_namespaces_violate_the_restricted_level(
     namespace["metadata"]["labels"] = {f"{LEVEL}/warn": "restricted"}
     loopback.kubectl("apply --filename=-", namespace)
     text = "\n".join(map(json.dumps, workloads))
-    result = loopback.run_script(f"{kubectl('create --dry-run=server --filename=-')} <<'END'\n{text}\nEND\n")
+    result = loopback.run_script(f"{kubectl(Script('create --dry-run=server --filename=-'))} <<'END'\n{text}\nEND\n")
     assert result.ok, result.errors
     assert ("would violate PodSecurity" in result.errors) == privileged, result.errors

@@ -13,6 +13,7 @@ from kbootstrap.checks.catalogue import CHECKS, CheckContext
 from kbootstrap.components.etcd.alarms import DISARM
 from kbootstrap.facts.installed.etcd import Alarm, AlarmKind, EtcdHash, EtcdStatus, MemberStatus, diverged_hosts
 from kbootstrap.layouts.catalogue import OWN
+from kbootstrap.shell import Script
 from tests.support.contracts.cached import program
 from tests.support.contracts.etcd import Etcd, command
 from tests.support.local_host import problem_here, shell
@@ -29,10 +30,16 @@ def test_a_corrupt_alarm_and_the_hashes_name_the_diverged_member(tmp_path: Path)
     etcdctl = {name: PurePosixPath(tmp_path / f"etcdctl-{name}") for name in urls}
 
     def statuses() -> dict[str, MemberStatus | None]:
-        return {name: EtcdStatus(path).value(shell(EtcdStatus(path).command).stdout) for name, path in etcdctl.items()}
+        return {
+            name: EtcdStatus(Script(path)).value(shell(EtcdStatus(Script(path)).command).stdout)
+            for name, path in etcdctl.items()
+        }
 
     def diverged() -> tuple[str, ...] | None:
-        hashes = {name: EtcdHash(path).value(shell(EtcdHash(path).command).stdout) for name, path in etcdctl.items()}
+        hashes = {
+            name: EtcdHash(Script(path)).value(shell(EtcdHash(Script(path)).command).stdout)
+            for name, path in etcdctl.items()
+        }
         return diverged_hosts(statuses(), hashes)
 
     with ExitStack() as stack:
@@ -74,7 +81,7 @@ def test_the_gates_of_up_pass_under_nospace_until_it_is_disarmed(
 ) -> None:
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     cluster, single = Etcd({}), ctx(1, 0)
-    layout = replace(OWN, etcdctl=f"{program('etcdctl')} --endpoints={client}")
+    layout = replace(OWN, etcdctl=Script(f"{program('etcdctl')} --endpoints={client}"))
     monkeypatch.setattr(conditions, "layout_of", lambda _cluster: layout)
 
     def passes(check: str) -> bool:

@@ -19,6 +19,7 @@ from kbootstrap.engine.lock import parse_owner_file, run_start_time
 from kbootstrap.facts.installed.etcd import EtcdStatus, MemberStatus
 from kbootstrap.layouts.catalogue import OWN
 from kbootstrap.operations import etcd_maintenance
+from kbootstrap.shell import Script
 from kbootstrap.transport.connection import Result
 from tests.support.contracts.cached import program
 from tests.support.contracts.etcd import command
@@ -54,7 +55,7 @@ class World:
         return shell(f"{self.root / host}/etcdctl {arguments}")
 
     def status(self, host: str) -> MemberStatus:
-        fact = EtcdStatus(PurePosixPath(self.root / host / "etcdctl"))
+        fact = EtcdStatus(Script(PurePosixPath(self.root / host / "etcdctl")))
         status = fact.value(shell(fact.command).stdout)
         assert status
         return status
@@ -195,13 +196,13 @@ def test_under_nospace_no_apiserver_is_needed_or_stopped(world: World) -> None:
     assert "NOSPACE" in world.script("cp1", "scheduled").errors
     world.compact()
     wanted, size = etcd_maintenance.Maintenance(defrag=True), world.status("cp1").db_bytes
-    below_quota = etcd_maintenance.below_quota(size, wanted, f"{world.root}/cp1/etcdctl")
+    below_quota = etcd_maintenance.below_quota(size, wanted, Script(f"{world.root}/cp1/etcdctl"))
     assert "still has" in problem_here(below_quota)
     for host in HOSTS:
         world.script(host, "run", apiservers=DOWN).require()
     assert not problem_here(below_quota)
     assert world.calls() == []
-    shell(etcd_maintenance.disarm_nospace(f"{world.root}/cp1/etcdctl").script, "-eu").require()
+    shell(etcd_maintenance.disarm_nospace(Script(f"{world.root}/cp1/etcdctl")).script, "-eu").require()
     world.etcdctl("cp1", "put key value").require()
 
 

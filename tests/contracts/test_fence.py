@@ -9,6 +9,7 @@ from kbootstrap.guards.context import GuardContext
 from kbootstrap.layouts.layout import Layout
 from kbootstrap.operations.nodes import out_of_service
 from kbootstrap.operations.nodes.out_of_service import may_be_fenced, read_node, remove_taint, set_taint, wait_for_pods
+from kbootstrap.shell import Script
 from tests.support.contracts.loopback_cluster import Loopback, made
 from tests.support.golden.contexts import TOPOLOGIES
 
@@ -18,7 +19,7 @@ SPEC = {"containers": [{"name": "main", "image": "none"}]}
 def test_the_pod_of_a_ready_node_is_replaced_and_its_successor_spared(
     api: Loopback, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(api, "run", lambda command: api.run_script(command.replace(Layout.kubectl, kubectl(""))))
+    monkeypatch.setattr(api, "run", lambda command: api.run_script(command.replace(Layout.kubectl, kubectl(Script()))))
     cluster, labels = TOPOLOGIES["vip"], {"app": "db"}
     ctx = GuardContext(cluster, cluster.host("w1"), {"cp1": api}, "run", ignore)
     spec = {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": SPEC}}

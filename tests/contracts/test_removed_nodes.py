@@ -6,13 +6,14 @@ from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.removed_nodes import RefusedNodes, admit_script
 from kbootstrap.facts.fact import read_facts
 from kbootstrap.operations.nodes.deletion import refuse_nodes
+from kbootstrap.shell import Script
 from tests.support.contracts.loopback_cluster import Loopback
 from tests.support.golden.contexts import TOPOLOGIES
 
 
 @retry(stop=stop_after_delay(30), wait=wait_fixed(0.5), reraise=True)
 def expect_registration(api: Loopback, name: str, outcome: str) -> None:
-    create = kubectl(f"create --filename=- --dry-run=server --as=system:node:{name} --as-group=system:masters")
+    create = kubectl(Script(f"create --filename=- --dry-run=server --as=system:node:{name} --as-group=system:masters"))
     result = api.run_script(f"printf 'apiVersion: v1\\nkind: Node\\nmetadata: {{name: {name}}}' | {create}")
     assert outcome in result.text + result.errors
 

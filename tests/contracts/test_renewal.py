@@ -14,6 +14,7 @@ from kbootstrap.kube.requests import CURL
 from kbootstrap.operations.runner.renewal import changes_script
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.render.renderer import render_file
+from kbootstrap.shell import Script
 from tests.support.contracts.loopback_cluster import loopback_cluster
 from tests.support.e2e.small_cluster import LocalScratch
 from tests.support.renewal_site import Host, pytestmark, site
@@ -39,7 +40,7 @@ def api(tmp_path_factory, monkeypatch):
 def test_a_host_reads_only_its_own_certificates(api, site):
     server = f"127.0.0.1:{api.control_plane.api.access.port}"
     signer, worker = Host(site, "cp1", 10), Host(site, "w1", -1)
-    command = kubectl('"$@"', timeout=60)
+    command = kubectl(Script('"$@"'), timeout=60)
     for theirs, ours in api.paths.items():
         command = command.replace(str(theirs), str(ours))
     (site.root / "bin/kubectl").write_text(f"#!/bin/sh\n{command}\n")

@@ -11,6 +11,7 @@ from kbootstrap.components.cluster.inventory_objects import InventoryObjects
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.components.cluster.tenants import tenant_objects
 from kbootstrap.health.status import new_service
+from kbootstrap.shell import Script
 from kbootstrap.verify.support import intrusions
 from tests.support.contracts.loopback_cluster import Loopback, loopback_cluster, made
 from tests.support.contracts.objects import NFS, RBAC, ingress, node_port, pod
@@ -57,7 +58,7 @@ def objects() -> tuple:
 
 def attempt(api: Loopback, item: dict[str, Any], verb: str = "create --dry-run=server") -> str:
     """Why a member's request is refused; empty if it is not."""
-    command = kubectl(f"--as=ada --as-group=members {verb} --filename=-")
+    command = kubectl(Script(f"--as=ada --as-group=members {verb} --filename=-"))
     result = api.run_script(f"{command} <<'END'\n{json.dumps(item)}\nEND\n")
     return "" if result.ok else result.errors
 
@@ -179,5 +180,5 @@ def test_the_objects_of_the_dns_check_are_admitted(api: Loopback) -> None:
     """The check passes if they are rejected, so nothing else would notice."""
     for name in ("try-1", "try-2"):
         objects = new_service._objects("dns-check", name, "198.18.0.11")
-        assert not api.run_script(f"{kubectl('apply --server-side -f -')} <<'END'\n{objects}\nEND").errors
+        assert not api.run_script(f"{kubectl(Script('apply --server-side -f -'))} <<'END'\n{objects}\nEND").errors
     assert "dns-check" in api.kubectl(f"delete namespaces --selector={new_service.LABEL} --wait=false")

@@ -10,6 +10,7 @@ from kbootstrap.components.cluster.addon_files import manifests
 from kbootstrap.components.cluster.kubectl import kubectl
 from kbootstrap.facts.kubernetes.ingresses import NGINX_PREFIX
 from kbootstrap.model.sections.addons import enabled_addons
+from kbootstrap.shell import Script
 from tests.support.contracts.loopback_cluster import Loopback
 from tests.support.golden import contexts
 
@@ -24,7 +25,9 @@ DEFAULT_CLASS = {
 
 
 def apply(api: Loopback, text: str, *options: str) -> str:
-    result = api.run_script(f"printf %s {shlex.quote(text)} | {kubectl(' '.join(('apply --filename=-', *options)))}")
+    result = api.run_script(
+        f"printf %s {shlex.quote(text)} | {kubectl(Script(' '.join(('apply --filename=-', *options))))}"
+    )
     return result.text + result.errors
 
 

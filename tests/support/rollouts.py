@@ -12,6 +12,7 @@ from kbootstrap.model.cluster import Cluster, Host, Role
 from kbootstrap.model.policy import skew
 from kbootstrap.model.policy.skew import Installed
 from kbootstrap.model.versions import Version
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 
 NODE_PARTS = ("kubelet", "kube-proxy")
@@ -64,7 +65,7 @@ def _task(phase: Phase, host: Host, there: Installed, target: Version) -> Task:
 
 def use(part: str) -> Change:
     """Build the change that switches a component to another version."""
-    return Change(f"use {part}", "true", part, paths=frozenset({OPT / part / "current"}))
+    return Change(f"use {part}", Script("true"), part, paths=frozenset({OPT / part / "current"}))
 
 
 def parts_of(task: Task) -> list[str]:

@@ -23,6 +23,7 @@ from kbootstrap.operations.runner.losses import confirm_losses
 from kbootstrap.pki.issue import issue_certificate
 from kbootstrap.pki.paths import CA_CERTIFICATE
 from kbootstrap.planning.planner import _gather_step_facts
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Step
 from kbootstrap.transport.connection import COMMAND_TIMEOUT, Result
 from tests.support.contracts.cached import program
@@ -60,7 +61,7 @@ class Loopback(LocalConnection):
     def kubectl(self, arguments: str, *objects: Mapping[str, Any]) -> str:
         """Run kubectl with `objects` as standard input, require success, and return its output."""
         text = "\n".join(map(json.dumps, objects))
-        result = self.run_script(f"{kubectl.kubectl(arguments, timeout=60)} <<'END'\n{text}\nEND\n")
+        result = self.run_script(f"{kubectl.kubectl(Script(arguments), timeout=60)} <<'END'\n{text}\nEND\n")
         assert result.ok, result.errors
         return result.text.strip()
 
@@ -77,7 +78,7 @@ class Loopback(LocalConnection):
 
     def execute(self, plan: Plan, *, confirmed: bool = False) -> Result:
         [task] = confirm_losses(plan, lambda _losses: confirmed).tasks
-        return self.run_script(task_script(task.changes, "", "marker", scale=SCALE).text, timeout=300)
+        return self.run_script(task_script(task.changes, Script(), "marker", scale=SCALE).text, timeout=300)
 
     def up(self, steps: Sequence[Step], *, confirmed: bool = False) -> Plan:
         """Plan and execute, require success, and return the plan."""

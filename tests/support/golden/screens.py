@@ -48,6 +48,7 @@ from kbootstrap.planning.playbooks import builtin_playbook
 from kbootstrap.planning.versions import UpgradePath, rollout_stages
 from kbootstrap.records.access.store import Binding, Records
 from kbootstrap.records.history import PastRun
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change
 from tests.support import preflight_facts, rollouts
 from tests.support.access_world import EXAMPLE
@@ -195,7 +196,7 @@ def _lab(console: Output) -> None:
 def _plan(console: Output) -> None:
     path = "/etc/systemd/system/kube-apiserver.service.d/10-environment-of-the-proxy.conf"
     diff = f"--- {path}\n+++ {path}\n@@ -1 +1 @@\n-NO_PROXY=[::1]\n+NO_PROXY=[::1],{DOMAIN},198.18.0.0/15,10.96.0.0/12"
-    task = Task("control-plane", long("cp1"), (Change(f"write {path}", "true", "", diff=diff),), serving=True)
+    task = Task("control-plane", long("cp1"), (Change(f"write {path}", Script("true"), "", diff=diff),), serving=True)
     up.show_plan(Plan(builtin_playbook("up"), (task,)), console, diffs=True)
 
 

@@ -13,6 +13,7 @@ from kbootstrap.facts.fact import read_facts
 from kbootstrap.facts.installed.runs import LastLines
 from kbootstrap.facts.system.boot import RebootDue
 from kbootstrap.facts.system.paths import PathState
+from kbootstrap.shell import Script
 from kbootstrap.steps.step import Change, write_file
 from kbootstrap.transport import log
 from kbootstrap.transport.connection import Connection
@@ -23,14 +24,14 @@ def test_commands_are_logged_without_payloads(connection: Connection, tmp_path: 
     """No pattern matches the canary, so only the choice of what is logged keeps it out."""
     key = tmp_path / "key"
     changes = (
-        Change("write the key", write_file(PurePosixPath(key), b"canary\n", 0o600, USER, GROUP), ""),
-        Change("start etcd", "echo starting; echo 'bad password=canary' >&2; exit 3", ""),
+        Change("write the key", Script(write_file(PurePosixPath(key), b"canary\n", 0o600, USER, GROUP)), ""),
+        Change("start etcd", Script("echo starting; echo 'bad password=canary' >&2; exit 3"), ""),
     )
     plan = Plan(Playbook(name="some", phases=(Phase(phase="etcd"),)), (Task("etcd", "cp1", changes),))
     with log.logged_run("header") as run:
         log.open_log_file(tmp_path / "logs")
         with pytest.raises(CommandFailed):
-            Runner(plan, {"cp1": connection}, lambda *_: "", lambda _: (), lambda _: None).run()
+            Runner(plan, {"cp1": connection}, lambda *_: Script(), lambda _: (), lambda _: None).run()
         last_line = LastLines(str(key), 1)
         assert read_facts(connection, [last_line])[last_line] == "canary\n"
         assert connection.get(str(key)) == b"canary\n"
