@@ -266,8 +266,8 @@ def test_traefik_believes_and_admits_only_the_load_balancers(testbed: Testbed) -
             line.request("GET", "/health", headers={"Host": "admin.example.com", "X-Forwarded-For": "192.0.2.1"})
             return line.getresponse().status
 
-    wait_until(lambda: status() == 200, seconds=30, what="the application responds through the load balancers")
-    assert [status() for _ in range(20)] == [200] * 20, "at Traefik's pods on both nodes"
+    # Each of Traefik's pods loads the Ingress in its own time.
+    wait_until(lambda: {status() for _ in range(20)} == {200}, seconds=30, what="Traefik responds on both nodes")
     log = testbed.kubectl("-n kube-system logs --selector=app.kubernetes.io/name=traefik --tail=-1")
     requests = [json.loads(line) for line in log.splitlines() if '"RequestPath":"/health"' in line]
     assert {request["ClientHost"] for request in requests} == {client}
