@@ -1,5 +1,6 @@
 """Clusters from published files and images: with internet on the hosts, through a proxy, and through mirrors alone."""
 
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -13,6 +14,7 @@ import pytest
 
 from kbootstrap.artifacts.bundles import provide_python
 from kbootstrap.lab.spec import Options, standard
+from kbootstrap.operations.bundles.create import PYTHON_PACKAGES
 from tests.support.e2e.labs import PREFIX, Shared, TestbedFactory
 from tests.support.e2e.observe import pods, running_units
 from tests.support.e2e.places.allowlist import not_allowed
@@ -58,16 +60,16 @@ def wheels(tmp_path_factory: pytest.TempPathFactory) -> Path:
     subprocess.run([PROGRAM.with_name("python"), "-c", _COLLECT_WHEELS], cwd=work, check=True, timeout=900)
     backend = ["download", "--quiet", "--dest=wheels", "hatchling"]  # packs an editable installation
     subprocess.run([sys.executable, "-m", "pip", *backend], cwd=work, check=True, timeout=300)
-    python = [sys.executable, "-I", provide_python.__file__, "download", "conda-forge", "x86_64"]
+    python = [sys.executable, "-I", provide_python.__file__, "download", PYTHON_PACKAGES, "x86_64"]
     subprocess.run(python, cwd=work, check=True, timeout=300)
     return work / "wheels"
 
 
 def create_bundle(testbed: Testbed, wheels: Path) -> None:
-    pip = {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels), "CONDA_CHANNEL_ALIAS": wheels.parent.as_uri()}
-    replace(testbed, environment={**testbed.environment, **pip}).run(
-        "bundle", "create", "--output", "all.bundle"
-    ).expect()
+    cache = Path(testbed.environment["XDG_CACHE_HOME"], "kbootstrap/artifacts")
+    shutil.copytree(wheels.with_name(PYTHON_PACKAGES), cache / PYTHON_PACKAGES)
+    offline = replace(testbed, environment={**testbed.environment, "PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheels)})
+    offline.run("bundle", "create", "--output", "all.bundle").expect()
 
 
 def configured(testbed: Testbed, internet: Internet, **settings: Any) -> Testbed:

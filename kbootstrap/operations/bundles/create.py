@@ -45,6 +45,8 @@ CONTROL_MACHINE = ("python3-venv", "openssh-client")
 INSTALLER = "install.sh"
 PYTHON = "python"
 """The directory with `provide_python.py` and its packages."""
+PYTHON_PACKAGES = "python-packages"
+"""Where the cache keeps those packages."""
 SBOM_FILE = "bill.cdx.json"
 _NO_IMAGES = (
     "the images that your manifests and charts use are not in the bundle, as the inventory has no `registry` for them"
@@ -196,7 +198,7 @@ def _modules() -> dict[str, str]:
 
 def _add_python(builder: BundleBuilder, architectures: Sequence[str], cache: Cache, work: Path) -> None:
     """Add what `install.sh` needs on a machine whose own Python is too old."""
-    script, directory = Path(provide_python.__file__), cache.root / "python-packages"
+    script, directory = Path(provide_python.__file__), cache.root / PYTHON_PACKAGES
     command = (sys.executable, "-I", str(script), "download", str(directory), *(MACHINES[one] for one in architectures))
     run_tool(command, work, os.environ, LOCK_SECONDS, subject=f"Python {provide_python.VERSION}", action="the download")
     for arch in architectures:
