@@ -50,6 +50,12 @@ class RestartedUnits:
     names: tuple[str, ...]
     _runs: Mapping[str, UnitRun] = field(default_factory=dict)
     _unsteady_since: dict[str, float] = field(default_factory=dict)
+    _young_until: float = 0
+
+    @property
+    def are_young(self) -> bool:
+        """Whether a unit, as last seen, has not yet had the time to stay up."""
+        return time.monotonic() < self._young_until
 
     def look(self) -> bool:
         """Return whether all units are up. Raises CheckFailed once it is certain that one does not stay up."""
@@ -57,6 +63,8 @@ class RestartedUnits:
             return True
         fact, now, scale = UnitRuns(self.names), time.monotonic(), self.host.scale
         self._runs = {name: run for name, run in read_facts(self.host, (fact,))[fact].items() if run.must_run}
+        ages = (run.age for run in self._runs.values() if run.started)
+        self._young_until = now + STAY_UP_SECONDS - max(0, min(ages, default=STAY_UP_SECONDS))
         self._unsteady_since = {
             name: self._unsteady_since.get(name, now)
             for name, run in self._runs.items()

@@ -5,7 +5,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain
+from itertools import chain, takewhile
 from operator import attrgetter
 
 from kbootstrap.engine.graph import TaskId
@@ -89,6 +89,7 @@ class Rollout:
 
     def require_unharmed(self) -> None:
         """After the last task: raise unless the hosts that have passed are still healthy, and users' units stay up."""
+        poll(lambda: not any(watch.units.are_young for watch in self.passed.values()), STAY_UP_SECONDS, PAUSE_SECONDS)
         self._look_back([*self.passed])
         raise_failures([*self.harmed.values()])
         own = (task for task in self.plan.tasks if self.plan.phase(task.phase).steps and started_units(task))
@@ -111,7 +112,8 @@ class Rollout:
             self._begun[self._kind(task)] += 1
             has_passed_elsewhere = any(one.phase == task.phase for one in self.passed)
         subjects = all_subjects = Subject.NONE if terms.switches_ca else subjects_of(phase, task, host)
-        if terms.moves_network or (number >= WITH_PODS and not is_drained):
+        is_repeated = number >= WITH_PODS and not is_drained
+        if terms.moves_network or is_repeated:
             subjects &= ~Subject.NODE
         if terms.moves_network:
             subjects &= ~Subject.ADMISSION
@@ -143,6 +145,7 @@ class Rollout:
             around_test=around_test,
             around_change=around_change,
             is_first=number == 0 and not terms.moves_network,  # watching would prolong the outage
+            is_routine=is_repeated and host.is_only_worker and not phase.steps,
             is_drained=is_drained,
             watches_node=Subject.NODE in all_subjects,
         )
@@ -153,7 +156,8 @@ class Rollout:
     def _begin(self, task: Task) -> None:
         """Look at the hosts that have passed, since harm can come late. Raises once too many hosts have failed."""
         with self._lock:
-            recent, self._looked_at = [*self.passed][self._looked_at :], len(self.passed)
+            recent = [*takewhile(lambda one: not self.passed[one].units.are_young, [*self.passed][self._looked_at :])]
+            self._looked_at += len(recent)
             if recent:
                 self._look_back([one for one in recent if one.phase == task.phase])
             failures = len(self.harmed) + sum(one.phase == task.phase for one in self.failed)

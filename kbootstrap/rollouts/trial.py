@@ -39,6 +39,8 @@ class Trial:
     """Those that it lists after both."""
     is_first: bool
     """Whether its host is the first of its kind in the phase, and is watched for longer."""
+    is_routine: bool
+    """Whether it changes our daemons on a worker like several before it. Its units are checked later, not awaited."""
     is_drained: bool
     watches_node: bool
 
@@ -65,7 +67,7 @@ def run_trial(trial: Trial, work: Work) -> Outcome:
                     watch.pass_gates(trial.phase.gates, is_patient=trial.is_first or trial.is_drained)
                 if harm := _smoke_test(trial, watch):
                     raise harm.error
-                watch.units.wait(STAY_UP_SECONDS)
+                watch.units.wait(0 if trial.is_routine else STAY_UP_SECONDS)
         except KbootstrapError as error:
             if changed is None:
                 return NotBegun(error)

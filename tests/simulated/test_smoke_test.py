@@ -287,13 +287,12 @@ def test_a_playbook_gets_the_undo_only_by_naming_it(sim, guards, content):
     assert [sim[name].disk.text("/etc/agent.sh") for name in ("w1", "w2")] == [content, ": 1"]
 
 
-def test_a_unit_that_exits_on_a_later_host_stops_the_rollout_there(monkeypatch):
-    sim = running(("cp1", "w1", "w2", "w3"))
-    run_agent(sim, ": 1", "")
+def exiting_after_a_second(host_name, unit_name):
+    """A replacement for `systemd._property`."""
     started, shown = {}, systemd._property
 
-    def exits_after_a_second(host, unit, name):
-        if (host.name, unit) == ("w2", "agent.service") and host.units.get(unit) == "":
+    def exits(host, unit, name):
+        if (host.name, unit) == (host_name, unit_name) and host.units.get(unit) == "":
             if host.world.now - started.setdefault(unit, host.world.now) >= 1:
                 systemd.stop(host, unit)
                 started.clear()
@@ -301,12 +300,28 @@ def test_a_unit_that_exits_on_a_later_host_stops_the_rollout_there(monkeypatch):
                 return f"{datetime.fromtimestamp(started[unit], UTC):%a %F %T} UTC"
         return shown(host, unit, name)
 
-    monkeypatch.setattr(systemd, "_property", exits_after_a_second)
+    return exits
+
+
+def test_a_unit_that_exits_on_a_later_host_stops_the_rollout_there(monkeypatch):
+    sim, shown = running(("cp1", "w1", "w2", "w3")), systemd._property
+    run_agent(sim, ": 1", "")
+    monkeypatch.setattr(systemd, "_property", exiting_after_a_second("w2", "agent.service"))
     assert "w2: agent.service has exited" in run_agent(sim, ": 2", "").text
     assert (failure(sim, "resume")["host"], sim["w3"].disk.text("/etc/agent.sh")) == ("w2", ": 1")
     monkeypatch.setattr(systemd, "_property", shown)
     sim.ok("resume")
     assert sim["w3"].disk.text("/etc/agent.sh") == ": 2"
+
+
+def test_later_workers_are_not_awaited_but_a_daemon_that_exits_there_fails_the_run(monkeypatch):
+    sim, ended = running(("cp1", "w1", "w2", "w3", "w4", "w5")), {}
+    edit(sim, GOOD)
+    monkeypatch.setattr(systemd, "_property", exiting_after_a_second("w5", "kubelet.service"))
+    outcome = sim.run("up", inside=True, after_phase=lambda point: ended.update({point: sim.world.now}))
+    assert (outcome.code, "w5: kubelet.service has exited" in outcome.text) == (7, True)
+    assert ended["changes of nodes@w5"] - ended["changes of nodes@w4"] < 1
+    assert failure(sim, "resume")["host"] == "w5"
 
 
 def test_admission_that_keeps_pods_from_starting_is_rolled_back(sim):
