@@ -43,10 +43,12 @@ def drain_vips(vips: Iterable[IpAddress]) -> Script:
     tables = (_table(ip, addresses) for ip, addresses in families.items())
     device = sh(t"device=$(ip -oneline address | awk '/ ({'|'.join(map(str, leaving))})[/]/ {{ print $2; exit }}')")
     connections = sh(t"state connected '( {' or '.join(f'src {url_host(vip)}' for vip in leaving)} )'")
+    # Not `timeout`: that of uutils looks at its command, and at the clock, only every 0.1 s.
     return sh(
         t'{device} && nft "{joined(tables, "; ")}" && sleep {TRACKING_SECONDS}'
-        t" && {{ timeout {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g} sh -c {quote(_wait_until_drained(families))} || :;"
-        t" ss --kill --no-header --tcp {connections} >/dev/null 2>&1 || :; }}"
+        t" && {{ sleep {DRAIN_SECONDS + LAST_REQUEST_SECONDS:g} & limit=$!;"
+        t" {{ {_wait_until_drained(families)}; kill $limit; }} & waiting=$!; wait $limit || :; kill $waiting || :;"
+        t" ss --kill --no-header --tcp {connections} || :; }} >/dev/null 2>&1"
     )
 
 
