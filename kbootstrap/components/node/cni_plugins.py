@@ -32,8 +32,7 @@ _RESPONSE_SECONDS = 20
 @cache
 def _works(path: PurePosixPath) -> Succeeds:
     version = sh(t"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)} {path}")  # with fewer threads
-    # The response is awaited, not `timeout`: that of uutils notices its command's end only every 0.1 s.
-    return Succeeds(sh(t"[ -s {path} ] && {{ {version} & }} | grep -q cniVersion"))
+    return Succeeds(sh(t"[ -s {path} ] && {version}"))
 
 
 FACTS = tuple(map(_works, PATHS))

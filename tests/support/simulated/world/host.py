@@ -164,9 +164,7 @@ class Host:
         name, version = text.split()[1:] if text.startswith("\x7fELF") else (posixpath.basename(path), "")
         child = shell.fork()
         child.variables["0"] = path
-        if version and path.startswith("/opt/cni/"):
-            return '{"cniVersion": "1.1.0"}\n'
-        if version and ("--version" in arguments or arguments[:1] == ("version",)):
+        if version and ("--version" in arguments or arguments[:1] == ("version",) or path.startswith("/opt/cni/")):
             return f"{name} version: {version}\nAPI version: {version.rpartition('.')[0]}\n"
         if arguments[-2:] == ("config", "dump"):  # containerd's, without defaults
             return shell.read(arguments[1].replace("/dev/stdin", "-"))

@@ -20,7 +20,7 @@ PLUGIN = CNI_BIN / "loopback"
 
 
 def binary(build: str) -> bytes:
-    return f'#!/bin/sh\n[ "$CNI_COMMAND" = VERSION ] && echo cniVersion # {build}\n'.encode()
+    return f'#!/bin/sh\n[ "$CNI_COMMAND" = VERSION ] # {build}\n'.encode()
 
 
 def step(version: str = "1", build: str = "") -> CniPlugin:
