@@ -287,12 +287,12 @@ def test_a_playbook_gets_the_undo_only_by_naming_it(sim, guards, content):
     assert [sim[name].disk.text("/etc/agent.sh") for name in ("w1", "w2")] == [content, ": 1"]
 
 
-def exiting_after_a_second(host_name, unit_name):
+def exiting_after_a_second(host_name, unit_name, has_change=lambda: True):
     """A replacement for `systemd._property`."""
     started, shown = {}, systemd._property
 
     def exits(host, unit, name):
-        if (host.name, unit) == (host_name, unit_name) and host.units.get(unit) == "":
+        if (host.name, unit) == (host_name, unit_name) and host.units.get(unit) == "" and has_change():
             if host.world.now - started.setdefault(unit, host.world.now) >= 1:
                 systemd.stop(host, unit)
                 started.clear()
@@ -317,9 +317,11 @@ def test_a_unit_that_exits_on_a_later_host_stops_the_rollout_there(monkeypatch):
 def test_later_workers_are_not_awaited_but_a_daemon_that_exits_there_fails_the_run(monkeypatch):
     sim, ended = running(("cp1", "w1", "w2", "w3", "w4", "w5")), {}
     edit(sim, GOOD)
-    monkeypatch.setattr(systemd, "_property", exiting_after_a_second("w5", "kubelet.service"))
+    exits = exiting_after_a_second("w5", "kubelet.service", lambda: "maxPods" in smoke.kubelet_config(sim["w5"]))
+    monkeypatch.setattr(systemd, "_property", exits)
     outcome = sim.run("up", inside=True, after_phase=lambda point: ended.update({point: sim.world.now}))
     assert (outcome.code, "w5: kubelet.service has exited" in outcome.text) == (7, True)
+    assert "rolled back" not in outcome.text
     assert ended["changes of nodes@w5"] - ended["changes of nodes@w4"] < 1
     assert failure(sim, "resume")["host"] == "w5"
 
