@@ -48,7 +48,9 @@ class SimulatedConnection:
             cast(Callable[[str], None], on_line)(line)
         return Result(self.name, "", 0, output, b"", seconds=0)
 
-    run = run_script
+    def run(self, command: str, *, timeout: float = COMMAND_TIMEOUT, stdin: bytes = b"") -> Result:
+        """No simulated command reads its input."""
+        return self.run_script(command, timeout=timeout)
 
     @contextmanager
     def hold(self, command: str, *, timeout: float = COMMAND_TIMEOUT) -> Iterator[str]:
