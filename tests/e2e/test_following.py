@@ -86,7 +86,7 @@ def test_controllers_without_permissions(testbed, image):
     testbed.run("up").expect(0, "has not acted on changes of the ReplicaSets")
     follow(testbed, problems[0])
     require_repaired(testbed)
-    testbed.kubectl("delete namespace waiting --wait=false")
+    testbed.ssh("cp1", "kubectl delete namespace waiting --timeout=120s", timeout=130)  # the next test would block it
 
 
 @pytest.mark.variant("hosts")
