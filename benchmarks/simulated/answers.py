@@ -25,6 +25,7 @@ from kbootstrap.components.host.hosts_file import HOSTS_FILE
 from kbootstrap.components.host.packages import ALL
 from kbootstrap.components.node import flannel
 from kbootstrap.components.node.cni_migration import USES_OTHER_CNI
+from kbootstrap.components.node.cni_plugins import CNI_BIN
 from kbootstrap.components.node.images import DIGEST_LABEL, PINNED_LABEL, ImportedImages
 from kbootstrap.distros.facts import InstalledPackages
 from kbootstrap.engine.journal import HOST_JOURNAL
@@ -93,9 +94,9 @@ def output(machine: Machine, command: str) -> bytes:
     if "endpoint status --cluster" in command or "endpoint health" in command:
         return json.dumps([{"endpoint": "", "health": True, "Status": {}}] * len(machine.cluster.etcd_members)).encode()
     if units := _UNIT_RUNS.match(command):
-        started = time.strftime("%a %F %T UTC", time.gmtime())
+        started = time.strftime("%a %F %T UTC", time.gmtime(machine.restarted_at))
         shown = [f"{_RUNS}\nNRestarts=0\nExecMainStartTimestamp={started}"] * len(units[1].split())
-        return f"{time.time():.0f}\n".encode() + "\n\n".join(shown).encode()
+        return f"{int(time.time())}\n".encode() + "\n\n".join(shown).encode()
     if peers := _PEERS.match(command):
         return "".join(f"{peer} open\n" for peer in peers[1].split()).encode()
     if journal := _JOURNAL.match(command):
@@ -170,6 +171,7 @@ _BATCHES: Mapping[str, Callable[[Machine, str], bytes]] = frozendict(
         "stat -c 'file": _deliveries,
         "curl --disable --parallel": _health,
         "find -H ": _disks,
+        f"[ -s {CNI_BIN}/": lambda _machine, questions: "\n".join(re.findall(r"echo (\S+)", questions)).encode(),
     }
 )
 """The handlers, by the prefix of a fact class's script."""

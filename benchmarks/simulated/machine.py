@@ -3,6 +3,7 @@
 import base64
 import re
 import shlex
+import time
 from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
@@ -40,6 +41,8 @@ class Machine:
     """The digests of large files, by their paths."""
     units: dict[str, tuple[PurePosixPath, ...]] = field(default_factory=dict)
     """The running units, and the files that they were started with."""
+    restarted_at: float = 0
+    """When a unit was last started."""
     images: dict[str, str] = field(default_factory=dict)
     """The imported images, with the digests of their archives."""
     journal: list[str] = field(default_factory=list)
@@ -59,7 +62,8 @@ class Machine:
         for target, path in _LINK.findall(script):
             self.files[path] = PathStat("link", 0o777, "root", "root", target=target)
         self.delivered |= {path: sha256 for sha256, path in _DELIVERY.findall(script)}
-        self.units |= {unit: tuple(map(PurePosixPath, shlex.split(files))) for files, unit in _UNIT.findall(script)}
+        for files, unit in _UNIT.findall(script):
+            self.units[unit], self.restarted_at = tuple(map(PurePosixPath, shlex.split(files))), time.time()
         self.images |= dict(_IMAGE.findall(script))
         self.journal += (f"{line}\n" for line in _NOTE.findall(script))
         self.api.change(script)

@@ -4,11 +4,11 @@ They are copies: a symbolic link dangles in a pod that mounts only this director
 change the delivered binary. A working plugin that something else has put in place of a copy is left alone.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, Self
 
 from kbootstrap.components.binaries import CNI_PLUGINS
 from kbootstrap.components.context import HostContext
@@ -16,7 +16,7 @@ from kbootstrap.facts.fact import Fact, Facts
 from kbootstrap.facts.installed.binaries import checksum_path
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import STATE_DIR
-from kbootstrap.shell import sh
+from kbootstrap.shell import Script, joined, sh
 from kbootstrap.steps.fault import RepairableProblem
 from kbootstrap.steps.originals import save_original
 from kbootstrap.steps.step import Change, Paths, Step, fingerprint
@@ -29,13 +29,25 @@ _COPIED = STATE_DIR / "cni-plugins"
 _RESPONSE_SECONDS = 20
 
 
-@cache
-def _works(path: PurePosixPath) -> Succeeds:
-    version = sh(t"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)} {path}")  # with fewer threads
-    return Succeeds(sh(t"[ -s {path} ] && {version}"))
+@dataclass(frozen=True, slots=True)
+class PluginWorks(Fact[bool]):
+    """Whether the plugin at `path` reports its version."""
+
+    path: PurePosixPath
+
+    @classmethod
+    def script(cls, facts: Sequence[Self]) -> Script:
+        """The plugins run at once, since Ubuntu's `timeout` takes up to 0.1 s to notice that a command has ended."""
+        version = sh(t"CNI_COMMAND=VERSION GOMAXPROCS=1 timeout {scaled(_RESPONSE_SECONDS)}")  # with fewer threads
+        probes = (sh(t"[ -s {fact.path} ] && {version} {fact.path} >/dev/null && echo {fact.path}") for fact in facts)
+        return joined(probes, " &\n") + sh(t"\nwait")
+
+    @classmethod
+    def parse(cls, facts: Sequence[Self], output: bytes) -> Mapping[Self, bool]:
+        return {fact: str(fact.path).encode() in output.split() for fact in facts}
 
 
-FACTS = tuple(map(_works, PATHS))
+FACTS = tuple(map(PluginWorks, PATHS))
 
 LIST_COPIES = sh(t"sha256sum {PATHS} 2>/dev/null | grep -sFf {_COPIED} | cut -d ' ' -f 3")
 """Shell that prints the paths of the plugins that are kbootstrap's."""
@@ -54,7 +66,7 @@ class CniPlugin:
     sha256: str
 
     def needs(self) -> Sequence[Fact[Any]]:
-        return (_works(self.path), _may_stay(self))
+        return (PluginWorks(self.path), _may_stay(self))
 
     def diff(self, facts: Facts, touched: Paths) -> Change | None:
         if all(facts[fact] for fact in self.needs()):
@@ -98,5 +110,5 @@ def install_plugins(ctx: HostContext) -> Iterator[Step]:
 
 def host_faults(facts: Facts) -> Iterator[RepairableProblem]:
     """Yield one fault for all plugins that do not run. `CniPlugin` repairs it."""
-    if broken := [str(path) for path in PATHS if not facts[_works(path)]]:
+    if broken := [str(path) for path in PATHS if not facts[PluginWorks(path)]]:
         yield RepairableProblem(f"CNI plugins are missing or do not run: {', '.join(broken)}")

@@ -6,6 +6,7 @@ from kbootstrap.components.cluster.inventory_objects import AppliedObjects, Last
 from kbootstrap.components.cluster.kubeadm_objects import KubeadmWorkloads
 from kbootstrap.components.cluster.manifests import ManagedObjects
 from kbootstrap.components.cluster.node_labels import ClusterNodes
+from kbootstrap.components.node.cni_plugins import PluginWorks
 from kbootstrap.components.node.images import ImportedImages
 from kbootstrap.components.node.registries import RegistryFiles
 from kbootstrap.distros.facts import InstalledPackages
@@ -27,6 +28,7 @@ _NOTHING: dict[type[Fact[Any]], object] = {
     PathState: ABSENT,
     DeliveredState: NOT_DELIVERED,
     Succeeds: False,
+    PluginWorks: False,
     InstalledPackages: {},
     Resolver: ResolverLists(),
     SysctlSettings: (),

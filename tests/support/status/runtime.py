@@ -4,6 +4,7 @@ from dataclasses import replace
 from ipaddress import IPv4Network
 
 from kbootstrap.components.daemons import daemons
+from kbootstrap.components.node.cni_plugins import PluginWorks
 from kbootstrap.facts.fact import Facts
 from kbootstrap.facts.installed.baseline import DriftedFiles
 from kbootstrap.facts.installed.certificates import CertificateFile, CertificateFiles
@@ -44,7 +45,7 @@ def good(host, fact):
             return {}
         case HungUnits():
             return Hangs()
-        case Succeeds() | ResolvesOutside():
+        case Succeeds() | PluginWorks() | ResolvesOutside():
             return True
         case SysctlValue():
             return "1"

@@ -10,11 +10,11 @@ import pytest
 from kbootstrap.components.binaries import CNI_PLUGINS
 from kbootstrap.components.node import cni_plugins
 from kbootstrap.components.node.cni_plugins import CNI_BIN, LIST_COPIES, CniPlugin
-from kbootstrap.facts.fact import Facts
+from kbootstrap.facts.fact import Fact, Facts, group_by_class
 from kbootstrap.facts.installed.binaries import checksum_path
-from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.operations.runner.baseline import managed_paths
 from kbootstrap.steps.step import Change
+from kbootstrap.transport.timeouts import scale_assignment
 
 PLUGIN = CNI_BIN / "loopback"
 
@@ -47,9 +47,13 @@ class Node:
         script = script.replace("/var/lib/", f"{self.root}/var/lib/")
         return subprocess.run(["sh", "-c", script], capture_output=True, check=True).stdout
 
-    def read(self, *facts: object) -> Facts:
-        tests = [fact for fact in facts if isinstance(fact, Succeeds)]
-        return Facts({**Succeeds.parse(tests, self.run(Succeeds.script(tests)))})
+    def read(self, *facts: Fact) -> Facts:
+        values = {}
+        for group in group_by_class(facts):
+            kind = type(group[0])
+            output = self.run(f"{scale_assignment(0.05)}{kind.script(group)}")
+            values |= kind.parse(group, output.replace(bytes(self.root), b""))
+        return Facts(values)
 
     def up(self, version: str = "1", build: str = "") -> Change | None:
         wanted = step(version, build)
@@ -107,3 +111,12 @@ def test_a_broken_plugin_is_reported_and_repaired(node: Node, damage: str) -> No
     node.up()
     assert not node.has_fault()
     assert node.at(PLUGIN).read_bytes() == binary("1")
+
+
+def test_a_plugin_that_hangs_does_not_make_the_others_look_broken(node: Node) -> None:
+    hung, *others = cni_plugins.PATHS
+    node.write(hung, b"#!/bin/sh\nsleep 600\n")
+    for path in others:
+        node.write(path, binary("1"))
+    facts = node.read(*cni_plugins.FACTS)
+    assert [fact.path for fact in cni_plugins.FACTS if not facts[fact]] == [hung]
