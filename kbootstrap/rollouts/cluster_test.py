@@ -38,7 +38,11 @@ def _working_now(terms: Terms, plan: Plan, *, is_new: bool, has_api: bool) -> Sm
         return SmokeBaseline(items=frozenset(Item if is_new else ()), nodes=_sample(terms, plan, terms.targets))
     healthy = {name for name, node in reports.nodes.items() if node.is_healthy}
     nodes = _sample(terms, plan, healthy & {*terms.targets}) or _sample(terms, plan, healthy)[:1]
-    items = working_items(_test(terms, nodes, Patience(terms.scale)))
+    results = _test(terms, nodes, Patience(terms.scale))
+    items, phases = working_items(results), {task.phase for task in plan.tasks if task.changes}
+    # One phase may break what a later one repairs, and a node needs another as its peer.
+    if len(phases) == 1 and len(nodes) > 1 and all(result.works for result in results):
+        terms.proven_nodes.update(nodes)
     added = _sample(terms, plan, {*terms.targets} - reports.nodes.keys())
     return SmokeBaseline(items=items, policies=harmless_policies(terms.tester, items), nodes=(*nodes, *added))
 

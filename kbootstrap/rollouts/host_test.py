@@ -22,7 +22,7 @@ from kbootstrap.smoke import apiserver, controllers
 from kbootstrap.smoke.admission import admitted_pod, check_admitted_pod
 from kbootstrap.smoke.api import Tester
 from kbootstrap.smoke.etcd import check_member
-from kbootstrap.smoke.nodes import NodeTest, check_runtime, harmless_policies, pods_on
+from kbootstrap.smoke.nodes import NODE_ITEMS, NodeTest, check_runtime, harmless_policies, pods_on
 from kbootstrap.smoke.pulls import check_pulls, pullable_images
 from kbootstrap.smoke.results import Item, Patience, Result, working_items
 from kbootstrap.transport.connection import Connection
@@ -56,6 +56,8 @@ class HostTest:
     """The nodes that are being changed."""
     slack: float = 1
     """A factor for the time that items may fail."""
+    is_proven: bool = False
+    """Whether its pods are known to work, with those of the other `proven_nodes` as peers."""
     _old_pods: NodeTest | None = field(default=None, init=False)
     _kept: ExitStack = field(default_factory=ExitStack, init=False)
 
@@ -75,7 +77,9 @@ class HostTest:
             results = self._test_daemons(patience)
             if Subject.CONTROLLERS in self.subjects:
                 results += controllers.check_controllers(self.tester, patience)
-            if Subject.NODE in self.subjects:
+            if Subject.NODE in self.subjects and self.is_proven and not self.sysctls:
+                results += (Result.of(item, self.host.name, "") for item in NODE_ITEMS)
+            elif Subject.NODE in self.subjects:
                 self._old_pods = self._kept.enter_context(self._pods(patience))
                 results += self._old_pods.results(patience)
             if not self.sysctls:
@@ -136,7 +140,8 @@ class HostTest:
         return ()
 
     def _pods(self, patience: Patience, resized: Collection[str] = ()) -> AbstractContextManager[NodeTest]:
-        return pods_on(self.tester, (self.host.name,), patience, resized, self.busy)
+        unproven = self.tester.connections.keys() - self.terms.proven_nodes if self.is_proven else ()
+        return pods_on(self.tester, (self.host.name,), patience, resized, {*self.busy, *unproven})
 
     def _delete_old_pods(self) -> None:
         self._kept.close()

@@ -137,6 +137,7 @@ class Rollout:
                 changed_registries(task),
                 self._busy,
                 slack,
+                is_proven=task.host in terms.proven_nodes and not is_drained,
             ),
             # While the pod CIDR changes, flanneld exits until its node has a subnet.
             units=() if cluster.settings.network.former_pods else units,

@@ -55,6 +55,8 @@ class Terms:
     """Whether certificates get a CA that the daemons trust only after their restart. The final test decides."""
     only_warns: bool = False
     """See `Run.only_warns`."""
+    proven_nodes: set[str] = field(default_factory=set)
+    """The nodes that passed the test at the start of this run, which is then the baseline of their pods."""
     _warned: set[object] = field(default_factory=set)
     _lock: threading.Lock = field(default_factory=threading.Lock)
 

@@ -16,7 +16,7 @@ from kbootstrap.shell import sh
 from kbootstrap.smoke.api import NAMESPACE, NO_RESPONSE, TEST_ID, Tester, TestObjects, get, path_of, untested
 from kbootstrap.smoke.controllers import ENDPOINT_SLICE
 from kbootstrap.smoke.in_pod import PORT
-from kbootstrap.smoke.pods import LOGGER, POD, RunningPod, pause_image, pause_spec, start_pods
+from kbootstrap.smoke.pods import CONTAINER, POD, RunningPod, pause_image, pause_spec, start_pods
 from kbootstrap.smoke.probes import NOT_ENTERED, Probe, probe_from
 from kbootstrap.smoke.results import Item, Patience, Result, Verdict
 from kbootstrap.transport.parallel import on_all
@@ -24,6 +24,7 @@ from kbootstrap.transport.timeouts import scaled
 from kbootstrap.waiting import poll
 
 NETWORK_ITEMS = (Item.DNS, Item.API, Item.SERVICE, Item.PEER)
+NODE_ITEMS = (Item.POD, Item.LOGS, *NETWORK_ITEMS)
 
 FULL_SIZE = 32768
 """Bytes that fill several packets, also with jumbo frames."""
@@ -117,7 +118,7 @@ class NodeTest:
 
         def read(_name: str, some: Sequence[RunningPod]) -> list[Result]:
             requests = (
-                replace(get(f"{path_of(*POD)}/{pod.name}/log?container={LOGGER}"), accept=TEXT, ends_batch=False)
+                replace(get(f"{path_of(*POD)}/{pod.name}/log?container={CONTAINER}"), accept=TEXT, ends_batch=False)
                 for pod in some
             )
             responses = self.objects.tester.send(get("/version"), *requests)[1:]
@@ -149,9 +150,9 @@ class NodeTest:
 
 @contextmanager
 def pods_on(
-    tester: Tester, nodes: Sequence[str], patience: Patience, resized: Collection[str] = (), busy: Collection[str] = ()
+    tester: Tester, nodes: Sequence[str], patience: Patience, resized: Collection[str] = (), avoid: Collection[str] = ()
 ) -> Iterator[NodeTest]:
-    """Start a pod on each node, and yield their test. A single node gets a peer, on a node that is not `busy`.
+    """Start a pod on each node, and yield their test. A single node gets a peer, on a node outside `avoid`.
 
     `start_pods` describes `resized`.
     """
@@ -165,7 +166,7 @@ def pods_on(
         test, reports = NodeTest(objects, nodes), listed.nodes
         ready = [name for name in nodes if name in reports and reports[name].is_ready]
         test.started += (Result.of(Item.POD, name, "the node is not Ready") for name in nodes if name not in ready)
-        peers = [_peer_of(tester, ready[0], reports, busy)] if len(ready) == 1 else []
+        peers = [_peer_of(tester, ready[0], reports, avoid)] if len(ready) == 1 else []
         images = on_all({name: reports[name] for name in {*ready, *peers}}, lambda _, node: pause_image(tester, node))
         lacking = "the node lists no sandbox image"
         test.started += (Result(Item.POD, name, Verdict.EXCUSED, lacking) for name in ready if not images[name])
@@ -216,9 +217,9 @@ def _start(
             test.started.append(untested(Item.SERVICE, node, service))
 
 
-def _peer_of(tester: Tester, node: str, reports: Mapping[str, NodeReport], busy: Collection[str]) -> str:
+def _peer_of(tester: Tester, node: str, reports: Mapping[str, NodeReport], avoid: Collection[str]) -> str:
     """Return the node of the pod that `node` reaches; itself if no other is healthy. A control plane is rarely full."""
-    others = (host for host in tester.cluster.nodes if host.name != node and host.name not in busy)
+    others = (host for host in tester.cluster.nodes if host.name != node and host.name not in avoid)
     names = (host.name for host in sorted(others, key=lambda host: not host.is_control_plane))
     return next(
         (name for name in names if name in tester.connections and name in reports and reports[name].is_healthy), node

@@ -19,8 +19,7 @@ from kbootstrap.smoke.results import PAUSE_SECONDS, Item, Patience, Result, Verd
 from kbootstrap.waiting import poll
 
 POD = ("v1", "Pod")
-LOGGER = "log"
-"""The init container that prints a line."""
+CONTAINER = "pause"
 
 LIFETIME_SECONDS = 600
 """After this, the kubelet ends the pod of a run that was killed."""
@@ -57,8 +56,8 @@ def pause_spec(image: str, **more: object) -> Object:
     container = {"image": image, "imagePullPolicy": "Never", "securityContext": RESTRICTED_CONTAINER}
     return {
         **RESTRICTED_POD,
-        "initContainers": [{**container, "name": LOGGER, "args": ["-v"]}],
-        "containers": [{**container, "name": "pause"}],
+        "containers": [{"name": CONTAINER, **container}],
+        "shareProcessNamespace": True,  # pause logs a line unless it is PID 1; an init container would take a second
         "tolerations": [{"operator": "Exists"}],
         "enableServiceLinks": False,
         "terminationGracePeriodSeconds": 0,

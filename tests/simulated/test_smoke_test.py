@@ -1,5 +1,6 @@
 """Rollouts that test their work: what stops a run, what is rolled back, and what the next run does."""
 
+import json
 import shlex
 from datetime import UTC, datetime
 
@@ -14,7 +15,7 @@ from kbootstrap.resources import directory
 from kbootstrap.rollouts.rollback import DIRECTORY
 from tests.support.simulated.clusters import HOSTS, NEW, bare, running
 from tests.support.simulated.kubeadm import kubeadm
-from tests.support.simulated.world import smoke, systemd
+from tests.support.simulated.world import facts, smoke, systemd
 from tests.support.simulated.world.system import IMAGE_LIST
 
 NO_SANDBOX = "kubelet: {config: {resolvConf: /run/absent}}"
@@ -148,6 +149,27 @@ def test_what_failed_before_only_warns(sim):
         sim[name].breaks_sandboxes = True
     edit(sim, GOOD)
     assert "new pods do not start, which did not work before either" in sim.ok("up").text
+
+
+@pytest.mark.parametrize(("more", "pods"), [("", 20), ("\nhost: {files: {/etc/motd: {content: hello}}}", 34)])
+def test_the_first_test_is_the_baseline_of_its_nodes_unless_several_phases_change(sim, monkeypatch, more, pods):
+    started, start = [], smoke._start
+    monkeypatch.setattr(smoke, "_start", lambda api, host, pod: started.append(host.name) or start(api, host, pod))
+    edit(sim, GOOD + more)
+    sim.ok("up")
+    assert len(started) == pods
+
+
+def test_a_broken_peer_that_the_first_test_left_out_stops_no_good_change(sim, monkeypatch):
+    probes = smoke.probes
+
+    def without_echo(host, fact):
+        peers = [pod["spec"].get("nodeName") for pod in sim.api.list("pods", labels=SMOKE_TEST)]
+        return json.dumps(["timed out"] * len(fact.probes)) if "cp2" in peers else probes(host, fact)
+
+    monkeypatch.setitem(facts._MODELS, "PodProbes", without_echo)
+    edit(sim, GOOD)
+    assert "which did not work before either" in sim.ok("up").text
 
 
 def test_a_new_cluster_is_not_ready_until_a_pod_works():
