@@ -16,9 +16,11 @@ from kbootstrap.facts.kubernetes.pods import SMOKE_TEST
 from kbootstrap.lab.spec import standard
 from tests.support.e2e import applications
 from tests.support.e2e.labs import PREFIX, TestbedFactory
+from tests.support.e2e.local_images import saved_image
 from tests.support.e2e.probe import probing
-from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Testbed
+from tests.support.e2e.testbed import DEFAULT_TIMEOUTS, Outcome, Testbed
 from tests.support.e2e.waiting import wait_until
+from tests.support.image_registry import ImageRegistry
 
 FILES = {
     "scheduler.yaml": """\
@@ -190,6 +192,23 @@ def test_a_bad_setting_stops_at_the_first_host_that_it_harms(testbed: Testbed, m
         testbed.run("status").expect()
         testbed.run("verify", "--quick").expect(0, "tests passed (")
     correct_inventory(testbed)
+
+
+def test_a_mistyped_mirror_stops_at_one_node(testbed: Testbed) -> None:
+    archive, pull = testbed.directory / "shop.tar", "crictl pull images.example/shop:1"
+    archive.write_bytes(saved_image("images.example/shop:1", {"shop": b"1"}, {}))
+    with ImageRegistry(str(testbed.spec.control_machine), {"shop": archive}).serving() as registry:
+        mirror, mistyped = f"http://{registry.host}", f"http://{registry.host}/v2/hub"
+
+        def use(*mirrors: str) -> Outcome:
+            testbed.write({"containerd": {"registries": {"images.example": {"mirrors": [*mirrors]}}}})
+            return testbed.run("up")
+
+        use(mirror).expect()
+        testbed.on_all(pull)
+        use(mistyped).expect(7, "w1", "the node cannot pull images", "rolled back, and passes its checks again")
+        testbed.on_all(pull)
+        assert "unknown whether" not in use(mistyped, mirror).expect().text
 
 
 def test_a_change_that_needs_all_nodes_goes_through(testbed: Testbed) -> None:
