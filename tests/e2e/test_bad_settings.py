@@ -197,8 +197,8 @@ def test_a_bad_setting_stops_at_the_first_host_that_it_harms(testbed: Testbed, m
 def test_a_mistyped_mirror_stops_at_one_node(testbed: Testbed) -> None:
     archive, pull = testbed.directory / "shop.tar", "crictl pull images.example/shop:1"
     archive.write_bytes(saved_image("images.example/shop:1", {"shop": b"1"}, {}))
-    with ImageRegistry(str(testbed.spec.control_machine), {"shop": archive}).serving() as registry:
-        mirror, mistyped = f"http://{registry.host}", f"http://{registry.host}/v2/hub"
+    with ImageRegistry(str(testbed.spec.control_machine), {"shop": archive}, root="/v2/hub").serving() as registry:
+        mirror, mistyped = f"http://{registry.host}/v2/hub", f"http://{registry.host}/v2/hbu"
 
         def use(*mirrors: str) -> Outcome:
             testbed.write({"containerd": {"registries": {"images.example": {"mirrors": [*mirrors]}}}})
@@ -209,6 +209,7 @@ def test_a_mistyped_mirror_stops_at_one_node(testbed: Testbed) -> None:
         use(mistyped).expect(7, "w1", "the node cannot pull images", "rolled back, and passes its checks again")
         testbed.on_all(pull)
         assert "unknown whether" not in use(mistyped, mirror).expect().text
+        testbed.on_all("crictl rmi images.example/shop:1")
 
 
 def test_a_change_that_needs_all_nodes_goes_through(testbed: Testbed) -> None:
