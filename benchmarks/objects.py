@@ -1,18 +1,12 @@
 """Measure `plan`, `up` and `restore --namespace` with many objects, beside `kubectl apply --server-side`."""
 
 import json
-import resource
-import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass, field
-from statistics import median
-
-from pyrage import x25519
+from dataclasses import dataclass
 
 from benchmarks.slow_link import Link, connect_through
-from benchmarks.testbed import Testbed, run, temporary_testbed
+from benchmarks.testbed import IDENTITY, Testbed, run, temporary_testbed
+from benchmarks.timings import Timings, table_rows
 from kbootstrap.artifacts.artifact import ArtifactRef
 from kbootstrap.backups.objects.apply import PHASE
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
@@ -23,18 +17,15 @@ ROUNDS = 3
 COUNTS = (300, 3000)
 NAMESPACES = [f"team-{number}" for number in range(30)]
 _LABEL = "benchmark"
-_KEY = "backup.key"
 
 
 @dataclass(slots=True)
 class _Bench:
-    """A cluster, the manifest of its objects, and the measurements so far, by task."""
+    """A cluster, the manifest of its objects, and the measurements so far."""
 
     testbed: Testbed
-    log: Callable[[str], None]
     count: int
-    seconds: dict[str, list[tuple[float, float | None]]] = field(default_factory=lambda: defaultdict(list))
-    """The wall-clock time of each run, and its CPU time on the control machine."""
+    timings: Timings
 
     def write_manifest(self, edited: int = 0) -> None:
         """Write ConfigMaps and Secrets in turn, of which so many ConfigMaps are edited."""
@@ -53,43 +44,32 @@ class _Bench:
 
     def apply(self, task: str, *options: str) -> None:
         self.delete()
-        with self.timing(task):
+        with self.timings.timing(task):
             self.kubectl("apply", "--server-side", "--filename=objects.yaml", *options)
 
     def restore(self, task: str) -> None:
         self.delete()
-        with self.timing(task):
+        with self.timings.timing(task):
             namespaces = (f"--namespace={name}" for name in NAMESPACES)
-            output = self.testbed.kbootstrap("restore", *namespaces, f"--identity={_KEY}", "--yes", "--json")
+            output = self.testbed.kbootstrap("restore", *namespaces, IDENTITY, "--yes", "--json")
         events = map(json.loads, output.splitlines())
         [writing] = (event for event in events if event.get("event") == "PhaseFinished" and event["phase"] == PHASE)
-        self.seconds[f"{task}: its writing"].append((writing["seconds"], None))
-
-    @contextmanager
-    def timing(self, task: str) -> Iterator[None]:
-        began, used = time.monotonic(), _cpu_seconds()
-        yield
-        self.seconds[task].append((time.monotonic() - began, _cpu_seconds() - used))
-        self.log(f"objects: {self.count}, {task}: {_cell(self.seconds[task][-1:])}")
+        self.timings.add(f"{task}: its writing", writing["seconds"])
 
 
 def rows(rounds: int, log: Callable[[str], None]) -> Iterator[Sequence[str]]:
     """Yield the header, and a row for each task."""
     with temporary_testbed("bench-many", "198.18.63.0/24", control_planes=1, workers=1) as testbed:
-        key = x25519.Identity.generate()
-        (testbed.directory / _KEY).write_text(f"{key}\n")
-        testbed.configure({"backup": {"recipients": [str(key.to_public())], "schedule": "off"}})
+        testbed.configure({"backup": {"recipients": [testbed.new_backup_key()], "schedule": "off"}})
         testbed.kbootstrap("up")
         testbed.kbootstrap("kubeconfig", "--output", "admin.conf")
-        benches = [_Bench(testbed, log, count) for count in COUNTS]
+        benches = [_Bench(testbed, count, Timings(f"{count:,} objects", log)) for count in COUNTS]
         for name in NAMESPACES:
             benches[0].kubectl("create", "namespace", name)
         for bench in benches:
             for _ in range(rounds):
                 _measure(bench)
-    yield "task", *(f"{count:,} objects (CPU)" for count in COUNTS)
-    for task in benches[0].seconds:
-        yield task, *(_cell(bench.seconds[task]) for bench in benches)
+    yield from table_rows([bench.timings for bench in benches])
 
 
 def _measure(bench: _Bench) -> None:
@@ -98,12 +78,12 @@ def _measure(bench: _Bench) -> None:
     testbed.configure({"manifests": {"objects": "objects.yaml"}})
     bench.apply("`kubectl apply`")
     bench.delete()
-    with bench.timing("`up`"):
+    with bench.timings.timing("`up`"):
         testbed.kbootstrap("up")
-    with bench.timing("`plan` without changes"):
+    with bench.timings.timing("`plan` without changes"):
         testbed.kbootstrap("plan")
     bench.write_manifest(edited=bench.count // 10)
-    with bench.timing("`plan` with a tenth edited"):
+    with bench.timings.timing("`plan` with a tenth edited"):
         testbed.kbootstrap("plan", codes=(CHANGES_PENDING,))
     bench.write_manifest()
     testbed.kbootstrap("backup", "run")
@@ -130,13 +110,3 @@ def _object(number: int, *, is_edited: bool) -> dict[str, object]:
         return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": values}
     values = {f"setting-{key}": f"value {key} of {number}{' edited' * is_edited}" for key in range(10)}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": values}
-
-
-def _cpu_seconds() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
-
-
-def _cell(runs: Sequence[tuple[float, float | None]]) -> str:
-    cpu = [used for _, used in runs if used is not None]
-    return f"{median(seconds for seconds, _ in runs):.1f} s" + (f" ({median(cpu):.1f} s)" if cpu else "")

@@ -13,7 +13,7 @@ from rich.box import SIMPLE_HEAD
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks import failover, many, noop, objects, release, replay, slow_link, up
+from benchmarks import failover, many, noop, objects, release, replay, sizes, slow_link, up
 from benchmarks.contest import Comparison, Outcome, measure
 from benchmarks.costs import table
 from benchmarks.page import PAGE, with_tables
@@ -42,6 +42,7 @@ class Name(StrEnum):
     FAILOVER = "failover"
     SLOW_LINK = "slow-link"
     OBJECTS = "objects"
+    SIZES = "sizes"
 
 
 ROUNDS = {Name.NOOP: 3, Name.UP: 2}
@@ -108,6 +109,8 @@ def _tables(
         tables[Name.SLOW_LINK] = [*slow_link.rows(log)]
     if Name.OBJECTS in names:
         tables[Name.OBJECTS] = [*objects.rows(rounds or objects.ROUNDS, log)]
+    if Name.SIZES in names:
+        tables[Name.SIZES] = [*sizes.rows(log)]
     return values, tables
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import yaml
+from pyrage import x25519
 
 from benchmarks.openssh import OpenSsh
 from kbootstrap.cli.arguments.registration import CHANGES_PENDING
@@ -24,6 +25,8 @@ from kbootstrap.model.load import load_inventory
 
 PROGRAM = Path(sys.executable).with_name("kbootstrap")
 FIRST_WORKER = 21
+_BACKUP_KEY = "backup.key"
+IDENTITY = f"--identity={_BACKUP_KEY}"
 TIMEOUT = 3600.0
 """Timeout in seconds for a measured command: more than the slowest needs on a busy machine."""
 
@@ -75,6 +78,12 @@ class Testbed:
     def configure(self, sections: Mapping[str, object]) -> None:
         """Replace top-level sections of the inventory."""
         self.inventory.write_text(yaml.safe_dump({**yaml.safe_load(self.inventory.read_text()), **sections}))
+
+    def new_backup_key(self) -> str:
+        """Write the private key that IDENTITY names, and return its recipient."""
+        key = x25519.Identity.generate()
+        (self.directory / _BACKUP_KEY).write_text(f"{key}\n")
+        return str(key.to_public())
 
     def fill_cache(self) -> None:
         """Fetch the artifacts for bare hosts by planning, which changes nothing on them."""
