@@ -83,7 +83,7 @@ shopt -s nullglob dotglob
 case $command in
   backend) echo '{"Features": {"BucketBased": false}}' ;;
   copyto) mkdir -p "${2%/*}" && cp "$1" "$2" && { [[ ! -e $WORLD/flips ]] || echo x >>"$2"; } ;;
-  cat) [[ ! -e $WORLD/resets ]] || { echo 'connection reset by peer' >&2; exit 1; }; cat "$1" ;;
+  hashsum) [[ ! -e $WORLD/resets ]] || { echo 'connection reset by peer' >&2; exit 1; }; sha256sum "$2" ;;
   sync)
     [[ -d $1 ]] || exit 3
     for file in "$2"/${__include#/}; do [[ -e $1/${file##*/} ]] || rm "$file"; done

@@ -115,13 +115,9 @@ class TargetModel:
             raise ProgramError(1, "no space left on device")
         copy.write_bytes(content)
 
-    def _cat(self, file, **_):
-        if not file.exists():
-            raise ProgramError(3, "directory not found")
-        return file.read_bytes()
-
-    def _hashsum(self, directory, options, names, **_):
-        files = self._files(directory, options, names).items()
+    def _hashsum(self, path, options, names, **_):
+        is_one_file = names is None and path.is_file()
+        files = ({path.name: path} if is_one_file else self._files(path, options, names)).items()
         return "".join(f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {name}\n" for name, file in files).encode()
 
     def _delete(self, directory, options, names, **_):

@@ -20,6 +20,7 @@ from kbootstrap.agent.storage.rclone import Rclone, responsive_first
 from kbootstrap.agent.system import Failure, write
 
 MISMATCH = "differs from the original"
+_DOWNLOAD_AND_HASH = ("hashsum", "sha256", "--download")
 L = TypeVar("L", bound="Location")
 
 
@@ -162,17 +163,16 @@ class Target(Location):
         return self.segments("", *filters)
 
     def digest(self, name: str) -> str:
-        return digest(self.rclone.stream("cat", f"{self.path}/{name}"))
+        return self.rclone.call(*_DOWNLOAD_AND_HASH, f"{self.path}/{name}").partition(" ")[0]
 
     def segment_digests(self, names: Sequence[str]) -> dict[str, str]:
-        command = ("hashsum", "sha256", "--download", "--no-traverse", self.changes)
-        output = self.rclone.call(*command, files=[*map(segment_path, names)])
+        output = self.rclone.call(*_DOWNLOAD_AND_HASH, "--no-traverse", self.changes, files=[*map(segment_path, names)])
         return {path: sha256 for sha256, _, path in (line.partition("  ") for line in output.splitlines())}
 
     def send(self, file: Path, name: str, sha256: str) -> None:
         """Upload a file, and read it back. Raises Mismatch unless it has this digest then."""
-        try:
-            self.rclone.write("copyto", "--ignore-times", file, f"{self.path}/{name}")
+        try:  # rclone's own comparison would hash both files once more, with MD5
+            self.rclone.write("copyto", "--ignore-times", "--ignore-checksum", file, f"{self.path}/{name}")
         except ProgramError as error:  # without the bucket, a server may only close the connection
             is_gone = error.code != TIMED_OUT and self.rclone.lacks_bucket()
             raise Failure(f"cannot be written: {'its bucket is gone' if is_gone else error}") from error

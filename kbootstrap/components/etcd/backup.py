@@ -74,7 +74,7 @@ RUN_SECONDS = 3 * 3600
 
 LIMITS: Mapping[str, str] = frozendict({"CPUQuota": "20%", "CPUQuotaPeriodSec": "20ms"})
 """systemd settings that limit a backup to a fifth of one CPU. etcd streams a snapshot as fast as it is read, which
-delays writes on hosts with few CPUs. At this rate, about 40 MB/s, it does not (docs/benchmarks.md).
+delays writes on hosts with few CPUs. At this rate, about 40 MB/s, it does not (tests/e2e/test_backup_load.py).
 """
 
 _DEFAULTS: Mapping[str, Mapping[str, str]] = frozendict(
