@@ -20,6 +20,8 @@ PACKAGES = ("systemd", "systemd-sysv", "iproute2", "nftables", "procps", "kmod",
 """The packages of a bare host: those of Debian priority `important`, sshd, and sudo for non-root logins."""
 
 _EXCLUDED = ("/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*")
+_SHARED_SETTINGS = ("http", "https", "ForceIPv4", "Check-Valid-Until", "Check-Date")
+"""The last two are turned off on a machine whose mirror is a snapshot."""
 _BUILD_SECONDS = 1800
 _ERROR_LINES = 20
 _REMOVE_SOURCES = 'rm -f "$1"/etc/apt/sources.list.d/*.sources'
@@ -118,7 +120,7 @@ def _share_apt_settings(work: Path) -> str:
     """
     file = work / "apt.conf"
     file.write_text(
-        run(["apt-config", "dump", "--no-empty", "Acquire::http", "Acquire::https", "Acquire::ForceIPv4"])
+        run(["apt-config", "dump", "--no-empty", *(f"Acquire::{name}" for name in _SHARED_SETTINGS)])
         + f'Dir::Etc::netrc "{sources.CONFIGURATION}/auth.conf";\n'
         + f'Dir::Etc::netrcparts "{sources.CONFIGURATION}/auth.conf.d";\n'
     )
