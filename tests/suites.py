@@ -126,7 +126,7 @@ SUITES = {
     "platforms": Suite(
         "Other distributions, providers, disks and firewalls; LVS, arm64 and Vagrant under emulation",
         265,
-        "hosts providers dnf rhel groups disks firewalls host_variants mixed_lab drills_lvs arm64"
+        "hosts providers dnf rhel ubuntu groups disks firewalls host_variants mixed_lab drills_lvs arm64"
         " vagrant/validate vagrant/topologies vagrant/cluster",
     ),
 }
@@ -165,6 +165,7 @@ NEEDS = {
     "upgrade maintenance upgrade_away timing": Needs(versions=(NEWER,), artifacts=JOURNEY),
     "upgrade_single rotation_single upgrade_tier": Needs(versions=(NEWER,)),
     "load_balancers": Needs(versions=(NEWER,), artifacts=("traefik",)),
+    "ubuntu": Needs(versions=(NEWER,), artifacts=("age",)),
     "upgrade_path": Needs(versions=PATH),
     "data": Needs(artifacts=("age", *VOLUMES)),
     "etcd_versions isolated_copy": Needs(artifacts=("age",)),

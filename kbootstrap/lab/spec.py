@@ -29,8 +29,8 @@ VIP = 100
 Login = Literal["root", "admin", "deploy"]
 """The SSH user: `root`, `admin` (passwordless sudo), or `deploy` (whose password is its name)."""
 
-Like = Literal["clean", "cloud", "installer", "used", "rhel"]
-"""The kind of host to imitate: clean, a cloud image, a Debian installer setup, a used host, or Rocky Linux."""
+Like = Literal["clean", "cloud", "installer", "used", "ubuntu", "rhel"]
+"""The kind of host to imitate: clean, a cloud image, a Debian installer setup, a used host, Ubuntu, or Rocky Linux."""
 
 Resolver = Literal["systemd-resolved", "dnsmasq"]
 """The local DNS resolver of a cloud-like host."""
@@ -137,7 +137,7 @@ class LabSpec(_Frozen):
 
     def release(self, host: str) -> Release | None:
         """Return the Debian release of `host`, or None for this machine's release."""
-        return self.hosts[host].release or self.options.release
+        return self.hosts[host].release or self.options.release or ("trixie" if self.like(host) == "ubuntu" else None)
 
     def second_address(self, host: str) -> IPv4Interface | None:
         """Return `host`'s second interface address, if any: the same offset in the other half of 198.18.0.0/15."""

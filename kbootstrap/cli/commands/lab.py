@@ -54,7 +54,7 @@ def up(
         list[str] | None,
         typer.Option(
             metavar="[HOST|ROLE=]KIND",
-            help="Initial state to simulate: clean, cloud, installer, used or rhel (repeatable).",
+            help="Initial state to simulate: clean, cloud, installer, used, ubuntu or rhel (repeatable).",
         ),
     ] = None,
     release: Annotated[

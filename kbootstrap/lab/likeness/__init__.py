@@ -1,1 +1,1 @@
-"""Lab hosts that imitate real ones: cloud images, installer setups, used hosts and Rocky Linux."""
+"""Lab hosts that imitate real ones: cloud images, installer setups, used hosts, Ubuntu and Rocky Linux."""

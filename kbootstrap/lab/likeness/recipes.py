@@ -12,6 +12,7 @@ _PACKAGES: Mapping[Like, tuple[str, ...]] = {
     "cloud": ("systemd-resolved", "dnsmasq", "ca-certificates", "curl", "dbus"),
     "installer": ("ufw", "ca-certificates", "dbus"),
     "used": ("docker.io", "?exact-name(docker-cli)", "busybox-static"),  # a separate package since Debian 13
+    "ubuntu": ("ca-certificates", "curl", "dbus", "python3"),
     "rhel": (
         *("dnf", "dnf-plugins-core", "rpm", "createrepo-c", "firewalld", "network-manager"),
         *("ca-certificates", "curl", "dbus", "gawk", "iptables"),
