@@ -53,10 +53,10 @@ def pause_image(tester: Tester, node: NodeReport) -> str:
 
 def pause_spec(image: str, **more: object) -> Object:
     """Return the specification of a pod that runs anywhere, pulls nothing, and has no requests and no token."""
-    container = {"image": image, "imagePullPolicy": "Never", "securityContext": RESTRICTED_CONTAINER}
+    container = {"name": CONTAINER, "image": image, "imagePullPolicy": "Never", "securityContext": RESTRICTED_CONTAINER}
     return {
         **RESTRICTED_POD,
-        "containers": [{"name": CONTAINER, **container}],
+        "containers": [container],
         "shareProcessNamespace": True,  # pause logs a line unless it is PID 1; an init container would take a second
         "tolerations": [{"operator": "Exists"}],
         "enableServiceLinks": False,
