@@ -105,9 +105,12 @@ def _build(base: Path, suite: str, recipe: Recipe, emit: Sink) -> None:
             try:
                 run(command, stdin=listed, timeout=_BUILD_SECONDS, keep_fds=(lock.fileno(),))
             except LabError as error:
+                output = error.output or error.message
+                for hook in filter(None, (recipe.before_install, recipe.after_install)):
+                    output = output.replace(hook.strip(), "…")  # mmdebstrap repeats a failed script after its errors
                 raise LabError(
                     f"mmdebstrap could not build the base root of {recipe.name} hosts ({suite})",
-                    output="\n".join((error.output or error.message).splitlines()[-_ERROR_LINES:]),
+                    output="\n".join(output.splitlines()[-_ERROR_LINES:]),
                     hint=f"check that `apt-get update` works, and that this machine's distribution has {suite}",
                 ) from error
         unfinished.rename(base)

@@ -181,11 +181,16 @@ class LabSpec(_Frozen):
                 raise ValueError(f"{name}: a second interface needs a container and a subnet of at most half {RANGE}")
             if self.options.dual_stack and host.vm is not None:
                 raise ValueError(f"{name}: a dual-stack lab cannot have virtual machines")
-            if host.resolver is not None and self.like(name) != "cloud":
-                raise ValueError(f"{name}: the lab setting resolver requires like: cloud (imitate a cloud image)")
-            if host.ufw and self.like(name) != "installer":
-                raise ValueError(f"{name}: the lab setting ufw requires like: installer (a Debian installer setup)")
+            self._require_fitting_profile(name, host)
         return self
+
+    def _require_fitting_profile(self, name: str, host: HostSpec) -> None:
+        if host.resolver is not None and self.like(name) != "cloud":
+            raise ValueError(f"{name}: the lab setting resolver requires like: cloud (imitate a cloud image)")
+        if self.like(name) == "ubuntu" and self.release(name) not in ("trixie", "forky"):
+            raise ValueError(f"{name}: like: ubuntu requires the release trixie, which is its default, or forky")
+        if host.ufw and self.like(name) != "installer":
+            raise ValueError(f"{name}: the lab setting ufw requires like: installer (a Debian installer setup)")
 
 
 def read(path: Path) -> LabSpec:

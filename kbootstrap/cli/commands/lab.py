@@ -61,7 +61,7 @@ def up(
         list[str] | None,
         typer.Option(
             metavar="[HOST|ROLE=]NAME",
-            help="Debian release codename, e.g. trixie (repeatable). Default: this machine's.",
+            help="Debian release codename, e.g. trixie (repeatable). Default: this machine's; for ubuntu, trixie.",
         ),
     ] = None,
     dual_stack: Annotated[bool, typer.Option("--dual-stack", help="Give the hosts IPv6 addresses too.")] = False,

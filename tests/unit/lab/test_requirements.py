@@ -69,3 +69,13 @@ def test_a_failed_build_shows_the_cause_but_no_proxy_password(tmp_path: Path) ->
         base.ensure_root(tmp_path, base.Recipe("bare"), ignore, "trixie")
     assert "URIs: copy:/srv/mirror" in (caught.value.output or "")
     assert "secret" not in (tmp_path / "argv").read_text()
+
+
+def test_a_long_hook_that_fails_does_not_hide_the_cause(tmp_path: Path) -> None:
+    hook = "true\n" * 50
+    (tmp_path / "sources.list").write_text("deb file:/srv/mirror trixie main")
+    install(tmp_path / "apt-config", "true")
+    install(tmp_path / "unshare", f"echo 'E: Release file is expired\nE: command failed: {hook}' >&2; exit 25")
+    with pytest.raises(LabError) as caught:
+        base.ensure_root(tmp_path, base.Recipe("bare", after_install=hook), ignore, "trixie")
+    assert caught.value.output == "E: Release file is expired\nE: command failed: …"
