@@ -1,13 +1,14 @@
 """Run the backup script of etcd hosts (components/etcd/backup.py) over SSH."""
 
+import secrets
 import time
 from collections.abc import Callable, Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 from kbootstrap.agent.backup.config import PREFIX
 from kbootstrap.agent.batch import BUSY_EXIT_CODE, USAGE_EXIT_CODE
 from kbootstrap.components.etcd.backup import DIRECTORY, LAST_RESULT, LIMITS, SCRIPT, TARGET_CACHE, TIMER
-from kbootstrap.errors import Advice, CommandFailed, Locked
+from kbootstrap.errors import Advice, CommandFailed, KbootstrapError, Locked
 from kbootstrap.events import Note, PhaseFinished, PhaseStarted, Sink
 from kbootstrap.facts.installed.backups import HostBackups, UnmountedTargets
 from kbootstrap.facts.installed.changes import HostChanges
@@ -22,10 +23,8 @@ RUN_SECONDS = 3 * 3600.0
 """Timeout for one backup, or for verifying all copies; the same as in the systemd unit."""
 LIST_SECONDS = 180.0
 
-_SCOPE = ("systemd-run", "--quiet", "--scope", *(f"--property={name}={value}" for name, value in LIMITS.items()))
-_THROTTLED = (*_SCOPE, "sh", "-c", 'exec "$0" "$@"')
-"""Applies the unit's resource limits. Uses a shell because systemd-run has no distinct exit code for a missing
-executable."""
+_AFTER_SNAPSHOT = ("CPUQuota=100%", "CPUWeight=20", "IOWeight=20")
+"""The limits once etcd has streamed the snapshot. The rest need only yield to it, and somebody is waiting."""
 _NOT_FOUND = 127
 
 
@@ -34,6 +33,7 @@ def take_backup(connection: Connection, emit: Sink) -> str:
 
     Raises CommandFailed, or Locked if another backup does not finish in time.
     """
+    scope = _new_scope()
     with ExitStack() as current_phase:
         errors: list[str] = []
 
@@ -48,12 +48,15 @@ def take_backup(connection: Connection, emit: Sink) -> str:
                 current_phase.close()
                 emit(PhaseStarted(part, connection.name))
                 current_phase.callback(finish, part, time.monotonic())
+                if part == "compare":
+                    with suppress(KbootstrapError):  # the backup then only takes longer
+                        connection.run(sh(t"systemctl set-property --runtime {scope} {_AFTER_SNAPSHOT}"))
             elif word == "failed":
                 errors.append(part)
             elif word == "warning":
                 emit(Note(part, connection.name, "warning"))
 
-        result = _run_script(connection, ("run",), RUN_SECONDS, on_line, throttled=True)
+        result = _run_script(connection, ("run",), RUN_SECONDS, on_line, scope=scope)
         return _require_success(result, "the backup failed").text.splitlines()[-1]
 
 
@@ -72,7 +75,8 @@ def show_other_lines(connection: Connection, target: str) -> list[list[str]]:
 
 def verify(connection: Connection, location: str, backup: str | None) -> Result:
     """Verify the digests of one backup, or of all, at a location. The result's exit code is 1 if a copy is damaged."""
-    return _run_script(connection, ("verify", location, *((backup,) if backup else ())), RUN_SECONDS, throttled=True)
+    arguments = ("verify", location, *((backup,) if backup else ()))
+    return _run_script(connection, arguments, RUN_SECONDS, scope=_new_scope())
 
 
 def prune(connection: Connection, location: str, *, dry_run: bool) -> list[str]:
@@ -81,15 +85,23 @@ def prune(connection: Connection, location: str, *, dry_run: bool) -> list[str]:
     return _require_success(result, f"the backups at {location} could not be pruned").text.splitlines()
 
 
+def _new_scope() -> str:
+    return f"kbootstrap-backup-{secrets.token_hex(4)}.scope"
+
+
 def _run_script(
     connection: Connection,
     arguments: Sequence[str],
     timeout: float,
     on_line: Callable[[str], None] | None = None,
     *,
-    throttled: bool = False,
+    scope: str = "",
 ) -> Result:
-    command = sh(t"{(*(_THROTTLED if throttled else ()), SCRIPT, *arguments)}")
+    """Run the script. With a `scope`, it runs in a systemd scope of that name, with the limits of the backup's unit."""
+    limits = (f"--property={name}={value}" for name, value in LIMITS.items())
+    # Through a shell, because systemd-run has no distinct exit code for a missing executable.
+    in_scope = ("systemd-run", "--quiet", "--scope", f"--unit={scope}", *limits, "sh", "-c", 'exec "$0" "$@"')
+    command = sh(t"{(*(in_scope if scope else ()), SCRIPT, *arguments)}")
     result = connection.run(command, timeout=timeout, on_line=on_line)
     if result.exit_code == BUSY_EXIT_CODE:
         raise Locked(result.errors.removeprefix(PREFIX), host=result.host, hint="wait until it has finished")
