@@ -18,6 +18,7 @@ from kbootstrap.backups.serving.replay import read_keys
 from kbootstrap.backups.serving.serve import scratch_etcd
 from kbootstrap.errors import CommandFailed, InvalidInput, PreflightFailed
 from kbootstrap.events import ignore
+from kbootstrap.model.sections.settings import Settings
 from kbootstrap.operations.restore.database import served
 from kbootstrap.operations.restore.own import OwnInstallation
 from kbootstrap.operations.restore.validation import require_free_space
@@ -81,6 +82,29 @@ def test_a_restore_gets_a_compacted_database_that_has_served(factory):
             contexts.cluster(contexts.TOPOLOGIES["vip"].hosts, {"etcd": {"quota_bytes": 2**26}}),
             OwnInstallation().data_space,
         )
+
+
+def test_a_snapshot_is_restored_as_it_is_unless_compacting_it_gains_something(factory, tmp_path_factory):
+    def is_compacted(backups, run=RUN):
+        backups.make()
+        with (
+            opening.open_backup(INVENTORY, select(backups, BACKUP), ignore) as backup,
+            served(run, backup, backups.pki, force=True),
+        ):
+            return backup.prepared.read_bytes() != backups.database
+
+    with small_cluster(tmp_path_factory.mktemp("lean")) as small:
+        small.put(dict.fromkeys(KEYS, bytes(1_000_000)))
+        lean = small.backup()
+        revision = small.member.client.query("del", "--prefix", "/large/1")["header"]["revision"]
+        small.put({b"/last": b"1"})
+        small.member.client.run("compaction", "--physical", str(revision + 1))
+        fragmented = small.backup()
+    tight = replace(INVENTORY, settings=Settings.model_validate({"etcd": {"quota_bytes": 2**26}}))
+    assert not is_compacted(lean)
+    assert is_compacted(lean, Mock(cluster=tight, emit=ignore, dry_run=True))
+    assert is_compacted(fragmented)
+    assert is_compacted(factory), "it has alarms"
 
 
 def test_a_restore_does_not_need_the_kms_plugin(factory):

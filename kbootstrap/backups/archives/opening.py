@@ -32,7 +32,7 @@ class OpenBackup:
 
     @property
     def prepared(self) -> Path:
-        """The compacted database with the changes and without alarms. It exists once it was saved, or was cached."""
+        """The database to restore, with the changes and without alarms. It exists once it was saved, or was cached."""
         return self.archive.directory / "prepared.db"
 
     @property

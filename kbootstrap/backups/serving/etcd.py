@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from ipaddress import IPv4Address
 from pathlib import Path
@@ -60,6 +60,8 @@ class TemporaryMember:
     credentials: Credentials
     """The contents of those three files."""
     client: EtcdClient
+    had_alarms: bool = False
+    """Whether its database had alarms, which are now disarmed."""
 
 
 def start_member(
@@ -109,8 +111,7 @@ def start_member(
     }
     flags, process = (f"--{name}={value}" for name, value in arguments.items()), "etcd-replay" if bump else "etcd"
     scratch.start(process, (binaries["etcd"], *cluster, *flags, *QUICK_ELECTION))
-    disarm_alarms(scratch, process, member.client, START_SECONDS)
-    return member
+    return replace(member, had_alarms=bool(disarm_alarms(scratch, process, member.client, START_SECONDS)))
 
 
 def _prepare_member(scratch: ScratchEnvironment, pki: Pki, url: str, etcdctl: Path) -> TemporaryMember:

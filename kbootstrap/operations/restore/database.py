@@ -15,6 +15,7 @@ from kbootstrap.backups.serving.serve import (
     save_database,
     serve_database,
 )
+from kbootstrap.components.control_plane.etcd import quota_bytes
 from kbootstrap.errors import Advice, KbootstrapError
 from kbootstrap.events import Note
 from kbootstrap.kube.client import Client
@@ -22,6 +23,10 @@ from kbootstrap.operations.runner.run import Run
 from kbootstrap.pki.ca import Pki
 from kbootstrap.pki.kms import for_reading
 from kbootstrap.planning.artifacts import release_of
+
+_MIN_SHARE_IN_USE = 0.8
+_MAX_SHARE_OF_QUOTA = 0.5
+"""A larger snapshot is compacted in any case, since much of what it uses may be history."""
 
 
 @contextmanager
@@ -49,6 +54,8 @@ def served(
             yield None, None
             return
         etcd = serve_database(equipped, backup, pki, emit)
+        if _needs_no_compaction(etcd, backup, quota_bytes(cluster)):
+            backup.prepared.symlink_to(backup.archive.database)
         save_database(etcd, backup, emit)
         if reason := reason or missing_kms_plugin(etcd.scratch, pki):
             emit(Note(f"the backup's objects and Secrets are not checked: {reason}", level="warning"))
@@ -63,3 +70,12 @@ def served(
             error.hint = error.hint + "; " + anyway if error.hint else anyway
             raise
         yield etcd, api
+
+
+def _needs_no_compaction(etcd: ScratchEtcd, backup: OpenBackup, quota: int | None) -> bool:
+    """Whether the backup's snapshot can be restored as it is. Compacting takes about as long as sending it."""
+    size = backup.archive.database.stat().st_size
+    if backup.changes or etcd.member.had_alarms or not quota or size > _MAX_SHARE_OF_QUOTA * quota:
+        return False
+    [member] = etcd.member.client.query("endpoint", "status")
+    return bool(member["Status"]["dbSizeInUse"] >= _MIN_SHARE_IN_USE * size)
