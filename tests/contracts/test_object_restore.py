@@ -14,6 +14,7 @@ from kbootstrap.backups.objects.apply import apply_steps
 from kbootstrap.backups.objects.backup import read_unlisted
 from kbootstrap.backups.objects.diff import compare
 from kbootstrap.backups.objects.kinds import TRANSIENT
+from kbootstrap.backups.objects.manifests import comparable
 from kbootstrap.backups.objects.plan import ObjectStep, plan_objects
 from kbootstrap.backups.objects.readiness import await_workloads
 from kbootstrap.backups.objects.scope import Scope, object_arguments, select_for_restore
@@ -190,10 +191,10 @@ def test_a_creation_whose_response_is_lost_is_finished(cluster: Cluster, monkeyp
     for name in names:
         cluster.kubectl(f"-n {name} delete configmap/web service/web")
 
-    def repeating(api: Client, method: str, *request: Any) -> Response:
-        if method == "POST":
-            exchange(api, method, *request)
-        return exchange(api, method, *request)
+    def repeating(api: Client, method: str, url: str, *request: Any) -> Response:
+        if method == "POST" or "force=true" in url:
+            exchange(api, method, url, *request)
+        return exchange(api, method, url, *request)
 
     monkeypatch.setattr(Client, "_exchange", repeating)
     events: list[Event] = []
@@ -201,6 +202,58 @@ def test_a_creation_whose_response_is_lost_is_finished(cluster: Cluster, monkeyp
     assert not [event for event in events if isinstance(event, Note)]
     assert compare(backup, cluster.read(*names), scope) == []
     assert [one["manager"] for one in cluster.get("-n lost-0 service/web")["metadata"]["managedFields"]] == ["kubectl"]
+
+
+def test_plain_objects_get_their_manager_with_one_request_that_overwrites_nothing(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    one_request = {
+        "configmap/applied": with_metadata(
+            made("ConfigMap", "plain/applied", data={"a.b": "", "c": "é"}), labels={"a": "b"}
+        ),
+        "secret/typed": made("Secret", "plain/typed", stringData={"a": "é\n"}, data={"b": "/w=="}, immutable=True),
+        "secret/login": made("Secret", "plain/login", type="kubernetes.io/basic-auth", stringData={"username": "a"}),
+    }
+    two_requests = {
+        "configmap/shared": made("ConfigMap", "plain/shared", data={"a": "b"}),
+        "configmap/held": with_metadata(made("ConfigMap", "plain/held"), finalizers=["shop.test/hold"]),
+    }
+    cluster.create(made("Namespace", "plain"), *one_request.values(), *two_requests.values())
+    cluster.kubectl("-n plain create secret generic created --from-literal=a=b --field-manager='a&b=c'")
+    cluster.kubectl("-n plain label configmap/shared a=b")
+    until(lambda: cluster.has("-n plain serviceaccount/default"))
+    names = [*one_request, "secret/created", *two_requests]
+
+    def state() -> list[object]:
+        items = [cluster.get(f"-n plain {name}") for name in names]
+        return [
+            (comparable(item), [{**one, "time": ""} for one in item["metadata"]["managedFields"]]) for item in items
+        ]
+
+    def delete() -> None:
+        cluster.kubectl("""-n plain patch configmap/held --type=merge --patch='{"metadata":{"finalizers":null}}'""")
+        cluster.kubectl(f"-n plain delete {' '.join(names)}")
+
+    backup, scope, before, exchange, writes = cluster.read("plain"), Scope(("plain",)), state(), Client._exchange, []
+
+    def counting(api: Client, method: str, *request: Any) -> Response:
+        writes.extend([method] * (method != "GET"))
+        return exchange(api, method, *request)
+
+    delete()
+    with monkeypatch.context() as patch:
+        patch.setattr(Client, "_exchange", counting)
+        assert cluster.restore(backup, scope) == {}
+    assert (state(), len(writes)) == (before, 4 + 2 * 2)
+
+    delete()
+    steps, events = cluster.plan(backup, scope), []
+    cluster.create(made("ConfigMap", "plain/applied", data={"c": "newer"}))
+    cluster.kubectl("-n plain create secret generic created --from-literal=a=newer --field-manager='a&b=c'")
+    assert apply_steps(steps, backup, cluster.api, events.append, 10) == {}
+    assert cluster.get("-n plain configmap/applied")["data"] == {"c": "newer"}
+    assert base64.b64decode(cluster.get("-n plain secret/created")["data"]["a"]) == b"newer"
+    assert sum("something else has just created it" in str(event) for event in events) == 2
 
 
 def test_existing_objects_are_skipped_unless_overwritten(cluster: Cluster) -> None:

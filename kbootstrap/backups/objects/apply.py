@@ -3,7 +3,8 @@
 An object is created without owner references, because the garbage collector deletes an object whose owners' UIDs do not
 exist. As soon as its owners exist, it is finished: it gets their new UIDs, and its original field managers, so that
 later server-side applies do not conflict with the restore. That takes a second request, since the apiserver assigns
-every field of a new object to its creator. Objects with the same place in the order are written in parallel.
+every field of a new object to its creator; `single_writes` has the exceptions. Objects with the same place in the order
+are written in parallel.
 """
 
 import re
@@ -16,7 +17,7 @@ from http import HTTPStatus
 
 from kbootstrap.backups.objects import kinds
 from kbootstrap.backups.objects.api import PARALLEL_REQUESTS, USER, Key, Listing, ObjectApi, version_of
-from kbootstrap.backups.objects.manifests import comparable
+from kbootstrap.backups.objects.manifests import comparable, to_manifest
 from kbootstrap.backups.objects.plan import (
     UNFINISHED,
     ObjectStep,
@@ -26,6 +27,7 @@ from kbootstrap.backups.objects.plan import (
     owner_keys,
 )
 from kbootstrap.backups.objects.rollouts import has_first_manifest
+from kbootstrap.backups.objects.single_writes import single_write
 from kbootstrap.events import HERE, ChangeMade, Note, Progress, Sink
 from kbootstrap.grouping import grouped
 from kbootstrap.kube.client import ApiError, Object
@@ -107,6 +109,9 @@ class _Writer:
     def _write(self, step: ObjectStep) -> bool:
         """Create, overwrite or bind an object, and return whether it has to be finished."""
         key = step.key
+        if step.action == "create" and self._create_whole(step):
+            self.emit(ChangeMade(PHASE, HERE, f"{step.action} {key}"))
+            return False
         if step.action == "bind":
             self.api.send("PATCH", f"{self._path(key)}?fieldManager={USER.common_name}", step.manifest)
         elif (live := self._create_or_find(step)) is None:
@@ -121,6 +126,18 @@ class _Writer:
             return False
         self.emit(ChangeMade(PHASE, HERE, f"{step.action} {key}"))
         return step.action != "bind"
+
+    def _create_whole(self, step: ObjectStep) -> bool:
+        """Create an object with one request, if that suffices and works. The usual way then reports any error."""
+        stored, path = self.backup.objects[step.key], self._path(step.key)
+        if (write := single_write(stored, step.manifest)) is None:
+            return False
+        try:
+            write.send(self.api, path)
+        except ApiError:  # the request may have been repeated because its response was lost
+            live = self.api.find(path)
+            return live is not None and single_write(live, to_manifest(live)) == write
+        return True
 
     def _create_or_find(self, step: ObjectStep) -> Object | None:
         """Create an object and return None, or return the one that exists."""
