@@ -1,7 +1,7 @@
 """The ConfigMaps and Secrets that one request restores whole, with their field manager.
 
 The apiserver gives every field of a new object to its creator. If the original had one manager, which owned just these
-fields, then creating it in that manager's name leaves nothing to finish. Most objects of a namespace are like that.
+fields, then creating it in that manager's name leaves nothing to finish.
 """
 
 from base64 import b64decode
