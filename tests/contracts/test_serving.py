@@ -84,7 +84,7 @@ def test_a_restore_gets_a_compacted_database_that_has_served(factory):
         )
 
 
-def test_a_snapshot_is_restored_as_it_is_unless_compacting_it_gains_something(factory, tmp_path_factory):
+def test_a_snapshot_is_restored_as_it_is_unless_compacting_it_gains_something(tmp_path):
     def is_compacted(backups, run=RUN):
         backups.make()
         with (
@@ -93,18 +93,23 @@ def test_a_snapshot_is_restored_as_it_is_unless_compacting_it_gains_something(fa
         ):
             return backup.prepared.read_bytes() != backups.database
 
-    with small_cluster(tmp_path_factory.mktemp("lean")) as small:
+    program("kube-apiserver")
+    with small_cluster(tmp_path) as small:
         small.put(dict.fromkeys(KEYS, bytes(1_000_000)))
+        small.member.client.run("defrag")  # how many pages the writes leave free depends on their timing
         lean = small.backup()
-        revision = small.member.client.query("del", "--prefix", "/large/1")["header"]["revision"]
+        revision = small.member.client.query("del", "/large/1", "/large/3")["header"]["revision"]
         small.put({b"/last": b"1"})
         small.member.client.run("compaction", "--physical", str(revision + 1))
         fragmented = small.backup()
+        small.member.client.run("defrag")
+        small.raise_alarm("NOSPACE")
+        with_alarm = small.backup()
     tight = replace(INVENTORY, settings=Settings.model_validate({"etcd": {"quota_bytes": 2**26}}))
     assert not is_compacted(lean)
     assert is_compacted(lean, Mock(cluster=tight, emit=ignore, dry_run=True))
     assert is_compacted(fragmented)
-    assert is_compacted(factory), "it has alarms"
+    assert is_compacted(with_alarm)
 
 
 def test_a_restore_does_not_need_the_kms_plugin(factory):
