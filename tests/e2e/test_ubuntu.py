@@ -79,7 +79,7 @@ def test_upgrade(testbed: Testbed) -> None:
 
 @pytest.mark.parametrize("drill", ["keepalived-stop", "nginx-stop", "vip-holder-power-off", "vip-handover"])
 def test_the_vip_moves(testbed: Testbed, drill: str) -> None:
-    require_passed(testbed, drill, options=("--probe-rate", "2"))
+    require_passed(testbed, drill)
 
 
 def test_reset(testbed: Testbed) -> None:
