@@ -20,7 +20,7 @@ _FIELDS: dict[str, Kind] = {
     **dict.fromkeys(("issuerRef", "cert-manager.io/cluster-issuer"), ("cert-manager.io", "ClusterIssuer")),
     **dict.fromkeys(("driver", "provisioner"), ("storage.k8s.io", "CSIDriver")),
     **dict.fromkeys(("service", "serviceName"), SERVICE),
-    **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), ("", "ConfigMap")),
+    **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), kinds.CONFIG_MAP),
     **dict.fromkeys(("secret", "secretName", "secretRef", "secretKeyRef", "imagePullSecrets"), SECRET),
 }
 """The kind that a field or an annotation refers to, at any depth. Custom resources use the same names."""
