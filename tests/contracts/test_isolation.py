@@ -112,7 +112,7 @@ def succeeds(place, kind, address, port):
     except OSError:
         return False
 
-servers = [listen("lan", port) for port in (53, 5353, 5432, 8080)] + [listen(place, 80) for place in namespaces]
+servers = [listen("lan", port) for port in (53, 5353, 5432, 8080, 10250)] + [listen(place, 80) for place in namespaces]
 tunnel = listen("lan", 8472, socket.SOCK_DGRAM)
 link = new_socket("lan", socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
 new_socket("node")
@@ -140,6 +140,9 @@ ALLOWED = [
     ("host-network", "tcp", "10.244.0.2", 80),
     ("lan", "tcp", "10.244.0.2", 80),
     ("node", "tcp", "198.18.0.99", 5432),
+    ("node", "tcp", "198.18.0.21", 10250),
+    ("node", "tcp", "10.244.0.2", 80),
+    ("node", "tcp", "10.244.1.2", 80),
     ("node", "udp", "198.18.0.21", 8472),
     ("node", "arp", "198.18.0.11", 0),
 ]
@@ -157,6 +160,9 @@ BLOCKED = [
         )
     ),
     ("pod", "tcp", "10.96.0.99", 5432),
+    ("node", "tcp", "198.18.0.99", 10250),
+    ("node", "tcp", "2001:2::99", 10250),
+    ("node", "tcp", "10.244.2.2", 80),
     ("node", "udp", "198.18.0.99", 8472),
     ("host-network", "arp", "198.18.0.240", 0),
 ]

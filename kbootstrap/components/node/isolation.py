@@ -1,7 +1,8 @@
 """The isolation of a restored copy from its living original, and from all else outside, until the user lifts it.
 
 A marker on the hosts says that the cluster is isolated. Backups do not contain it. Each node then loads nftables rules
-before its kubelet starts, and so before its first pod. The hosts' own processes, such as containerd, stay free.
+before its kubelet starts, and so before its first pod. The hosts' own processes, such as containerd, stay free,
+but reach neither the original's kubelets nor its pods.
 """
 
 import re
@@ -25,7 +26,7 @@ from kbootstrap.facts.network.resolver import Resolver
 from kbootstrap.facts.system.command import Succeeds
 from kbootstrap.facts.system.paths import ABSENT, PathState
 from kbootstrap.model.cluster import Cluster, Host
-from kbootstrap.model.reference.ports import overlay_ports
+from kbootstrap.model.reference.ports import KUBELET, overlay_ports
 from kbootstrap.model.sections import dns
 from kbootstrap.model.sections.addons import CILIUM, address_pools
 from kbootstrap.model.values.families import IpAddress
@@ -165,6 +166,7 @@ def rules(cluster: Cluster, node_servers: Iterable[str]) -> bytes:
         dns_ports=sorted({dns.PORT, _DNS_OVER_TLS, *(port for _, port in servers)}),
         tunnel_ports=sorted({port.number for port in overlay_ports(cluster)}),
         api_port=cluster.settings.endpoint.port,
+        kubelet_port=KUBELET,
     )
 
 
